@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, Request, State};
 use axum::http::{HeaderName, StatusCode, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 pub use signpost_admin::{AdminLimits, AllowedHosts, ServerEnd};
@@ -98,7 +98,8 @@ fn router(state: AdminState, main: Handle) -> Router {
         let main = main.clone();
         async move { run_on(&main, next.run(request)).await }
     };
-    Router::new()
+    let (hosts, metrics) = (state.hosts.clone(), state.metrics.clone());
+    let router = Router::new()
         .route("/explain", get(show_explanation))
         .route("/dump", get(show_dump))
         .route("/status", get(show_status))
@@ -119,18 +120,8 @@ fn router(state: AdminState, main: Handle) -> Router {
                     .to_owned(),
             )
         })
-        .layer(from_fn_with_state(state.clone(), check_host))
-        .with_state(state)
-}
-
-async fn check_host(State(state): State<AdminState>, request: Request, next: Next) -> Response {
-    match state.hosts.check(request.uri(), request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(refused) => {
-            state.metrics.count_admin_refusal(AdminRefusal::Host);
-            refused.into_response()
-        }
-    }
+        .with_state(state);
+    hosts.protect(router, move || metrics.count_admin_refusal(AdminRefusal::Host))
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {

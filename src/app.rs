@@ -362,19 +362,15 @@ impl Daemon {
             changes: Arc::default(),
         };
         admin_state.control_plane.set_address(config.control_plane);
-        let bind_error = |address| {
-            move |source| {
-                let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
-                AppError::Bind(BindError { address, transport, key, source })
-            }
-        };
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let (admin, pending_admin_socket) = match (config.admin, inherited_admin) {
             (Some(_), Some(socket)) => (None, Some(std::net::TcpListener::from(socket))),
             (Some(address), None) => {
-                let listener = std::net::TcpListener::bind(address).map_err(bind_error(address))?;
-                listener.set_nonblocking(true).map_err(bind_error(address))?;
-                (Some(listener), None)
+                let failed = |source| {
+                    let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
+                    AppError::Bind(BindError { address, transport, key, source })
+                };
+                (Some(std::net::TcpListener::bind(address).map_err(failed)?), None)
             }
             (None, _) => (None, None),
         };

@@ -6,11 +6,14 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
+use axum::Router;
+use axum::extract::Request;
 use axum::http::header::HOST;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 
 /// Characters of a refused name in the response.
@@ -22,7 +25,7 @@ pub struct AllowedHosts(RwLock<Vec<String>>);
 
 /// Request for another server, according to its `Host` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusedHost(String);
+struct RefusedHost(String);
 
 impl AllowedHosts {
     /// The names are in lower case and have no final dot.
@@ -34,9 +37,25 @@ impl AllowedHosts {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = names;
     }
 
+    /// Adds the check to all routes. `on_refusal` is called for each refused request.
+    pub fn protect(self: Arc<Self>, router: Router, on_refusal: impl Fn() + Clone + Send + Sync + 'static) -> Router {
+        router.layer(from_fn(move |request: Request, next: Next| {
+            let checked = self.check(request.uri(), request.headers());
+            if checked.is_err() {
+                on_refusal();
+            }
+            async move {
+                match checked {
+                    Ok(()) => next.run(request).await,
+                    Err(refused) => refused.into_response(),
+                }
+            }
+        }))
+    }
+
     /// Checks the target and the headers of a request. Browsers always send a `Host` header, so a request without one
     /// is harmless.
-    pub fn check(&self, target: &Uri, headers: &HeaderMap) -> Result<(), RefusedHost> {
+    fn check(&self, target: &Uri, headers: &HeaderMap) -> Result<(), RefusedHost> {
         let hosts = headers.get_all(HOST).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
         let target = target.authority().map(|authority| authority.as_str().into());
         match hosts.chain(target).find(|host| !self.allows(host)) {

@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use self::connections::AdminLimits;
 use self::connections::{LimitedListener, STOP_TIME};
-pub use self::hosts::{AllowedHosts, RefusedHost};
+pub use self::hosts::AllowedHosts;
 pub use self::liveness::Liveness;
 
 /// Threads for the computations of one server. Further computations wait.

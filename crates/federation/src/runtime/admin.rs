@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use signpost_admin::{AdminLimits, AllowedHosts, Liveness, ServerEnd, compute};
@@ -30,7 +29,7 @@ pub struct AdminState {
     pub metrics: Arc<Metrics>,
     pub liveness: Liveness,
     /// Names under which clients may reach the server.
-    pub hosts: AllowedHosts,
+    pub hosts: Arc<AllowedHosts>,
     /// Latest status with its time. The lock permits one computation at a time.
     pub latest: Mutex<Option<(Instant, ComputedStatus)>>,
 }
@@ -48,24 +47,15 @@ pub fn start(listener: TcpListener, state: AdminState, stop: CancellationToken) 
 }
 
 fn router(state: Arc<AdminState>) -> Router {
-    Router::new()
+    let (hosts, metrics) = (Arc::clone(&state.hosts), Arc::clone(&state.metrics));
+    let router = Router::new()
         .route("/livez", get(show_liveness))
         .route("/readyz", get(show_readiness))
         .route("/metrics", get(show_metrics))
         .route("/status", get(show_status))
         .fallback(|| async { (StatusCode::NOT_FOUND, "not found: try /livez, /readyz, /metrics or /status\n") })
-        .layer(from_fn_with_state(state.clone(), check_host))
-        .with_state(state)
-}
-
-async fn check_host(State(state): State<Arc<AdminState>>, request: Request, next: Next) -> Response {
-    match state.hosts.check(request.uri(), request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(refused) => {
-            state.metrics.count_refused_request();
-            refused.into_response()
-        }
-    }
+        .with_state(state);
+    hosts.protect(router, move || metrics.count_refused_request())
 }
 
 async fn show_liveness(State(state): State<Arc<AdminState>>) -> Response {
@@ -150,7 +140,7 @@ mod tests {
         let controller = Arc::new(SharedController::new(settings, mpsc::channel(1).0, Arc::clone(&metrics)));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let hosts = AllowedHosts::new(vec!["federate.example".to_owned()]);
+        let hosts = Arc::new(AllowedHosts::new(vec!["federate.example".to_owned()]));
         let main = Builder::new_current_thread().build().unwrap();
         let liveness = Liveness::of(main.handle());
         let state =

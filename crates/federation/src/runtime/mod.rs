@@ -160,7 +160,7 @@ impl Runtime {
             controller: Arc::clone(&self.controller),
             metrics: Arc::clone(&self.metrics),
             liveness: Liveness::of(&Handle::current()),
-            hosts: AllowedHosts::new(self.settings.admin_hosts.clone()),
+            hosts: Arc::new(AllowedHosts::new(self.settings.admin_hosts.clone())),
             latest: tokio::sync::Mutex::default(),
         };
         let listener = TcpListener::bind(address).map_err(failed)?;
