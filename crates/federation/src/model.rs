@@ -33,7 +33,7 @@ pub const FIELD_MANAGER: &str = "signpost-federate";
 /// JSON value that borrows its texts.
 pub type Json<'a> = serde_json_borrow::Value<'a>;
 
-/// JSON value of any type.
+/// JSON value of either library: [`Json`], or a reference to a [`serde_json::Value`].
 pub trait IntoJson<'a> {
     fn into_json(self) -> Json<'a>;
 }

@@ -40,13 +40,6 @@ impl Controller {
         changes
     }
 
-    pub fn status(&self) -> FederationStatus {
-        let (mut status, clusters) = self.summary();
-        status.clusters = clusters.iter().filter_map(|name| self.cluster_status(name)).collect();
-        status.objects = self.object_statuses(None, usize::MAX).0;
-        status
-    }
-
     /// Returns the status without clusters and objects, and the names of the clusters.
     pub fn summary(&self) -> (FederationStatus, Vec<ClusterName>) {
         let status = FederationStatus {

@@ -70,7 +70,7 @@ impl Simulation {
 
     /// Checks that all members have what the users want.
     pub(super) fn check_convergence(&self) -> Result<(), Violation> {
-        if let Some(reason) = self.instances[self.leader].controller.status().paused {
+        if let Some(reason) = self.instances[self.leader].controller.paused() {
             return violation(Rule::Converges, reason);
         }
         if self.rules.is_restored {

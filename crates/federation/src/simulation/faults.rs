@@ -160,8 +160,7 @@ impl Simulation {
         if self.is_restoring() {
             return;
         }
-        let status = self.instances[self.leader].controller.status();
-        if let Some(reason) = status.paused {
+        if let Some(reason) = self.instances[self.leader].controller.paused() {
             let revision: String = reason.chars().rev().take_while(char::is_ascii_digit).collect();
             let revision: String = revision.chars().rev().collect();
             self.rules.record_confirmation(self.now);

@@ -1,5 +1,7 @@
 //! Comparison of the desired content with that of a member.
 
+use std::collections::BTreeMap;
+
 use serde_json_borrow::ObjectAsVec;
 
 use super::Difference;
@@ -78,8 +80,10 @@ impl Comparison {
                 contains(actual, desired) && contains(desired, actual)
             }
             (Json::Object(fields), Json::Object(others)) => {
+                // `ObjectAsVec::get` is a linear search, and a ConfigMap can have tens of thousands of entries.
+                let others: BTreeMap<&str, &Json<'_>> = others.iter().collect();
                 for (name, value) in fields.iter() {
-                    let other = others.get(name).unwrap_or(&Json::Null);
+                    let other = others.get(name).copied().unwrap_or(&Json::Null);
                     self.enter(name, |comparison| comparison.compare(name, value, other));
                 }
                 return;

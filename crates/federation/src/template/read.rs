@@ -1,5 +1,6 @@
 //! Reduction of API objects to what the controller needs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json_borrow::ObjectAsVec;
@@ -101,14 +102,15 @@ fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespace: &str) -> 
 pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberObject> {
     let object = &object.into_json();
     let metadata = object.get("metadata");
-    let mut content = vec![("metadata", user_metadata(metadata))];
+    let user_metadata = user_metadata(metadata);
+    let mut content = BTreeMap::from([("metadata", &user_metadata)]);
     for field in ["spec", "data", "binaryData", "immutable", "type"] {
         let value = object.get(field);
         if !value.is_null() {
-            content.push((field, value.clone()));
+            content.insert(field, value);
         }
     }
-    let content = serde_json::to_string(&Json::Object(content.into())).expect("the object was read from JSON");
+    let content = serde_json::to_string(&content).expect("the object was read from JSON");
     Some(MemberObject {
         key: ObjectKey::of(kind, object)?,
         uid: text(metadata.get("uid"))?,
