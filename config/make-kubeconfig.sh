@@ -25,9 +25,9 @@ case ${1-} in
     shift
     ;;
 esac
-case $#${1-} in
-2[!-]* | 3[!-]*) ;;
-*) usage ;;
+if [ $# -ne 2 ] && [ $# -ne 3 ]; then usage; fi
+case $1 in
+'' | -*) usage ;;
 esac
 context=$1
 file=$2

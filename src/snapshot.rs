@@ -340,7 +340,19 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
 
 impl ClusterSnapshot {
     fn add(&mut self, line: SnapshotLine) {
-        let SnapshotLine { service, probe, overdue, slice, export, import, directive, key, namespace_uid, .. } = line;
+        let SnapshotLine {
+            header: _,
+            service,
+            probe,
+            overdue,
+            slice,
+            export,
+            import,
+            directive,
+            key,
+            namespace_uid,
+            end: _,
+        } = line;
         if let Some(mut service) = service {
             // The text was written from a valid specification for these ports, so parsing succeeds.
             let probe = probe.and_then(|text| ProbeSpec::parse(&text, &service.ports).ok());

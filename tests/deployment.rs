@@ -161,7 +161,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = folder.path().join("voter.kubeconfig");
     let arguments = [cluster.name.as_str(), kubeconfig.to_str().expect("UTF-8"), "signpost-voter"];
-    wait_for("a token", DEADLINE, || cluster.run_script("config/make-kubeconfig.sh", &arguments));
+    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
     cluster.apply(
         "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: default}\nspec: {type: LoadBalancer, ports: [{port: 80}]}\n",
     );

@@ -355,9 +355,8 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     cluster.apply(include_str!("../config/rbac/rbac.yaml"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = directory.path().join("signpost.kubeconfig");
-    // A Kubernetes controller creates the token shortly after its Secret.
     let file = kubeconfig.to_str().expect("a UTF-8 path");
-    wait_for("a token", DEADLINE, || cluster.run_script("config/make-kubeconfig.sh", &[cluster.name.as_str(), file]));
+    cluster.run_script("config/make-kubeconfig.sh", &[cluster.name.as_str(), file]).expect("a kubeconfig");
     let mode = fs::metadata(&kubeconfig).expect("the script wrote it").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "only the owner may read a token");
 
@@ -389,7 +388,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     let voter = directory.path().join("voter.kubeconfig");
     let file = voter.to_str().expect("a UTF-8 path");
     let arguments = [cluster.name.as_str(), file, "signpost-voter"];
-    wait_for("a token", DEADLINE, || cluster.run_script("config/make-kubeconfig.sh", &arguments));
+    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(voter)]);
     setup.sections =
         "health: {quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}\n".to_owned();

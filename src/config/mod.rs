@@ -205,8 +205,8 @@ pub struct ZoneConfig {
 /// Settings of one service. They replace those of its zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceConfig {
-    /// TTL in seconds, which takes precedence over annotations; `None`: the lowest TTL that a cluster's
-    /// annotation requests, else the zone's.
+    /// TTL in seconds, which takes precedence over annotations; `None`: the zone's, or a lower one that a cluster's
+    /// annotation requests.
     pub ttl: Option<u32>,
     pub max_answers: u8,
     pub external_mode: AnswerMode,
@@ -533,6 +533,11 @@ impl Config {
 
     pub fn find_cluster(&self, name: &Label) -> Option<(ClusterId, &ClusterConfig)> {
         self.clusters_with_ids().find(|(_, cluster)| cluster.name == *name)
+    }
+
+    /// Returns the names of all clusters, in configuration order.
+    pub fn cluster_names(&self) -> Vec<Label> {
+        self.clusters.iter().map(|cluster| cluster.name.clone()).collect()
     }
 
     /// Returns the names of the clusters that vote on endpoint health, in configuration order.

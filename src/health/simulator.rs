@@ -365,6 +365,13 @@ impl Simulation {
         Moment(Duration::from_millis(self.now + self.instances[instance].offset))
     }
 
+    fn stop_instance(&mut self, instance: usize) {
+        let state = &mut self.instances[instance];
+        state.epoch += 1;
+        (state.tick_at, state.write_at) = (None, None);
+        self.invariants.record_crash(instance, self.now);
+    }
+
     /// Starts an instance without any data.
     fn start_instance(&mut self, index: usize) {
         let epoch = self.instances[index].epoch + 1;
@@ -524,10 +531,7 @@ impl Simulation {
         self.invariants.record_fault_start(&fault);
         match fault {
             InjectedFault::Crash { instance } if self.instances[instance].epoch % 2 == 1 => {
-                self.instances[instance].epoch += 1;
-                self.instances[instance].tick_at = None;
-                self.instances[instance].write_at = None;
-                self.invariants.record_crash(instance, self.now);
+                self.stop_instance(instance)
             }
             InjectedFault::StaleWatch { instance, cluster } if self.instances[instance].epoch % 2 == 1 => {
                 // The watch moves to another replica of the API server, which still returns old objects.

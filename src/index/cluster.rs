@@ -24,7 +24,6 @@ use super::{
 };
 use crate::model::{EndpointSlice, Exposure, Label, Moment, Service, ServiceExport, ServiceImport, ServiceKey};
 use crate::pacing::{paced, sort_paced, yield_if_due};
-use large_entries::DeferredSlices;
 pub use large_entries::MAX_SLICES;
 
 /// Time for which a ready backend stays ready without the EndpointSlices that its selector requires. A
@@ -97,7 +96,8 @@ struct PendingUpdate {
     previous_readiness: (Option<(ServiceKey, Readiness)>, HashMap<ServiceKey, Readiness, FixedState>),
     /// Limit because of which the last object or part of an object was ignored.
     limit_exceeded: Option<LimitExceeded>,
-    deferred: DeferredSlices,
+    /// Slices of large entries, which are written at the end of a list. `None` for other updates.
+    deferred: Option<Vec<EndpointSlice>>,
 }
 
 /// Services that an update of a cluster's objects changed, and other results of the update.
@@ -528,7 +528,7 @@ impl ClusterObjects {
             changed,
             previous_readiness,
             limit_exceeded: None,
-            deferred: DeferredSlices::default(),
+            deferred: None,
         }
     }
 
@@ -708,7 +708,11 @@ impl ClusterObjects {
     fn apply_slice(&mut self, slice: EndpointSlice, pending: &mut PendingUpdate) {
         let entry_key = EntryKey::from_labels(&slice.namespace, &slice.service);
         let mut entry = self.entries.get(&entry_key);
-        let Some(slice) = pending.deferred.defer(slice, entry) else { return };
+        if let Some(deferred) = &mut pending.deferred
+            && entry.is_some_and(PackedEntry::is_large)
+        {
+            return deferred.push(slice);
+        }
         let mut packed = PackedObject::from_slice(&slice);
         let EndpointSlice { namespace, name, service, mut endpoints, ports } = slice;
         let key = SliceKey { namespace, name };
@@ -731,14 +735,10 @@ impl ClusterObjects {
         }
         if range.is_empty() {
             // The first list can contain a million slices, which are all new and need no search for a previous service.
-            match pending.had_slices.then(|| self.owner(&key)).flatten() {
-                Some(previous_owner) => {
-                    let previous_owner = Label::from_valid(previous_owner.as_bytes());
-                    self.detach_slice(&key, previous_owner, pending);
-                    self.irregular_slices.remove(&key);
-                }
-                None => self.slice_count += 1,
+            if pending.had_slices {
+                self.remove_slices(vec![key.clone()], pending);
             }
+            self.slice_count += 1;
             self.record_irregular_name(&key, &service);
             entry = self.entries.get(&entry_key);
         }
@@ -781,12 +781,6 @@ impl ClusterObjects {
         }
     }
 
-    /// Removes the slice from the entry of its service.
-    fn detach_slice(&mut self, key: &SliceKey, owner: Label, pending: &mut PendingUpdate) {
-        let owner = ServiceKey { namespace: key.namespace.clone(), name: owner };
-        self.edit_slices(&owner, SliceChange::Remove(vec![key.name.as_bytes()]), pending);
-    }
-
     fn reset_slices(&mut self, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
         let slices = objects.into_iter().filter_map(|object| match object {
             Object::Slice(slice) => Some(slice),
@@ -803,7 +797,7 @@ impl ClusterObjects {
         };
         let gone = self.slice_losses.allow_missing(missing, self.slice_count, pending.now);
         let key = |slice: &EndpointSlice| EntryKey::from_labels(&slice.namespace, &slice.service);
-        pending.deferred.is_active = true;
+        pending.deferred = Some(Vec::new());
         self.apply_all(slices, key, |cluster, slice| cluster.apply_slice(slice, pending));
         self.apply_deferred(pending);
         self.remove_slices(gone, pending);

@@ -42,15 +42,19 @@ impl Default for ReportFlow {
     }
 }
 
-/// Returns the size of the reports in an update, in units. A longer update takes all of the space.
-fn size(update: &Update) -> u32 {
-    let size = |object: &Object| match object {
+/// Returns the size of the votes in a report, in bytes. It is 0 for all other objects.
+pub fn report_size(object: &Object) -> usize {
+    match object {
         Object::Report(report) => report.content.as_ref().map_or(0, ReportContent::size),
         _ => 0,
-    };
+    }
+}
+
+/// Returns the size of the reports in an update, in units. A longer update takes all of the space.
+fn size(update: &Update) -> u32 {
     let bytes = match update {
-        Update::Apply(object) => size(object),
-        Update::Reset { objects, .. } => objects.iter().map(size).sum(),
+        Update::Apply(object) => report_size(object),
+        Update::Reset { objects, .. } => objects.iter().map(report_size).sum(),
         Update::Delete(..) => 0,
     };
     u32::try_from(bytes / UNIT).unwrap_or(MAX_IN_FLIGHT).min(MAX_IN_FLIGHT)

@@ -607,7 +607,7 @@ impl<'a> ServiceView<'a> {
             }
             RrsetKind::Addresses { .. } | RrsetKind::Alias { .. } => {}
         }
-        // With session affinity, a cluster's first address decides the client's cluster, so it must not change.
+        // With session affinity, a client also keeps its address within the cluster, so their order must not change.
         scratch.address_order = match affinity {
             None if scratch.has_several_addresses => AddressOrder::draw(random),
             _ => AddressOrder::UNCHANGED,

@@ -7,8 +7,8 @@ use crate::model::Port;
 
 /// Flags of the ports of one list. The buffers are reused for the next list.
 ///
-/// The ports are sorted instead of comparing each one with all others: a cluster decides how many ports its Service
-/// has, and this work delays the updates of all clusters.
+/// The ports are sorted instead of comparing each one with all others. A pod can be in 1,000 EndpointSlices with 100
+/// ports each, and this work delays the updates of all clusters.
 #[derive(Default)]
 pub(super) struct PortComparison {
     /// [`REPEATED_PORT`] and [`REPEATED_NUMBER`] of each port.

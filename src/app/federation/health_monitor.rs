@@ -124,10 +124,6 @@ fn exclusive_service(key: &ServiceKey, backend: &ClusterBackend) -> Option<Servi
     backend.probe.is_some().then(|| key.clone())
 }
 
-fn cluster_names(config: &Config) -> Vec<Label> {
-    config.clusters.iter().map(|cluster| cluster.name.clone()).collect()
-}
-
 impl HealthMonitor {
     /// `seed` is a new random number for each start.
     pub fn start(config: &Config, health: &HealthConfig, seed: u64) -> HealthMonitor {
@@ -148,7 +144,7 @@ impl HealthMonitor {
         HealthMonitor {
             config: health.clone(),
             prober,
-            tracker: HealthTracker::new(cluster_names(config), own_voter, vote_counter, isolation_hold(health)),
+            tracker: HealthTracker::new(config.cluster_names(), own_voter, vote_counter, isolation_hold(health)),
             reporter,
             endpoints_by_service: HashMap::new(),
             services_by_endpoint: HashMap::new(),
@@ -166,7 +162,7 @@ impl HealthMonitor {
         let Some(vote_counter) = self.tracker.vote_counter() else { return };
         let (voters, needed) = (vote_counter.voters().count(), vote_counter.quorum().removal_threshold());
         if needed > voters {
-            warn!(voters, needed, "too few voters to remove addresses, votes change the order of answers only");
+            warn!(voters, needed, "too few voters to remove addresses, the votes have no effect");
         }
         if let QuorumConfig::Majority(MajorityConfig { own_cluster: None, .. }) = &health.quorum {
             info!("this instance counts votes but does not vote: set health.cluster to its cluster to change that");
@@ -196,7 +192,7 @@ impl HealthMonitor {
             Some(reporter) if reporter.can_continue(config, health, new.as_ref()) => (Some(reporter), false),
             _ => (ReporterHandle::start(config, health, new.as_ref(), seed), true),
         };
-        let (names, own_voter) = (cluster_names(config), own_voter(config, health));
+        let (names, own_voter) = (config.cluster_names(), own_voter(config, health));
         let (tracker, effects) = tracker.reconfigured(names, own_voter, new, isolation_hold(health), is_new_report);
         let mut monitor = HealthMonitor::new(config, health, prober, reporter);
         (monitor.tracker, monitor.isolated, monitor.frozen) = (tracker, isolated, frozen);

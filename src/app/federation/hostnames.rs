@@ -106,7 +106,7 @@ impl HostnameTracker {
         HostnameTracker {
             resolver,
             own_zones: config.zones.iter().map(|zone| zone.name.clone()).collect(),
-            cluster_names: cluster_names(config),
+            cluster_names: config.cluster_names(),
             hostnames: HashMap::new(),
             services: HashMap::new(),
             clusters: HashMap::new(),
@@ -121,7 +121,7 @@ impl HostnameTracker {
     pub fn reconfigure(&mut self, config: &Config, resolver: HostnameResolver) {
         self.resolver = resolver;
         self.own_zones = config.zones.iter().map(|zone| zone.name.clone()).collect();
-        self.cluster_names = cluster_names(config);
+        self.cluster_names = config.cluster_names();
     }
 
     /// Looks up all hostnames again, because other resolvers or zones may lead to other results.
@@ -418,10 +418,6 @@ impl HostnameTracker {
         self.set_due(hostname, Some(now + wait));
         services.into_iter().collect()
     }
-}
-
-fn cluster_names(config: &Config) -> Vec<Label> {
-    config.clusters.iter().map(|cluster| cluster.name.clone()).collect()
 }
 
 /// Replaces the errors of families that the hostname does not have with an empty list of addresses. All other

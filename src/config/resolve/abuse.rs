@@ -1,12 +1,11 @@
 //! Validation and defaults of the sections `cookies` and `rateLimit`, which protect the server and others from forged
 //! queries.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use super::ConfigResolver;
+use super::{ConfigResolver, open_file};
 use crate::config::RateLimitConfig;
 use crate::config::error::ConfigFault;
 use crate::config::raw::{RawCookies, RawRateLimit, RawRateLimitMode};
@@ -24,18 +23,11 @@ const DEFAULT_SLIP: u32 = 2;
 impl ConfigResolver<'_> {
     /// Reads the secrets for DNS cookies. Without a file, the secret is random and stays the same until the process ends.
     pub(super) fn resolve_cookies(&mut self, raw: Option<RawCookies>) -> CookieSecrets {
-        const KEY: &str = "cookies.secretFile";
         let secrets = match raw.and_then(|cookies| cookies.secret_file) {
             None => random_secret().map_err(|fault| self.report_at(None, "cookies", fault)).ok(),
-            Some(raw) => {
-                let problems = self.problems.len();
-                let path = self.readable_file(&raw, KEY, "the file with the cookie secrets");
-                if self.problems.len() > problems {
-                    None
-                } else {
-                    read_secrets(&path).map_err(|fault| self.report(&raw, KEY, fault)).ok()
-                }
-            }
+            Some(raw) => read_secrets(&self.directory.join(&raw.value))
+                .map_err(|fault| self.report(&raw, "cookies.secretFile", fault))
+                .ok(),
         };
         // After a problem, the configuration is discarded.
         secrets.unwrap_or(CookieSecrets { active: CookieSecret([0; 16]), other: None })
@@ -83,9 +75,10 @@ fn random_secret() -> Result<CookieSecrets, ConfigFault> {
 
 /// Reads a file with one secret per line, as NSD and unbound use it. The first one is for new cookies.
 fn read_secrets(path: &Path) -> Result<CookieSecrets, ConfigFault> {
-    let failed = |error| ConfigFault::Path { what: "the file with the cookie secrets", path: path.to_owned(), error };
+    const WHAT: &str = "the file with the cookie secrets";
+    let failed = |error| ConfigFault::Path { what: WHAT, path: path.to_owned(), error };
     let mut text = String::new();
-    File::open(path).and_then(|file| file.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text)).map_err(failed)?;
+    open_file(path, WHAT)?.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text).map_err(failed)?;
     if text.len() as u64 > MAX_SECRET_FILE_SIZE {
         let message = format!("larger than the limit of {MAX_SECRET_FILE_SIZE} bytes");
         return Err(failed(io::Error::new(io::ErrorKind::FileTooLarge, message)));

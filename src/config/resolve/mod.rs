@@ -201,16 +201,9 @@ impl ConfigResolver<'_> {
     /// Returns the path of a file that can be opened. `what` names it in the error.
     fn readable_file(&mut self, raw: &Spanned<String>, key: &str, what: &'static str) -> PathBuf {
         let path = self.directory.join(&raw.value);
-        let fault = match fs::metadata(&path) {
-            // Only regular files are opened: opening a named pipe would block until it has a writer.
-            Ok(metadata) if metadata.is_file() => match File::open(&path) {
-                Ok(_) => return path,
-                Err(error) => ConfigFault::Path { what, path: path.clone(), error },
-            },
-            Ok(_) => ConfigFault::PathKind { what, path: path.clone(), expected: "a regular file" },
-            Err(error) => ConfigFault::Path { what, path: path.clone(), error },
-        };
-        self.report(raw, key, fault);
+        if let Err(fault) = open_file(&path, what) {
+            self.report(raw, key, fault);
+        }
         path
     }
 
@@ -240,6 +233,16 @@ impl ConfigResolver<'_> {
         self.report(raw, key, fault);
         path
     }
+}
+
+/// Opens a regular file. `what` names it in the error.
+fn open_file(path: &Path, what: &'static str) -> Result<File, ConfigFault> {
+    let failed = |error| ConfigFault::Path { what, path: path.to_owned(), error };
+    // Only regular files are opened: opening a named pipe would block until it has a writer.
+    if !fs::metadata(path).map_err(failed)?.is_file() {
+        return Err(ConfigFault::PathKind { what, path: path.to_owned(), expected: "a regular file" });
+    }
+    File::open(path).map_err(failed)
 }
 
 /// Shortens a value for an error message. 80 characters are enough to recognise it.

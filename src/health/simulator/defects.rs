@@ -4,7 +4,7 @@
 use std::thread;
 
 use super::invariants::Violation;
-use super::{DEFECT, FaultPlan, Simulation};
+use super::{FaultPlan, Simulation, with_defect};
 
 /// Deliberate defect, named after the rule that it breaks. The macro `defect!` marks the line that it
 /// changes. The numbers are those of the rules in the simulator's design.
@@ -224,16 +224,16 @@ fn the_simulator_finds_every_defect() {
             loop {
                 let defect = next.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next().copied();
                 let Some(defect) = defect else { return results };
-                DEFECT.set(Some(defect));
                 let repeat = needs_repetition(defect);
                 // A defect may break several rules, but its own one has to be among them.
                 let violation =
                     |seed| check(&FaultPlan::random(seed, 12), repeat).err().map(|(violation, _)| violation);
-                let found = KNOWN_SEEDS.into_iter().chain(1..=MAX_SEED).find_map(|seed| {
-                    let violation = violation(seed).filter(|violation| violation.defect == defect)?;
-                    Some((seed, violation.details))
+                let found = with_defect(defect, || {
+                    KNOWN_SEEDS.into_iter().chain(1..=MAX_SEED).find_map(|seed| {
+                        let violation = violation(seed).filter(|violation| violation.defect == defect)?;
+                        Some((seed, violation.details))
+                    })
                 });
-                DEFECT.set(None);
                 results.push((defect, found));
             }
         };

@@ -173,7 +173,7 @@ impl Invariants {
 
     /// Returns the clusters that may vote Down on an endpoint according to the inputs of `instance`. They
     /// have a live replica that reports Down or did so in the last 6 s.
-    fn down_voters(&self, instance: usize, endpoint: &ProbedEndpoint, now: Moment) -> BTreeSet<usize> {
+    fn down_voters(&self, instance: usize, endpoint: &ProbedEndpoint, time: Millis, now: Moment) -> BTreeSet<usize> {
         let votes_down =
             |report: &ReportContent| report.votes.iter().any(|vote| vote.endpoint == *endpoint && !vote.up);
         let counts = |replica: &ReplicaInput| {
@@ -182,7 +182,10 @@ impl Invariants {
             is_live && replica.reports.iter().any(|(report, until)| is_recent(until) && votes_down(report))
         };
         let replicas = self.inputs[instance].replicas.iter();
-        replicas.filter(|(_, replica)| counts(replica)).map(|((cluster, _), _)| *cluster).collect()
+        let reported = replicas.filter(|(_, replica)| counts(replica)).map(|((cluster, _), _)| *cluster);
+        // Forged reports may contain any vote at any time.
+        let forged = self.forged.iter().filter(|(_, until)| is_recent(**until, MINUTE, time));
+        reported.chain(forged.map(|(cluster, _)| *cluster)).collect()
     }
 
     /// Checks a change of an endpoint's health in one instance.
@@ -238,10 +241,7 @@ impl Invariants {
         {
             return violation(Defect::RemovalByApiLoss, "removed when a heartbeat expired");
         }
-        let mut voters = self.down_voters(instance, endpoint, now);
-        // Forged reports may contain any vote at any time.
-        let forged = self.forged.iter().filter(|(_, until)| is_recent(**until, MINUTE, time));
-        voters.extend(forged.map(|(cluster, _)| *cluster));
+        let voters = self.down_voters(instance, endpoint, time, now);
         let justified = voters.iter().filter(|cluster| self.may_vote_down(**cluster, target, time)).count();
         if justified < 2 {
             let details = format!("clusters {voters:?} vote Down, and probes failed in {justified} of them");
@@ -273,9 +273,7 @@ impl Invariants {
         if tracker.health(endpoint) != Health::Suspect || own_probes.any(|(_, until)| until.is_none()) {
             return Ok(());
         }
-        let mut voters = self.down_voters(instance, endpoint, now);
-        let forged = self.forged.iter().filter(|(_, until)| is_recent(**until, MINUTE, time));
-        voters.extend(forged.map(|(cluster, _)| *cluster));
+        let voters = self.down_voters(instance, endpoint, time, now);
         match voters.len() {
             0 | 1 => violation(Defect::SuspicionByOneVoter, format!("suspect because of the clusters {voters:?}")),
             _ => Ok(()),

@@ -2,7 +2,7 @@
 
 use super::defects::check;
 use super::invariants::Violation;
-use super::{DEFECT, Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, Simulation, label};
+use super::{Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, Simulation, label, with_defect};
 use crate::health::{Health, HealthTracker, ReportLimits, max_tolerated_losses};
 use crate::table::Random;
 
@@ -142,10 +142,8 @@ fn all_losses_are_detected() {
 #[test]
 fn the_simulator_finds_undetected_losses() {
     for defect in [Defect::PartialLossLimited, Defect::DeadEndpointsIsolate, Defect::FailureRateIgnored] {
-        DEFECT.set(Some(defect));
         let violation = |seed| check(&FaultPlan::losses(seed, MONTHS), false).err().map(|(violation, _)| violation);
-        let found = (1..=5).filter_map(violation).find(|violation| violation.defect == defect);
-        DEFECT.set(None);
+        let found = with_defect(defect, || (1..=5).filter_map(violation).find(|violation| violation.defect == defect));
         assert!(found.is_some(), "the simulator did not find {defect:?}");
     }
 }

@@ -54,13 +54,6 @@ impl Simulation {
         Ok(())
     }
 
-    fn stop_instance(&mut self, instance: usize) {
-        let state = &mut self.instances[instance];
-        state.epoch += 1;
-        (state.tick_at, state.write_at) = (None, None);
-        self.invariants.record_crash(instance, self.now);
-    }
-
     fn start_endless_fault(&mut self, fault: InjectedFault) -> Result<(), Violation> {
         self.plan.incidents.push(Incident { month: 0, from: 0, until: Millis::MAX, fault, is_single: false });
         self.start_fault(self.plan.incidents.len() - 1)

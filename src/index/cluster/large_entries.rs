@@ -21,26 +21,12 @@ pub const MAX_SLICES: usize = 1_000;
 /// tests, so that random lists exceed it.
 const LARGE_ENTRY: usize = if cfg!(test) { 64 } else { 32_768 };
 
-/// EndpointSlices of a list that belong to large entries.
-#[derive(Default)]
-pub(super) struct DeferredSlices {
-    /// True while a list is applied.
-    pub is_active: bool,
-    slices: Vec<EndpointSlice>,
-}
-
-impl DeferredSlices {
-    /// Keeps the slice for later if its service has a large entry. Otherwise, returns it.
-    pub fn defer(&mut self, slice: EndpointSlice, entry: Option<&PackedEntry>) -> Option<EndpointSlice> {
-        if self.is_active && entry.is_some_and(|entry| entry.size() > LARGE_ENTRY) {
-            self.slices.push(slice);
-            return None;
-        }
-        Some(slice)
-    }
-}
-
 impl PackedEntry {
+    /// Reports whether the slices of a list are written together for this service.
+    pub(in crate::index) fn is_large(&self) -> bool {
+        self.size() > LARGE_ENTRY
+    }
+
     /// Reports whether the service has the maximum number of slices.
     pub(in crate::index) fn is_full(&self) -> bool {
         // Each slice takes more than one octet.
@@ -51,7 +37,7 @@ impl PackedEntry {
 impl ClusterObjects {
     /// Applies the deferred slices of a list.
     pub(super) fn apply_deferred(&mut self, pending: &mut PendingUpdate) {
-        let mut slices = std::mem::take(&mut pending.deferred).slices;
+        let mut slices = pending.deferred.take().unwrap_or_default();
         sort_paced(&mut slices, |a, b| (&a.namespace, &a.service, &a.name).cmp(&(&b.namespace, &b.service, &b.name)));
         for group in slices.chunk_by_mut(|a, b| (&a.namespace, &a.service) == (&b.namespace, &b.service)) {
             self.apply_group(group, pending);

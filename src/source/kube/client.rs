@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub use self::forward::connect;
 use super::Timing;
 use super::encoding::{EncodedObject, Encoding};
-use super::list::{JsonListDecoder, ListError};
+use super::list::{JsonListDecoder, ListError, ListHead};
 use super::watch::EventError;
 use super::{plugin, protobuf};
 use crate::config;
@@ -408,28 +408,14 @@ impl ApiClient {
     /// collection or of a cluster-scoped kind. The request selects a single name, so the API server reads
     /// only that object, which most likely does not exist.
     pub async fn latest_version(&self, collection: &str) -> Result<String, ApiError> {
-        const SUBJECT: &str = "a resourceVersion";
-        let deadline = Instant::now() + self.timing.request_timeout;
-        let path = format!("{collection}?fieldSelector=metadata.name%3Dno-such-object");
-        let body = self.get(&path, SUBJECT, self.timing.request_timeout).await?.read_all(deadline).await?;
-        let mut decoder = JsonListDecoder::default();
-        decoder.feed(&body, &mut |_| Ok(()))?;
-        Ok(decoder.finish()?.resource_version)
+        let (head, _) = self.list_one(collection, "no-such-object", "a resourceVersion").await?;
+        Ok(head.resource_version)
     }
 
     /// Reports whether an object exists. This needs only the permission to list its kind.
     pub async fn has_object(&self, collection: &str, name: &str) -> Result<bool, ApiError> {
-        const SUBJECT: &str = "an object";
-        let deadline = Instant::now() + self.timing.request_timeout;
-        let path = format!("{collection}?fieldSelector=metadata.name%3D{}", encode_query(name));
-        let body = self.get(&path, SUBJECT, self.timing.request_timeout).await?.read_all(deadline).await?;
-        let (mut decoder, mut exists) = (JsonListDecoder::default(), false);
-        decoder.feed(&body, &mut |_| {
-            exists = true;
-            Ok(())
-        })?;
-        decoder.finish()?;
-        Ok(exists)
+        let (_, object) = self.list_one(collection, name, "an object").await?;
+        Ok(object.is_some())
     }
 
     /// Returns the UID of an object, or `None` if it does not exist. This needs only the permission to list its
@@ -443,18 +429,29 @@ impl ApiClient {
         struct AnyMeta {
             uid: String,
         }
-        const SUBJECT: &str = "the UID of an object";
+        let (_, object) = self.list_one(collection, name, "the UID of an object").await?;
+        let Some(object) = object else { return Ok(None) };
+        let invalid = |error: serde_json::Error| ListError::Object { index: 0, problem: error.to_string() };
+        let object: AnyObject = serde_json::from_slice(&object).map_err(invalid)?;
+        Ok(Some(shorten(&object.metadata.uid)))
+    }
+
+    /// Lists only the object with this name. Returns the head of the list, and the object in JSON if it exists.
+    async fn list_one(
+        &self,
+        collection: &str,
+        name: &str,
+        subject: &'static str,
+    ) -> Result<(ListHead, Option<Vec<u8>>), ApiError> {
         let deadline = Instant::now() + self.timing.request_timeout;
         let path = format!("{collection}?fieldSelector=metadata.name%3D{}", encode_query(name));
-        let body = self.get(&path, SUBJECT, self.timing.request_timeout).await?.read_all(deadline).await?;
-        let (mut decoder, mut uid) = (JsonListDecoder::default(), None);
+        let body = self.get(&path, subject, self.timing.request_timeout).await?.read_all(deadline).await?;
+        let (mut decoder, mut object) = (JsonListDecoder::default(), None);
         decoder.feed(&body, &mut |raw: &[u8]| {
-            let object: AnyObject = serde_json::from_slice(raw).map_err(|error| error.to_string())?;
-            uid = Some(shorten(&object.metadata.uid));
+            object = Some(raw.to_vec());
             Ok(())
         })?;
-        decoder.finish()?;
-        Ok(uid)
+        Ok((decoder.finish()?, object))
     }
 
     /// Returns the UID of the namespace kube-system.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::health::{MAX_KNOWN_REPLICAS, ReportLimits};
 use crate::index::{Object, ObjectKey};
-use crate::model::votes::{ReportContent, VoteReport};
-use crate::source::report_flow::ReportFlow;
+use crate::model::votes::VoteReport;
+use crate::source::report_flow::{ReportFlow, report_size};
 
 /// Maximum size of a changed report in JSON, in bytes, unless its replica is known to be running.
 const MAX_UNSELECTED_REPORT: usize = 64 << 10;
@@ -53,10 +53,7 @@ impl VoteList {
     /// Counts a report. Returns false if it does not fit.
     pub fn add_report(&mut self, report: &Object, is_selected: bool) -> bool {
         let ReportLimits { counted, waiting, .. } = ReportLimits::DEFAULT;
-        let size = match report {
-            Object::Report(report) => report.content.as_ref().map_or(0, ReportContent::size),
-            _ => 0,
-        };
+        let size = report_size(report);
         let (total, limit) =
             if is_selected { (&mut self.selected_size, counted) } else { (&mut self.other_size, waiting) };
         let fits = *total + size <= limit;
@@ -77,7 +74,7 @@ mod tests {
 
     use super::*;
     use crate::model::Label;
-    use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint};
+    use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, ReportContent};
 
     #[test]
     fn reports_without_a_running_replica_leave_space_for_the_others() {

@@ -262,10 +262,14 @@ impl<'a> ServiceView<'a> {
                         _ => self.cluster_label(candidate.cluster),
                     };
                     target_written = true;
+                    // The host names of a load balancer share the cluster's weight, so that more of them do not get
+                    // more traffic.
+                    let names = candidate.aliases.map_or(1, |end| self.entry.aliases(end).count().max(1)) as u16;
+                    let weight = (candidate.weight.max(1) * scale / names).max(1);
                     let mut emit = |host, port: &PortEntry<'_>| {
                         let priority = priority + u16::from(penalty);
-                        let numbers = [priority, candidate.weight.max(1) * scale, port.number];
-                        let mut emit = |alias, numbers| {
+                        let numbers = [priority, weight, port.number];
+                        let mut emit = |alias| {
                             if let Some(sample) = &mut sample {
                                 if sample.is_complete(priority) {
                                     return false;
@@ -277,16 +281,9 @@ impl<'a> ServiceView<'a> {
                             visit(&SrvTarget { candidate, name: TargetName { host, cluster, alias }, numbers })
                         };
                         match candidate.aliases {
-                            None => emit(None, numbers),
-                            // The alias itself is the target, because a target must not be an alias (RFC 2782). The
-                            // aliases share the cluster's weight, so that more of them do not get more traffic.
-                            Some(end) => {
-                                let aliases = self.entry.aliases(end);
-                                let [priority, weight, port] = numbers;
-                                let count = aliases.clone().count().max(1) as u16;
-                                let numbers = [priority, (weight / count).max(1), port];
-                                { aliases }.all(|alias| emit(Some(alias), numbers))
-                            }
+                            None => emit(None),
+                            // The alias itself is the target, because a target must not be an alias (RFC 2782).
+                            Some(end) => self.entry.aliases(end).all(|alias| emit(Some(alias))),
                         }
                     };
                     let continues = match (candidate.pods, &requested) {
