@@ -25,16 +25,15 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use signpost::config::AnswerMode;
-use signpost::load::Shedding;
-use signpost::location::GeoLocation;
-use signpost::metrics::Metrics;
-use signpost::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};
-use signpost::net::udp::{self, AnswerHandler, Batch, Handler, WaitMode};
-use signpost::table::{GeoMap, Random, RuntimeOverrides};
-use signpost::wire::MAX_UDP_PAYLOAD;
-
 use queries::{CLUSTERS, Mix, SERVICES, ZONE};
+use signpost::metrics::Metrics;
+use signpost::net::udp::{self, AnswerHandler, Batch, Handler, WaitMode};
+use signpost_core::load::Shedding;
+use signpost_core::location::GeoLocation;
+use signpost_core::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};
+use signpost_core::settings::AnswerMode;
+use signpost_core::table::{GeoMap, Random, RuntimeOverrides};
+use signpost_core::wire::MAX_UDP_PAYLOAD;
 use support::{TestServer, cluster, config, key, load_balancer, zone};
 
 /// Queries that a worker receives with one system call.
@@ -97,7 +96,8 @@ fn start_server(scenario: Scenario) -> TestServer {
     let clusters =
         (0..CLUSTERS).map(|n| cluster(&format!("cluster-{n}"), client_networks::REGIONS[n as usize])).collect();
     let mut config = config(clusters);
-    config.zones[0] = signpost::config::ZoneConfig { external_mode: AnswerMode::Ordered, ttl: 180, ..zone(ZONE) };
+    config.zones[0] =
+        signpost_core::settings::ZoneConfig { external_mode: AnswerMode::Ordered, ttl: 180, ..zone(ZONE) };
     let mut server =
         TestServer::new(config, "@ SOA ns1 hostmaster 1 3600 600 86400 180\n@ NS ns1\nns1 A 127.0.0.1\n").synced();
     if scenario.locations {

@@ -36,26 +36,25 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use signpost::answer::{Client, Responder, ResponseAction, Transport};
+use large_federation::LargeFederation;
+use query_load::{LoadResult, Plan, QuerySource};
 use signpost::app::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES};
-use signpost::config::{ClusterSource, Listener};
-use signpost::index::{Object, ObjectKind, Update};
-use signpost::memory;
 use signpost::metrics::Metrics;
-use signpost::model::{ClusterId, Load, LoadReport, View, ViewRule};
 use signpost::net::connections::Connections;
 use signpost::net::{self, udp};
-use signpost::pacing::yield_if_due;
 use signpost::source::{SharedClusterId, SourceMessage};
-use signpost::table::{Publisher, Random, TableReader};
-use signpost::zonefile;
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::index::{Object, ObjectKind, Update};
+use signpost_core::memory;
+use signpost_core::model::{ClusterId, Load, LoadReport, View, ViewRule};
+use signpost_core::pacing::yield_if_due;
+use signpost_core::settings::{ClusterSource, Listener};
+use signpost_core::table::{Publisher, Random, TableReader};
+use signpost_core::zonefile;
+use support::{ZONE, ZONE_FILE};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-
-use large_federation::LargeFederation;
-use query_load::{LoadResult, Plan, QuerySource};
-use support::{ZONE, ZONE_FILE};
 use usage::percentile;
 
 /// Index of the lost cluster.
@@ -127,6 +126,7 @@ impl Options {
 }
 
 fn main() -> ExitCode {
+    signpost::pacing::enable();
     options::run("cluster_loss", HELP, || bench(&Options::read(std::env::args().skip(1))?))
 }
 
@@ -264,7 +264,7 @@ impl TestDaemon {
         let clusters = (0..federation.clusters).map(|i| {
             let source = ClusterSource::Kubeconfig { file: "kubeconfig".into(), context: None };
             let cluster = support::cluster(&format!("cluster-{i}"), &format!("region-{i}"));
-            signpost::config::ClusterConfig { source, ..cluster }
+            signpost_core::settings::ClusterConfig { source, ..cluster }
         });
         let mut config = support::config(clusters.collect());
         config.listeners.truncate(1);

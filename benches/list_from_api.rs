@@ -28,22 +28,21 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::cluster::{self, Cluster, Controllers, User, testbed_directory};
+use common::process::{Process, ProcessOptions};
+use common::signpost::{MemberSource, Ports, Setup, Signpost, ZONE};
+use common::{free_port, loopback};
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
-use signpost::index::ObjectKind;
 use signpost::source::kube::Timing;
 use signpost::source::kube::encoding::Encoding;
 use signpost::source::protobuf::{self, FieldSpan, Fields, ProtobufError};
+use signpost_core::index::ObjectKind;
 use tempfile::TempDir;
-
-use common::cluster::{self, Cluster, Controllers, User, testbed_directory};
-use common::process::{Process, ProcessOptions};
-use common::signpost::{MemberSource, Ports, Setup, Signpost, ZONE};
-use common::{free_port, loopback};
 
 /// Default number of services.
 const SERVICES: u32 = 100_000;

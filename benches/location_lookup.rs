@@ -6,8 +6,7 @@
 //! table shows nanoseconds per lookup. A UDP worker has 32 lookups in progress at the same time, so the last
 //! two columns are relevant for queries.
 
-#[path = "../tests/support/mmdb.rs"]
-mod mmdb;
+use signpost_core::location::mmdb_writer as mmdb;
 #[path = "../tests/support/mod.rs"]
 mod support;
 
@@ -18,10 +17,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use signpost::location::{GeoLocation, NetworkInfo, PrefixMap, read_database};
-use signpost::memory::prefetch;
-use signpost::model::View;
-use signpost::table::{ClientAddress, ClientContext, GeoMap, Random, TableReader};
+use signpost_core::location::{GeoLocation, NetworkInfo, PrefixMap, read_database};
+use signpost_core::memory::prefetch;
+use signpost_core::model::View;
+use signpost_core::table::{ClientAddress, ClientContext, GeoMap, Random, TableReader};
 use support::TestServer;
 
 const NETWORKS: usize = 500_000;

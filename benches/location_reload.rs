@@ -37,13 +37,12 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use signpost::net::udp;
-use signpost::table::Random;
-
 use common::process::{Process, ProcessOptions};
 use common::{free_port, loopback, try_wait_for};
 use queries::{CLUSTERS, Mix, write_burst};
 use query_load::{LoadResult, Plan, QuerySource};
+use signpost::net::udp;
+use signpost_core::table::Random;
 use usage::percentile;
 
 const NETWORKS: u32 = 500_000;

@@ -10,6 +10,8 @@
 //! counted. The last column divides the largest by the smallest size. It is 1 for costs per service that do
 //! not depend on the size.
 
+#![allow(unsafe_code, reason = "calls the C library")]
+
 #[path = "support/large_federation.rs"]
 mod large_federation;
 #[path = "../tests/support/mod.rs"]
@@ -26,12 +28,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use large_federation::LargeFederation;
-use signpost::answer::{AnswerOutcome, Client, RcodeClass, Responder, ResponseAction, Transport};
-use signpost::index::{Index, IndexChanges, Object, ObjectKey, ObjectKind, SlicePolicy, Update};
-use signpost::memory;
-use signpost::model::{ClusterId, Moment, ServiceKey, View, ViewRule};
-use signpost::table::{Publisher, Random, TableReader};
-use signpost::zonefile;
+use signpost_core::answer::{AnswerOutcome, Client, RcodeClass, Responder, ResponseAction, Transport};
+use signpost_core::index::{Index, IndexChanges, Object, ObjectKey, ObjectKind, SlicePolicy, Update};
+use signpost_core::memory;
+use signpost_core::model::{ClusterId, Moment, ServiceKey, View, ViewRule};
+use signpost_core::table::{Publisher, Random, TableReader};
+use signpost_core::zonefile;
 use support::{ZONE, ZONE_FILE};
 
 /// Default numbers of services.
@@ -89,6 +91,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
+    signpost::pacing::enable();
     let outcome = options().and_then(|options| match options.is_child {
         true => measure(&options),
         false => bench(&options),

@@ -16,9 +16,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use large_federation::LargeFederation;
-use signpost::index::{Index, ObjectKind, SlicePolicy};
-use signpost::model::{ClusterId, Moment};
 use signpost::snapshot::{self, ClusterSnapshot, SnapshotDraft};
+use signpost_core::index::{Index, ObjectKind, SlicePolicy};
+use signpost_core::model::{ClusterId, Moment};
 
 const QUICK: [u32; 2] = [1_000, 20_000];
 const FULL: [u32; 3] = [1_000, 20_000, 200_000];

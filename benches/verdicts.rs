@@ -21,11 +21,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use query_load::{Plan, QuerySource};
-use signpost::health::Health;
 use signpost::metrics::Metrics;
-use signpost::model::{ClusterBackend, FederatedService, View, ViewRule};
 use signpost::net::udp;
-use signpost::table::{Publisher, Random, RuntimeOverrides};
+use signpost_core::health::Health;
+use signpost_core::model::{ClusterBackend, FederatedService, View, ViewRule};
+use signpost_core::table::{Publisher, Random, RuntimeOverrides};
 use support::test_query::TestQuery;
 use support::{ZONE_FILE, cluster, config, cpu_time, key, load_balancer};
 
@@ -39,6 +39,7 @@ const VERDICTS_PER_SECOND: [u32; 3] = [0, 1_000, 10_000];
 const RESPONDER_THREAD: &str = "responder";
 
 fn main() -> ExitCode {
+    signpost::pacing::enable();
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let (rounds, time) = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => (5, Duration::from_secs(4)),

@@ -230,17 +230,17 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
+    use signpost_core::settings::{Config, ZoneConfig};
+    use signpost_core::table::Publisher;
+    use signpost_core::zonefile::ZoneData;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::sync::watch;
 
     use super::*;
-    use crate::config::{Config, ZoneConfig};
     use crate::dump::ServiceCatalog;
     use crate::explain::ServiceDetails;
     use crate::status::ClusterDirectives;
-    use crate::table::Publisher;
-    use crate::zonefile::ZoneData;
 
     /// Longer than any step takes, even on a loaded machine.
     const DEADLINE: Duration = Duration::from_secs(30);

@@ -19,7 +19,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use federation::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES, hostname_resolver, new_index};
+use federation::{FederationMetrics, HostnameResolver};
+use location_files::LocationFilesWatcher;
+pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
+pub use offline::Offline;
+use registered_clusters::{restore_registrations, store_registrations};
 use sd_notify::NotifyState;
+use signpost_core::answer::Transport;
+use signpost_core::memory;
+use signpost_core::model::{ClusterId, Label, View, ViewRule};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Limits, Listener, QueryLogConfig};
+use signpost_core::table::{GeoMap, Publisher, TableReader};
+use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
+use snapshot_writer::{SnapshotTask, restore_snapshots};
+use source_threads::SourceThreads;
+use successor::{Predecessor, Program, Successor};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
@@ -27,13 +42,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::admin::{self, AdminLimits, AdminState, AllowedHosts, Readiness, ServerEnd};
-use crate::answer::Transport;
-use crate::config::{ClusterConfig, ClusterSource, Config, ConfigErrors, Limits, Listener, QueryLogConfig};
+use crate::config::ConfigErrors;
 use crate::dump::Dumper;
 use crate::explain::Explainer;
-use crate::memory;
 use crate::metrics::{Metrics, ReloadResult};
-use crate::model::{ClusterId, Label, View, ViewRule};
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::{self, BindError, BoundListener, RunningListener, TaskExit};
@@ -45,18 +57,6 @@ use crate::source::places::DiscoveredPlaces;
 use crate::source::registration::SecretError;
 use crate::source::registrations::Registrations;
 use crate::source::{self, Feed, SourceMessage};
-use crate::table::{GeoMap, Publisher, TableReader};
-use crate::zonefile::{self, ZoneData, ZoneFileError};
-
-pub use federation::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES, hostname_resolver, new_index};
-use federation::{FederationMetrics, HostnameResolver};
-use location_files::LocationFilesWatcher;
-pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
-pub use offline::Offline;
-use registered_clusters::{restore_registrations, store_registrations};
-use snapshot_writer::{SnapshotTask, restore_snapshots};
-use source_threads::SourceThreads;
-use successor::{Predecessor, Program, Successor};
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
@@ -120,13 +120,13 @@ impl LoadedConfig {
     /// Loads the configuration. `complete` adds what the file does not contain: discovered locations and
     /// registered clusters.
     fn load_with(path: &Path, complete: impl FnOnce(&mut Config)) -> Result<LoadedConfig, AppError> {
-        let mut config = Config::load(path).map_err(AppError::Config)?;
+        let mut config = crate::config::load(path).map_err(AppError::Config)?;
         complete(&mut config);
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
         let sources = sources.chain(config.cluster_secrets.iter().map(|secrets| &secrets.source));
         config.kubeconfig_digests = digest_kubeconfigs(sources);
         let zones: Result<Vec<ZoneData>, ZoneFileError> =
-            config.zones.iter().map(|zone| zonefile::load(&zone.file, &zone.name)).collect();
+            config.zones.iter().map(|zone| crate::config::load_zone(&zone.file, &zone.name)).collect();
         let zones = zones.map_err(AppError::ZoneFile)?;
         if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
             return Err(AppError::Delegation(problem.to_string()));
@@ -153,6 +153,7 @@ impl LoadedConfig {
 /// this process is the successor of another one.
 pub fn serve(path: PathBuf, take_over: bool) -> Result<(), AppError> {
     memory::coalesce_freed_memory();
+    crate::pacing::enable();
     let program = Program::current().ok();
     let predecessor = if take_over { Some(Predecessor::take_over().map_err(AppError::TakeOver)?) } else { None };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(AppError::Runtime)?;

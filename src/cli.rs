@@ -15,13 +15,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
+use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
 use ipnet::IpNet;
 use tracing_subscriber::EnvFilter;
 
 use crate::app;
 use crate::dump::DumpRequest;
 use crate::explain::ExplainRequest;
-use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
 
 /// Exit code for a failed command or a check that found problems.
 const EXIT_FAILURE: u8 = 1;

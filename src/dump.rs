@@ -14,15 +14,15 @@ use futures::stream::{self, Stream, StreamExt};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_admin::compute;
+use signpost_core::model::{FederatedService, Label, ServiceKey};
+use signpost_core::names::Name;
+use signpost_core::settings::{Config, Schema};
+use signpost_core::table::TableReader;
+use signpost_core::wire::rtype;
+use signpost_core::zonefile::{RrSet, ZoneData};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::config::{Config, Schema};
 use crate::explain::{self, ExplainError, ParsedAnswer, TableClient};
-use crate::model::{FederatedService, Label, ServiceKey};
-use crate::names::Name;
-use crate::table::TableReader;
-use crate::wire::rtype;
-use crate::zonefile::{RrSet, ZoneData};
 
 /// Record of a private type (RFC 6895 section 3.1) without data. It keeps a name without other records in
 /// existence, so that a server that loads the file answers NODATA and not NXDOMAIN.

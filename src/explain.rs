@@ -6,8 +6,6 @@
 
 mod text;
 
-pub use text::{age, columns};
-
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
@@ -22,13 +20,13 @@ use hickory_proto::rr::{Name as QueryName, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-
-use crate::answer::{Client, Responder, ResponseAction, Transport};
-use crate::config::{Config, Schema};
-use crate::model::{ClusterId, Label, ListenerPolicy, Obstacle, ServiceKey, View, ViewRule};
-use crate::ranking::Tier;
-use crate::table::{CandidateExplanation, ClientAddress, ServiceExplanation, TableReader};
-use crate::wire;
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{ClusterId, Label, ListenerPolicy, Obstacle, ServiceKey, View, ViewRule};
+use signpost_core::ranking::Tier;
+use signpost_core::settings::{Config, Schema};
+use signpost_core::table::{CandidateExplanation, ClientAddress, ServiceExplanation, TableReader};
+use signpost_core::wire;
+pub use text::{age, columns};
 
 /// Query to explain, and the client that sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -933,7 +931,7 @@ fn tier_name(tier: Tier) -> Option<&'static str> {
 /// Returns the distance between two regions in kilometres.
 fn distance_km(config: &Config, from: &str, to: &str) -> Option<u32> {
     let location = &config.location;
-    let region = |name: &str| crate::model::Region(name.into());
+    let region = |name: &str| signpost_core::model::Region(name.into());
     let pair = if from < to { (region(from), region(to)) } else { (region(to), region(from)) };
     let coordinates = |name: &str| location.coordinates(&region(name));
     let configured = location.distances.get(&pair).copied();

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use signpost_core::model::Label;
+use signpost_core::settings::{ClusterSource, KubeconfigDigests, MAX_CLUSTERS, Registration};
 use signpost_federation::controller::Settings;
 use signpost_federation::runtime::{self, Member, Plan, ProcessSettings, RunError};
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,8 +17,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::config::{ClusterSource, ConfigErrors, FederateConfig, KubeconfigDigests, MAX_CLUSTERS, Registration};
-use crate::model::Label;
+use crate::config::{ConfigErrors, FederateConfig};
 use crate::source::kube::client::{ApiError, connect};
 use crate::source::kube::credentials::digest_kubeconfigs;
 use crate::source::kube::{SourceError, kill_plugins, secrets};
@@ -267,8 +268,9 @@ fn default_identity() -> Result<String, FederateError> {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::settings::Credentials;
+
     use super::*;
-    use crate::config::Credentials;
 
     const KUBECONFIG: &str = "{current-context: x, contexts: [{name: x, context: {cluster: c}}, {name: y, context: \
                               {cluster: c}}], clusters: [{name: c, cluster: {server: 'https://192.0.2.1'}}]}";

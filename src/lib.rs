@@ -53,7 +53,6 @@
 //! 6. Only `net/udp.rs`, `table/map.rs`, `table/arena.rs` and `memory.rs` contain `unsafe`.
 
 pub mod admin;
-pub mod answer;
 pub mod app;
 pub mod atomic_file;
 pub mod cli;
@@ -61,22 +60,11 @@ pub mod config;
 pub mod dump;
 pub mod explain;
 pub mod federate;
-pub mod health;
-pub mod index;
-pub mod load;
-pub mod location;
-pub mod memory;
 pub mod metrics;
-pub mod model;
-pub mod names;
 pub mod net;
 pub mod overview;
 pub mod pacing;
 pub mod query_log;
-pub mod ranking;
 pub mod snapshot;
 pub mod source;
 pub mod status;
-pub mod table;
-pub mod wire;
-pub mod zonefile;

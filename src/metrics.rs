@@ -12,13 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub use histogram::Histogram;
+use histogram::HistogramFamily;
 use prometheus::{
     Counter, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
-
-use crate::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
-pub use histogram::Histogram;
-use histogram::HistogramFamily;
+use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 
 /// Metrics of this process.
 pub struct Metrics {

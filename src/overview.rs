@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::model::ServiceKey;
+use signpost_core::model::ServiceKey;
 
 /// Services per request to the publisher, which answers other requests in between.
 const SERVICES_PER_REQUEST: usize = 256;
@@ -338,8 +337,9 @@ impl ChangeLog {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::model::Label;
+
     use super::*;
-    use crate::model::Label;
 
     fn key(n: usize) -> ServiceKey {
         let label = |text: &str| Label::parse(text).unwrap();

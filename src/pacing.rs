@@ -1,8 +1,8 @@
 //! Cooperative pacing: long-running work yields its core to the threads that answer queries.
 //!
 //! The kernel runs a busy thread until its time slice ends, which takes milliseconds. A worker that a query
-//! wakes on the same core waits for that long. Long-running work therefore calls [`yield_if_due`] regularly
-//! and yields the core after each [`QUANTUM`].
+//! wakes on the same core waits for that long. Long-running work therefore calls
+//! [`signpost_core::pacing::yield_if_due`] regularly, which yields the core after each [`QUANTUM`].
 //!
 //! A lower thread priority would have the same effect, but a flood of queries would then stop updates
 //! completely. Here, work that waited long for the core runs for the same time before it yields again. It
@@ -12,7 +12,6 @@
 //! lengthen each other's turns without end.
 
 use std::cell::Cell;
-use std::cmp;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,8 +21,6 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Maximum time that a thread works between two yields of the core, and so the maximum delay of a query.
 const QUANTUM: Duration = Duration::from_micros(50);
-/// Comparisons or lookups between two readings of the clock; they take a few microseconds.
-const STEPS_PER_CHECK: u32 = 128;
 /// A wait of at least this long means that a worker is busy: the next turn lasts as long as the wait.
 const CONTENDED_WAIT: Duration = Duration::from_micros(250);
 /// A thread that has not called for this long starts a new work period and is not interrupted immediately.
@@ -47,9 +44,13 @@ thread_local! {
 /// CPU time of all paced threads in nanoseconds, by core number modulo 64.
 static PACED_TIME: [AtomicU64; 64] = [const { AtomicU64::new(0) }; 64];
 
-/// Yields the core if this thread has worked for a [`QUANTUM`]. Call it every few microseconds on threads
-/// that do not answer queries. It reads the clock once.
-pub fn yield_if_due() {
+/// Makes all long-running work of this process yield its core.
+pub fn enable() {
+    signpost_core::pacing::set_pacer(yield_if_due);
+}
+
+/// Yields the core if this thread has worked for a [`QUANTUM`]. It reads the clock once.
+fn yield_if_due() {
     let now = Instant::now();
     let period = continue_period(WORK_PERIOD.get(), now);
     if now < period.next {
@@ -64,43 +65,6 @@ pub fn yield_if_due() {
     let then = Instant::now();
     let others = Duration::from_nanos(paced_time.load(Ordering::Relaxed).wrapping_sub(before));
     WORK_PERIOD.set(Some(WorkPeriod { last: then, next: then + next_turn(then - now, others) }));
-}
-
-/// Returns an iterator over the same items that regularly yields the core to other threads.
-pub fn paced<I: IntoIterator>(items: I) -> impl Iterator<Item = I::Item> {
-    let mut steps = StepCounter::default();
-    items.into_iter().inspect(move |_| steps.take())
-}
-
-/// Sorts like `sort_unstable_by`, and regularly yields the core to other threads.
-pub fn sort_paced<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> cmp::Ordering) {
-    let mut steps = StepCounter::default();
-    items.sort_unstable_by(|one, other| {
-        steps.take();
-        order(one, other)
-    });
-}
-
-/// Removes duplicates like `dedup`, and regularly yields the core to other threads.
-pub fn dedup_paced<T: PartialEq>(items: &mut Vec<T>) {
-    let mut steps = StepCounter::default();
-    items.dedup_by(|one, other| {
-        steps.take();
-        one == other
-    });
-}
-
-/// Counts steps that are too short to read the clock after each one.
-#[derive(Default)]
-struct StepCounter(u32);
-
-impl StepCounter {
-    fn take(&mut self) {
-        self.0 = self.0.wrapping_add(1);
-        if self.0.is_multiple_of(STEPS_PER_CHECK) {
-            yield_if_due();
-        }
-    }
 }
 
 /// Returns the CPU time of this thread.
@@ -144,20 +108,6 @@ mod tests {
             let [away, others, turn] = [away, others, turn].map(Duration::from_micros);
             assert_eq!(next_turn(away, others), turn, "{away:?}, {others:?}");
         }
-    }
-
-    #[test]
-    fn pacing_does_not_change_results() {
-        // Long enough to read the clock several times.
-        let items: Vec<u32> = (0..5 * STEPS_PER_CHECK).map(|n| n.wrapping_mul(0x9e37_79b1)).collect();
-        assert_eq!(paced(&items).copied().collect::<Vec<_>>(), items);
-        let (mut sorted, mut paced_sorted) = (items.clone(), items);
-        sorted.sort();
-        sort_paced(&mut paced_sorted, Ord::cmp);
-        assert_eq!(paced_sorted, sorted);
-        let mut thirds: Vec<u32> = (0..5 * STEPS_PER_CHECK).map(|n| n / 3).collect();
-        dedup_paced(&mut thirds);
-        assert_eq!(thirds, (0..(5 * STEPS_PER_CHECK).div_ceil(3)).collect::<Vec<_>>());
     }
 
     #[test]

@@ -12,11 +12,11 @@ use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
 use hickory_proto::op::Message;
+use signpost_core::answer::{AnswerOutcome, Transport};
+use signpost_core::settings::QueryLogConfig;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::answer::{AnswerOutcome, Transport};
-use crate::config::QueryLogConfig;
 use crate::metrics::{LabelSet, Metrics, QueryLogResult};
 
 /// Maximum number of sampled queries that wait to be logged.
@@ -231,8 +231,9 @@ fn question(message: &[u8]) -> (String, String) {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::answer::{RcodeClass, ViewClass};
+
     use super::*;
-    use crate::answer::{RcodeClass, ViewClass};
 
     const CONFIG: QueryLogConfig = QueryLogConfig { one_in: 1, per_second: 100 };
 

@@ -29,13 +29,13 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
+use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
+use signpost_core::model::directive::Directive;
+use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::{EndpointSlice, Label, Service, ServiceExport, ServiceImport, ServiceKey};
+use signpost_core::settings::{ClusterConfig, ClusterSource, ExportRule, Namespaces};
 
 use crate::atomic_file::{self, FileReplacement};
-use crate::config::{ClusterConfig, ClusterSource, ExportRule, Namespaces};
-use crate::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
-use crate::model::directive::Directive;
-use crate::model::probe_spec::ProbeSpec;
-use crate::model::{EndpointSlice, Label, Service, ServiceExport, ServiceImport, ServiceKey};
 use crate::source::status::SyncPoint;
 
 /// Format of the snapshots that this version writes, and the only one that it reads.
@@ -230,7 +230,7 @@ pub fn write_import(out: &mut Vec<u8>, import: ServiceImport) {
     push_line(out, &SnapshotLine { import: Some(import), ..SnapshotLine::default() });
 }
 
-/// Appends a directive. `namespace_uid` is [`DirectiveNamespace::uid`](crate::model::directive::DirectiveNamespace).
+/// Appends a directive. `namespace_uid` is [`DirectiveNamespace::uid`](signpost_core::model::directive::DirectiveNamespace).
 pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive, namespace_uid: Option<&str>) {
     let (directive, key, namespace_uid) = (Some(directive), Some(key), namespace_uid.map(str::to_owned));
     push_line(out, &SnapshotLine { directive, key, namespace_uid, ..SnapshotLine::default() });

@@ -5,11 +5,11 @@ mod support;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use signpost::answer::{AnswerOutcome, Client, RcodeClass, ResponseAction, Transport};
-use signpost::config::{Config, RateLimitConfig};
 use signpost::metrics::{Metrics, UdpCounters};
-use signpost::model::{View, ViewRule};
 use signpost::net::rate_limit::RateLimiter;
+use signpost_core::answer::{AnswerOutcome, Client, RcodeClass, ResponseAction, Transport};
+use signpost_core::model::{View, ViewRule};
+use signpost_core::settings::{Config, RateLimitConfig};
 use support::small_federation::{C0, EXTERNAL, headless, parse_query, three_clusters};
 use support::test_query::TestQuery;
 use support::*;

@@ -1,5 +1,7 @@
 //! Answering queries allocates no memory. A global allocator counts all allocations of the answering thread.
 
+#![allow(unsafe_code, reason = "replaces the allocator")]
+
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -11,16 +13,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use signpost::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
-use signpost::config::{PlaceList, RateLimitConfig};
-use signpost::health::Health;
-use signpost::load::Shedding;
 use signpost::metrics::Metrics;
-use signpost::model::{ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
 use signpost::net::proxy_protocol::Proxies;
 use signpost::net::udp;
-use signpost::table::{RuntimeOverrides, TableReader};
-use signpost::wire::LOCAL_PROXY_HEADER;
+use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
+use signpost_core::health::Health;
+use signpost_core::load::Shedding;
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
+use signpost_core::settings::{PlaceList, RateLimitConfig};
+use signpost_core::table::{RuntimeOverrides, TableReader};
+use signpost_core::wire::LOCAL_PROXY_HEADER;
 use support::small_federation::{headless, parse_query};
 use support::test_query::TestQuery;
 use support::*;
@@ -77,11 +79,11 @@ fn test_server() -> TestServer {
     };
     config.location.places =
         vec![inline_places("r1", &["127.0.0.0/8"]), inline_places("r2", &["203.0.113.0/24", "2001:db8::/48"])];
-    config.zones[0].families = signpost::config::FamilyRule::Any;
+    config.zones[0].families = signpost_core::settings::FamilyRule::Any;
     config.explain_to = vec!["127.0.0.0/8".parse().expect("a CIDR")];
     // The loopback addresses of the test have no limit, but all responses are counted.
     config.rate_limit = Some(RateLimitConfig { responses_per_second: 1, slip: 1, log_only: false, exempt: vec![] });
-    config.clusters[19].namespaces = signpost::config::Namespaces::Only(vec![label("late")]);
+    config.clusters[19].namespaces = signpost_core::settings::Namespaces::Only(vec![label("late")]);
     let static_data = "www CNAME svc.ns\nold DNAME ns\n*.w TXT wild\nsub NS ns.sub\nns.sub A 192.0.2.7\n";
     let mut server = TestServer::new(config, &format!("{ZONE_FILE}{static_data}"));
     for i in 0..19 {
@@ -103,7 +105,7 @@ fn test_server() -> TestServer {
     server
 }
 
-fn backends(n: u8) -> Vec<signpost::model::ClusterBackend> {
+fn backends(n: u8) -> Vec<signpost_core::model::ClusterBackend> {
     let ingress = |c: u16| [format!("104.1.{c}.{n}"), format!("2600::{c}:{n}")];
     (0..3).map(|c| load_balancer(c, "10.0.0.1", &ingress(c).each_ref().map(String::as_str))).collect()
 }

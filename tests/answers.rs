@@ -4,10 +4,10 @@ mod support;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
-use signpost::answer::{Client, Responder, ResponseAction, Transport};
-use signpost::config::{Config, LocationConfig, PlaceList};
-use signpost::model::{AvailabilityZone, ClusterId, ListenerPolicy, Region, View, ViewRule};
-use signpost::table::GeoMap;
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{AvailabilityZone, ClusterId, ListenerPolicy, Region, View, ViewRule};
+use signpost_core::settings::{Config, LocationConfig, PlaceList};
+use signpost_core::table::GeoMap;
 use support::small_federation::parse_query;
 use support::*;
 

@@ -24,19 +24,19 @@ use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use serde::Deserialize;
-use signpost::answer::{Client, Responder, ResponseAction, Transport};
 use signpost::app::{LoadedConfig, location_lookup, new_index};
-use signpost::config::{self, ClusterSource, Config};
 use signpost::explain::{self, explain};
-use signpost::health::Health;
-use signpost::index::{Index, Object, ObjectKind, Update};
-use signpost::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
-use signpost::model::{ClusterId, Moment, View, ViewRule};
 use signpost::source::convert::{self, Converted};
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
 use signpost::source::{Feed, SharedClusterId, kinds, kube, manifests, raw};
-use signpost::table::{Publisher, RuntimeOverrides, TableReader};
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::health::Health;
+use signpost_core::index::{Index, Object, ObjectKind, Update};
+use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
+use signpost_core::model::{ClusterId, Moment, View, ViewRule};
+use signpost_core::settings::{self, ClusterSource, Config};
+use signpost_core::table::{Publisher, RuntimeOverrides, TableReader};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -406,7 +406,7 @@ impl ApiServer {
             .collect();
         let file = self.cluster.kubeconfig();
         let source = ClusterSource::Kubeconfig { file, context: None };
-        let cluster = Arc::new(config::ClusterConfig { source, ..config.cluster(id).clone() });
+        let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
         self.runtime.block_on(async {
             let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
             etcd.put(&entries).await.expect("etcd stores the objects");
@@ -420,7 +420,7 @@ impl ApiServer {
 }
 
 /// Returns the objects in the first list of each kind.
-async fn read_first_lists(cluster: Arc<config::ClusterConfig>, config: &Config) -> Vec<Object> {
+async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
     let (sender, mut updates) = mpsc::channel(1);
     let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
     let mut missing = kinds(&cluster);

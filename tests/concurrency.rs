@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use signpost::answer::{Client, Responder, ResponseAction, Transport};
-use signpost::model::{ClusterBackend, ClusterId, FederatedService, View, ViewRule};
-use signpost::table::{Publisher, TableReader};
-use signpost::zonefile;
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, View, ViewRule};
+use signpost_core::table::{Publisher, TableReader};
+use signpost_core::zonefile;
 use support::small_federation::parse_query;
 use support::test_query::TestQuery;
 use support::*;

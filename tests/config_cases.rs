@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use signpost::config::{
+use signpost_core::location::Coordinates;
+use signpost_core::model::{AvailabilityZone, ClusterId, Label, Region, ServiceKey, View, ViewRule};
+use signpost_core::settings::{
     AnswerMode, ClusterSecrets, ClusterSource, Config, Database, ExportRule, FamilyRule, HostnameMode, IngressRanges,
     Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig, ZoneConfig,
 };
-use signpost::location::Coordinates;
-use signpost::model::{AvailabilityZone, ClusterId, Label, Region, ServiceKey, View, ViewRule};
 
 /// Temporary directory with the files that the cases refer to: a zone file, manifests and a kubeconfig.
 struct ConfigDirectory(tempfile::TempDir);
@@ -41,7 +41,7 @@ impl ConfigDirectory {
     fn load(&self, bytes: &[u8]) -> String {
         let path = self.0.path().join("c.yaml");
         fs::write(&path, bytes).expect("a new file");
-        match Config::load(&path) {
+        match signpost::config::load(&path) {
             Ok(_) => "ok".to_owned(),
             Err(errors) => {
                 let path = self.0.path().to_str().expect("a UTF-8 path");
@@ -54,7 +54,7 @@ impl ConfigDirectory {
     fn config(&self, text: &str) -> Config {
         let path = self.0.path().join("c.yaml");
         fs::write(&path, text).expect("a new file");
-        Config::load(&path).unwrap_or_else(|errors| panic!("{errors}"))
+        signpost::config::load(&path).unwrap_or_else(|errors| panic!("{errors}"))
     }
 }
 
@@ -119,7 +119,7 @@ fn unreadable_files_are_errors() {
     let directory = ConfigDirectory::new();
     for (path, expected) in [("none.yaml", "No such file or directory"), ("m1", "Is a directory")] {
         let path = directory.0.path().join(path);
-        let errors = Config::load(&path).expect_err("there is no such file").to_string();
+        let errors = signpost::config::load(&path).expect_err("there is no such file").to_string();
         assert!(errors.starts_with(&format!("{}: cannot be read: {expected}", path.display())), "{errors}");
     }
 }
@@ -376,7 +376,7 @@ fn config_path(name: &str) -> PathBuf {
 }
 
 fn load(path: &Path) -> Config {
-    Config::load(path).unwrap_or_else(|errors| panic!("{errors}"))
+    signpost::config::load(path).unwrap_or_else(|errors| panic!("{errors}"))
 }
 
 #[test]

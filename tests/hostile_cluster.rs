@@ -13,13 +13,13 @@ use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use serde_json::{Value, json};
-use signpost::answer::Transport;
 use signpost::app::new_index;
-use signpost::config::{ClusterConfig, Config, ExportRule, IngressRanges, Namespaces};
-use signpost::index::{Index, ObjectKind, Update};
-use signpost::model::{ClusterId, Moment, View};
 use signpost::source::convert::{self, Converted, ObjectProblem};
 use signpost::source::raw;
+use signpost_core::answer::Transport;
+use signpost_core::index::{Index, ObjectKind, Update};
+use signpost_core::model::{ClusterId, Moment, View};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, IngressRanges, Namespaces};
 use support::test_query::TestQuery;
 use support::*;
 
@@ -264,7 +264,7 @@ fn check_record(view: View, record: &Record) -> Result<(), String> {
         }
     };
     let declared = "10.77.0.0/16".parse::<ipnet::IpNet>().expect("a CIDR").contains(&address);
-    let is_undeclared = signpost::location::is_special_purpose(address) && !declared;
+    let is_undeclared = signpost_core::location::is_special_purpose(address) && !declared;
     // Clients of the hostile cluster may get its internal addresses.
     if is_unusable || is_undeclared && view != View::Internal(HOSTILE) {
         Err(format!("unexpected address {address}"))
@@ -455,7 +455,7 @@ fn answers_for_other_names_never_change() {
     // Deletions of all names, including those of other clusters' services, and an empty list.
     for kind in KINDS {
         for (namespace, name) in NAMESPACES.iter().flat_map(|namespace| NAMES.map(|name| (*namespace, name))) {
-            let key = signpost::index::ObjectKey { namespace: namespace.into(), name: name.into() };
+            let key = signpost_core::index::ObjectKey { namespace: namespace.into(), name: name.into() };
             attacked.apply(HOSTILE, Update::Delete(kind, key));
         }
         attacked.apply(HOSTILE, Update::Reset { kind, objects: vec![], keep: vec![] });

@@ -15,10 +15,10 @@ use scripted_api::{
     status_body,
 };
 use serde_json::json;
-use signpost::config::{self, ClusterSource, Namespaces};
-use signpost::model::Label;
 use signpost::source::kube::{self, Identities, Timing};
 use signpost::source::status::{ErrorReason, SkipReason};
+use signpost_core::model::Label;
+use signpost_core::settings::{self, ClusterSource, Namespaces};
 use test_source::*;
 
 #[tokio::test]
@@ -546,7 +546,7 @@ async fn a_few_namespaces_are_watched_separately() {
     other["metadata"]["namespace"] = json!("hidden");
     api.put(SERVICE, other.clone());
     api.forbid_cluster_scope();
-    let change = |config: &mut config::ClusterConfig| {
+    let change = |config: &mut settings::ClusterConfig| {
         config.namespaces = Namespaces::Only(["ns", "two"].map(|n| Label::parse(n).unwrap()).to_vec());
     };
     // Nothing is published while one of the namespaces cannot be listed.
@@ -569,7 +569,7 @@ async fn many_namespaces_are_watched_together() {
     let mut hidden = service("hidden", "192.0.2.60");
     hidden["metadata"]["namespace"] = json!("hidden");
     api.put(SERVICE, hidden);
-    let change = |config: &mut config::ClusterConfig| {
+    let change = |config: &mut settings::ClusterConfig| {
         let mut names: Vec<_> = (0..16).map(|i| Label::parse(&format!("n{i:02}")).unwrap()).collect();
         names.push(Label::parse("ns").unwrap());
         config.namespaces = Namespaces::Only(names);
@@ -855,7 +855,7 @@ async fn the_permission_to_read_exports_is_required() {
             ScriptedFault::Status(403, "", status_body(403, "no right")),
         );
     }
-    let change = |cluster: &mut config::ClusterConfig| cluster.export = config::ExportRule::ServiceExport;
+    let change = |cluster: &mut settings::ClusterConfig| cluster.export = settings::ExportRule::ServiceExport;
     let mut source = TestSource::start_with(&api, timing(), Arc::default(), change).await;
     source.wait_until("the errors are counted", |s| s.status.errors(ErrorReason::Forbidden) == 3).await;
     assert!(
@@ -878,7 +878,7 @@ async fn the_cluster_location_follows_the_node_labels() {
     let api = start_api().await;
     api.add_fault(ApiRequest::Nodes, ScriptedFault::Status(403, "", status_body(403, "no right")));
     api.set_nodes(&[("r1", "a"), ("r2", "c"), ("r1", "b")]);
-    let place_by_nodes = |cluster: &mut config::ClusterConfig| cluster.location_from_nodes = true;
+    let place_by_nodes = |cluster: &mut settings::ClusterConfig| cluster.location_from_nodes = true;
     let mut source = TestSource::start_with(&api, timing(), Arc::default(), place_by_nodes).await;
     let location = |source: &TestSource| {
         let mut clusters = [(*source.config).clone()];

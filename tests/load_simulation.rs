@@ -10,11 +10,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use signpost::answer::Transport;
-use signpost::config::{AnswerMode, Config, LocationConfig, PlaceList};
-use signpost::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
-use signpost::model::{ClusterId, FederatedService, Load, Moment, Region, View};
-use signpost::table::Random;
+use signpost_core::answer::Transport;
+use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
+use signpost_core::model::{ClusterId, FederatedService, Load, Moment, Region, View};
+use signpost_core::settings::{AnswerMode, Config, LocationConfig, PlaceList};
+use signpost_core::table::Random;
 use support::test_query::TestQuery;
 use support::*;
 
@@ -90,7 +90,10 @@ impl LoadSimulation {
         server.publisher.publish_with(
             &service.key,
             Some(service),
-            &signpost::table::RuntimeOverrides { shedding: &shedding, ..signpost::table::RuntimeOverrides::NONE },
+            &signpost_core::table::RuntimeOverrides {
+                shedding: &shedding,
+                ..signpost_core::table::RuntimeOverrides::NONE
+            },
         );
     }
 

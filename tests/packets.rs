@@ -5,8 +5,8 @@ mod support;
 
 use std::net::IpAddr;
 
-use signpost::answer::{Client, Responder, ResponseAction, Transport};
-use signpost::model::{ClusterId, View, ViewRule};
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{ClusterId, View, ViewRule};
 use support::test_query::{TCP, TestQuery};
 use support::*;
 
@@ -45,7 +45,7 @@ deep.er.name MX 10 svc.ns
 /// Creates a server with all kinds of static data, services, and an unsynced cluster.
 fn test_server() -> TestServer {
     let mut config = config(vec![cluster("c0", "r0"), cluster("c1", "r0"), cluster("c2", "r1")]);
-    config.clusters[2].namespaces = signpost::config::Namespaces::Only(vec![label("late")]);
+    config.clusters[2].namespaces = signpost_core::settings::Namespaces::Only(vec![label("late")]);
     let mut server = TestServer::new(config, &format!("{ZONE_FILE}{STATIC_DATA}"));
     server.publisher.set_synced(ClusterId(0));
     server.publisher.set_synced(ClusterId(1));
@@ -54,9 +54,9 @@ fn test_server() -> TestServer {
         server.publish(key("ns", name), vec![backend(0), backend(1)]);
     }
     let mut pods = load_balancer(0, "10.0.0.9", &[]);
-    pods.cluster_address = signpost::model::ClusterAddress::Headless;
+    pods.cluster_address = signpost_core::model::ClusterAddress::Headless;
     pods.pods = (0..200)
-        .map(|i| signpost::model::Pod {
+        .map(|i| signpost_core::model::Pod {
             hostname: label(&format!("pod-{i}")),
             addresses: addresses(&[&format!("10.9.0.{i}")]),
             ports: [port("client", 2379)].into(),

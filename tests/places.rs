@@ -12,12 +12,12 @@ use hickory_proto::rr::{RData, RecordType};
 use ipnet::IpNet;
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
-use signpost::answer::Transport;
-use signpost::config::{AnswerMode, ClusterConfig, Config, LocationConfig, PlaceList};
-use signpost::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, tiers};
-use signpost::model::{AvailabilityZone, Region, View};
-use signpost::table::GeoMap;
-use signpost::zonefile;
+use signpost_core::answer::Transport;
+use signpost_core::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, tiers};
+use signpost_core::model::{AvailabilityZone, Region, View};
+use signpost_core::settings::{AnswerMode, ClusterConfig, Config, LocationConfig, PlaceList};
+use signpost_core::table::GeoMap;
+use signpost_core::zonefile;
 use support::test_query::TestQuery;
 use support::*;
 

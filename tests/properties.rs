@@ -10,13 +10,13 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
-use signpost::answer::Transport;
-use signpost::config::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode, Schema, ZoneConfig};
-use signpost::model::{
+use signpost_core::answer::Transport;
+use signpost_core::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, ServiceImport, ServiceKey, View,
 };
-use signpost::table::Publisher;
-use signpost::zonefile;
+use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode, Schema, ZoneConfig};
+use signpost_core::table::Publisher;
+use signpost_core::zonefile;
 use support::federations::*;
 use support::test_query::{TestQuery, format_message, format_record};
 use support::*;

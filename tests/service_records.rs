@@ -5,9 +5,11 @@ mod support;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hickory_proto::rr::RecordType;
-use signpost::config::{FamilyRule, Schema, ZoneConfig};
-use signpost::model::{AvailabilityZone, ClusterBackend, ClusterId, FederatedService, Label, Port, Protocol, View};
-use signpost::table::OmissionKind;
+use signpost_core::model::{
+    AvailabilityZone, ClusterBackend, ClusterId, FederatedService, Label, Port, Protocol, View,
+};
+use signpost_core::settings::{FamilyRule, Schema, ZoneConfig};
+use signpost_core::table::OmissionKind;
 use support::small_federation::*;
 use support::test_query::{TestQuery, format_message};
 use support::*;
@@ -395,7 +397,7 @@ fn a_service_name_that_is_too_long_is_reported_for_each_zone_that_exports_it() {
 fn clusters_in_one_network_share_their_pod_addresses() {
     let mut config = three_clusters();
     for i in [0, 1] {
-        config.clusters[i].network = Some(signpost::model::Network("flat".into()));
+        config.clusters[i].network = Some(signpost_core::model::Network("flat".into()));
     }
     config.clusters[0].availability_zones = vec![AvailabilityZone("a".into())];
     let mut server = TestServer::new(config, ZONE_FILE).synced();
@@ -456,7 +458,7 @@ fn srv_answers_contain_the_ports_of_all_clusters() {
 /// Uses more pods than a 16-bit number can count. Each pod must be found by its own name.
 #[test]
 fn each_of_66_000_pods_has_its_own_name() {
-    use signpost::model::{ClusterBackend, Pod};
+    use signpost_core::model::{ClusterBackend, Pod};
     let pod = |i: u32| Pod {
         hostname: label(&format!("p{i}")),
         addresses: vec![std::net::Ipv4Addr::from(0x0A00_0000 + i).into()],

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
-use signpost::answer::Transport;
-use signpost::config::{ClusterConfig, DEFAULT_WEIGHT};
-use signpost::model::{ClusterBackend, View};
+use signpost_core::answer::Transport;
+use signpost_core::model::{ClusterBackend, View};
+use signpost_core::settings::{ClusterConfig, DEFAULT_WEIGHT};
 use support::test_query::TestQuery;
 use support::*;
 
@@ -24,8 +24,8 @@ fn sticky_server(weights: &[Option<u16>], seed: u64) -> TestServer {
     };
     let config = config(weights.iter().enumerate().map(cluster_config).collect());
     let mut server = TestServer::new(config, ZONE_FILE).synced();
-    server.responder = signpost::answer::Responder::new(seed);
-    server.full_path_responder = signpost::answer::Responder::new(seed).full_path_only();
+    server.responder = signpost_core::answer::Responder::new(seed);
+    server.full_path_responder = signpost_core::answer::Responder::new(seed).full_path_only();
     let backend = |(i, weight): (usize, &Option<u16>)| {
         let backend = load_balancer(i as u16, &format!("10.0.0.{i}"), &[&format!("104.0.0.{i}")]);
         // Session affinity in half of the clusters is enough.

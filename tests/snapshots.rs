@@ -14,8 +14,8 @@ use common::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, metric};
 use common::{check_equal, wait_for};
 use scripted_api::{ApiRequest, ObjectKind, ScriptedApi};
 use serde_json::{Value, json};
-use signpost::model::Label;
 use signpost::snapshot::{self, SnapshotDraft};
+use signpost_core::model::Label;
 use tempfile::TempDir;
 
 /// Deadline for a change to show in the answers. It allows for a loaded machine.

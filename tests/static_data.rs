@@ -2,9 +2,9 @@
 
 mod support;
 
-use signpost::config::{Namespaces, Schema};
-use signpost::model::{ClusterId, View};
-use signpost::zonefile;
+use signpost_core::model::{ClusterId, View};
+use signpost_core::settings::{Namespaces, Schema};
+use signpost_core::zonefile;
 use support::small_federation::*;
 use support::test_query::{TestQuery, format_message};
 use support::*;
@@ -485,13 +485,13 @@ fn edns_options_are_answered() {
     let mut twice = parse_query("ns1 A").edns(1232).to_vec();
     twice[11] = 2;
     twice.extend_from_slice(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]);
-    let (answer, _) = server.exchange(EXTERNAL, signpost::answer::Transport::Udp, &twice).expect("an answer");
+    let (answer, _) = server.exchange(EXTERNAL, signpost_core::answer::Transport::Udp, &twice).expect("an answer");
     assert_eq!((answer[3] & 0x0F, answer[11]), (1, 1));
     // Zero or several questions: FORMERR without a question.
     for count in [0, 2] {
         let mut query = parse_query("ns1 A").to_vec();
         query[5] = count;
-        let (answer, _) = server.exchange(EXTERNAL, signpost::answer::Transport::Udp, &query).expect("an answer");
+        let (answer, _) = server.exchange(EXTERNAL, signpost_core::answer::Transport::Udp, &query).expect("an answer");
         assert_eq!((answer[3] & 0x0F, answer.len()), (1, 12));
     }
 }
@@ -512,12 +512,12 @@ fn a_long_identity_does_not_exceed_the_size_limit() {
 
 #[test]
 fn the_shipped_zone_files_fit_a_zone_of_any_name() {
-    let apex = signpost::names::Name::parse("fed.example.net").expect("a name");
+    let apex = signpost_core::names::Name::parse("fed.example.net").expect("a name");
     let deployed = ["stub", "public"].map(|variant| format!("config/deploy/{variant}/instances/{DEMO_ZONE_FILE}"));
     let shipped = ["zones/clusterset.local.zone".to_owned(), format!("zones/{DEMO_ZONE_FILE}")];
     for file in deployed.iter().chain(&shipped) {
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
-        let zone = zonefile::load(&path, &apex).unwrap_or_else(|error| panic!("{error}"));
+        let zone = signpost::config::load_zone(&path, &apex).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(zone.warnings, [], "{file}");
     }
 }
@@ -546,7 +546,7 @@ fn a_nested_zone_has_its_own_services_and_delegation() {
         .map(|(zone, text)| zonefile::parse(text, &zone.name, "z".as_ref()).expect("a valid zone file"))
         .collect();
     assert_eq!(zonefile::check_delegations(&parsed, &[]), []);
-    let (publisher, reader) = signpost::table::Publisher::new(config.clone(), &parsed, 1);
+    let (publisher, reader) = signpost_core::table::Publisher::new(config.clone(), &parsed, 1);
     let mut server = TestServer::with_table(config, publisher, reader).synced();
     let backends = || vec![load_balancer(0, "10.0.0.1", &["104.0.0.1"])];
     server.publish(key("ns", "svc"), backends());

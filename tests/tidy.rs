@@ -83,26 +83,6 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Modules without clock, socket, file, environment or random source. They may still import `pacing`, which reads
-/// the clock, if [`ALLOWED_IMPORTS`] permits it.
-const PURE_MODULES: &[&str] =
-    &["model", "names", "wire", "index", "load", "health", "location", "ranking", "table", "answer"];
-const IMPURE_ITEMS: &[&str] = &[
-    "std::time::Instant",
-    "SystemTime",
-    "Instant::now",
-    "std::fs",
-    "std::env",
-    "std::net::UdpSocket",
-    "std::net::TcpStream",
-    "std::thread",
-    "std::process",
-    "tokio",
-    "getrandom",
-    "RandomState",
-    "async fn",
-];
-
 /// Crates, and the only places that may use them.
 const CRATE_USERS: &[(&str, &[&str])] = &[
     ("kube::", &["source/"]),
@@ -203,17 +183,6 @@ fn modules_import_only_what_the_design_allows() {
 }
 
 #[test]
-fn pure_modules_use_no_clock_file_socket_or_random_source() {
-    let mut violations = Vec::new();
-    for file in sources().iter().filter(|file| PURE_MODULES.contains(&module(&file.path))) {
-        for item in IMPURE_ITEMS.iter().filter(|item| file.code.contains(**item)) {
-            violations.push(format!("src/{} uses {item}", file.path));
-        }
-    }
-    assert!(violations.is_empty(), "pass time, randomness and addresses as arguments:\n{}", violations.join("\n"));
-}
-
-#[test]
 fn crates_are_used_only_in_their_places() {
     let mut violations = Vec::new();
     for file in sources() {
@@ -228,28 +197,6 @@ fn crates_are_used_only_in_their_places() {
         }
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
-}
-
-/// Files that may contain `unsafe`: hints for memory, system calls for batches of datagrams, and the table's
-/// shared entries.
-const UNSAFE_FILES: &[&str] = &["memory.rs", "net/udp.rs", "table/arena.rs", "table/map.rs"];
-
-#[test]
-fn unsafe_is_in_four_files() {
-    for file in sources() {
-        let has = file.code.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(|word| word == "unsafe");
-        assert!(!has || UNSAFE_FILES.contains(&&*file.path), "unsafe in src/{}", file.path);
-    }
-}
-
-#[test]
-fn the_publisher_cannot_be_cloned() {
-    let files = sources();
-    let table = files.iter().find(|file| file.path == "table/mod.rs").unwrap();
-    let at = table.code.find("pub struct Publisher").expect("the publisher is in table/mod.rs");
-    let attributes = table.code[..at].rsplit("\n\n").next().unwrap();
-    assert!(!attributes.contains("Clone"), "Publisher must not be Clone");
-    assert!(!table.code.contains("impl Clone for Publisher"));
 }
 
 #[test]

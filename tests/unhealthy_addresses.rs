@@ -10,11 +10,11 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
-use signpost::answer::Transport;
-use signpost::config::{AnswerMode, HostnameMode};
-use signpost::health::Health;
-use signpost::model::{ClusterBackend, FederatedService, View};
-use signpost::table::RuntimeOverrides;
+use signpost_core::answer::Transport;
+use signpost_core::health::Health;
+use signpost_core::model::{ClusterBackend, FederatedService, View};
+use signpost_core::settings::{AnswerMode, HostnameMode};
+use signpost_core::table::RuntimeOverrides;
 use support::small_federation::C0;
 use support::*;
 

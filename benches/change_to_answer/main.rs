@@ -32,10 +32,9 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use common::cluster::{self, Cluster, User};
 use kube::Client;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
-
-use common::cluster::{self, Cluster, User};
 
 const HELP: &str = "\
   --quick        20 sequential changes, then 2 s per kind of sustained changes; 1000 services

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kube::Client;
-use signpost::table::Random;
+use signpost_core::table::Random;
 use tokio::task::JoinSet;
 
 use crate::bulk::{self, Etcd};

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
-use signpost::index::ObjectKind;
 use signpost::source::kube::encoding::{EncodedObject, Encoding, WatchDecoder};
 use signpost::source::protobuf;
+use signpost_core::index::ObjectKind;
 
 use crate::common::cluster::Cluster;
 use crate::connect;

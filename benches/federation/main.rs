@@ -25,11 +25,10 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::thread;
 
-use kube::Client;
-use kube::config::{Config, KubeConfigOptions, Kubeconfig};
-
 use common::cluster::{self, Cluster, Controllers, User};
 use common::federate::Federate;
+use kube::Client;
+use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 
 const MEMBERS: [&str; 3] = ["cluster-1", "cluster-2", "cluster-3"];
 /// Default number of Services for [`propagation`].

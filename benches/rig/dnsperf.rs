@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use signpost::table::Random;
+use signpost_core::table::Random;
 
 use super::queries::{Mix, dnsperf_input};
 use super::servers::Server;

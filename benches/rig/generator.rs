@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use signpost::net::udp::{self, Batch, WaitMode};
-use signpost::table::Random;
+use signpost_core::table::Random;
 use socket2::SockAddr;
 
 use super::queries::{ExpectedAddresses, Mix, TAG_MASK, check_answer, write_burst};

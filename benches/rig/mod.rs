@@ -27,14 +27,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use signpost::net::udp;
-
 use dnsperf::DnsperfResult;
 use generator::{ExpectedReply, Generator, INTERRUPTED, LoadPattern, Tally, interrupted};
 use options::{HELP, Options, QUICK};
 pub use queries::Mix;
 use report::{Section, Table};
 use servers::{ECHO, SIGNPOST, Server};
+use signpost::net::udp;
 
 /// Number of clients. Each has one burst in progress, which is 256 queries in total.
 const CLIENTS: usize = 8;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
-use signpost::table::Random;
+use signpost_core::table::Random;
 
 use super::client_networks::nearest_cluster;
 

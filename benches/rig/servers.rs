@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use signpost::metrics::{Metrics, UdpCounters};
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
-use signpost::table::Random;
+use signpost_core::table::Random;
 use tempfile::TempDir;
 
 use super::buffers;

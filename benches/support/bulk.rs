@@ -17,9 +17,9 @@ use futures::future::try_join_all;
 use h2::client::SendRequest;
 use jiff::Timestamp;
 use tokio::net::TcpStream;
+use writing::{message, number_field, text_field};
 
 use crate::common::cluster::Cluster;
-use writing::{message, number_field, text_field};
 
 #[path = "../../src/source/protobuf/writing.rs"]
 mod writing;

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
 
-use signpost::index::{Object, ObjectKind, Update};
-use signpost::model::{
+use signpost_core::index::{Object, ObjectKind, Update};
+use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service, ServiceKey,
 };
-use signpost::table::Random;
+use signpost_core::table::Random;
 
 /// Services in each namespace.
 const SERVICES_PER_NAMESPACE: u32 = 100;

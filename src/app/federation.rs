@@ -3,7 +3,6 @@
 
 mod backlog;
 mod cluster_directives;
-mod directives;
 mod health_monitor;
 mod held_readiness;
 mod hostnames;
@@ -23,49 +22,48 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
-use tokio::sync::{Notify, mpsc};
-use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
-
-use crate::app::prober::{self, ProbeUpdate};
-use crate::app::snapshot_writer::DirtyClusters;
-use crate::config::{ClusterConfig, ClusterSource, Config, ExportRule, QuorumConfig};
-use crate::health::Health;
-use crate::index::{
-    ClusterPolicy, HeldDeletions, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind,
-    SlicePolicy, Update,
-};
-use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingCounts, SheddingRules};
-use crate::memory;
-use crate::metrics::{
-    ClusterSample, ClusterSecretsSample, DirectiveSample, FederationSamples, HealthSample, Histogram, LoadSample,
-    OwnReportSample, SnapshotSample, VoterSample,
-};
-use crate::model::{ClusterBackend, ClusterId, FederatedService, Label, Moment, ServiceKey};
-use crate::overview::{ChangeKind, ChangeLog};
-use crate::pacing::yield_if_due;
-use crate::snapshot::SnapshotScope;
-use crate::source::registrations::{self, Registrations};
-use crate::source::status::{self, ErrorReason, SkipReason};
-use crate::source::{self, SharedClusterId, SourceMessage};
-use crate::table::{
-    GeoMap, GeoMapPublisher, MAX_SURVIVING_SERVICES, Omission, OmissionKind, Publisher, Retired, RuntimeOverrides,
-};
-use crate::zonefile::ZoneData;
-
 use backlog::Backlog;
 pub use cluster_directives::directives_lookup;
-use directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker, TrackedDirective};
 use health_monitor::{HealthEvent, HealthMonitor};
 use held_readiness::UnreadyClusters;
 use hostnames::HostnameTracker;
 pub use hostnames::{HostnameResolver, failing_resolver, hostname_resolver};
+use jiff::Timestamp;
 use load_reports::{LoadReportChanges, LoadReports};
 use omissions::Omissions;
 pub use requests::{FederationRequest, details_lookup, overview, send_request, service_catalog, status_lookup};
+use signpost_core::control::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker, TrackedDirective};
+use signpost_core::health::Health;
+use signpost_core::index::{
+    ClusterPolicy, HeldDeletions, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind,
+    SlicePolicy, Update,
+};
+use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingCounts, SheddingRules};
+use signpost_core::memory;
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, Label, Moment, ServiceKey};
+use signpost_core::pacing::yield_if_due;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, QuorumConfig};
+use signpost_core::table::{
+    GeoMap, GeoMapPublisher, MAX_SURVIVING_SERVICES, Omission, OmissionKind, Publisher, Retired, RuntimeOverrides,
+};
+use signpost_core::zonefile::ZoneData;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
 use unresponsive::UnresponsiveClusters;
 use unsynced::UnsyncedSources;
+
+use crate::app::prober::{self, ProbeUpdate};
+use crate::app::snapshot_writer::DirtyClusters;
+use crate::metrics::{
+    ClusterSample, ClusterSecretsSample, DirectiveSample, FederationSamples, HealthSample, Histogram, LoadSample,
+    OwnReportSample, SnapshotSample, VoterSample,
+};
+use crate::overview::{ChangeKind, ChangeLog};
+use crate::snapshot::SnapshotScope;
+use crate::source::registrations::{self, Registrations};
+use crate::source::status::{self, ErrorReason, SkipReason};
+use crate::source::{self, SharedClusterId, SourceMessage};
 
 /// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
 pub const MAX_QUEUED_UPDATES: usize = 1_024;

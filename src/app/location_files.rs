@@ -9,21 +9,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ipnet::IpNet;
+use signpost_core::location::{
+    DatabaseError, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, cloud_region_coordinates, find_in_database,
+    parse_place_file, read_database, sample_records,
+};
+use signpost_core::model::Region;
+use signpost_core::settings::{Config, Database, PlaceList};
+use signpost_core::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::federation::drop_when_unused;
-use crate::config::{Config, Database, PlaceList};
 use crate::explain::{LocationLookup, LocationMatch};
-use crate::location::{
-    DatabaseError, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, cloud_region_coordinates, find_in_database,
-    parse_place_file, read_database, sample_records,
-};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
-use crate::model::Region;
 use crate::source::FileStamp;
-use crate::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 
 /// Time between two checks for changed files. A changed file is read after it has stayed the same for one
 /// interval.

@@ -4,17 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use signpost_core::index::{Object, ObjectKind, Update};
+use signpost_core::model::ClusterId;
+use signpost_core::settings::{ClusterSource, Config};
+use signpost_core::table::{Publisher, TableReader};
+use signpost_core::zonefile::ZoneData;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::federation::{ClusterHandle, Federation, FederationStatus, HostnameResolver, failing_resolver};
 use super::{AppError, LoadedConfig};
-use crate::config::{ClusterSource, Config};
-use crate::index::{Object, ObjectKind, Update};
-use crate::model::ClusterId;
 use crate::source::{self, SourceMessage};
-use crate::table::{Publisher, TableReader};
-use crate::zonefile::ZoneData;
 
 /// Returns a lookup that fails for all hostnames of load balancers.
 fn no_resolver() -> HostnameResolver {

@@ -16,15 +16,15 @@ use attempt::{TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use signpost_core::health::{Probe, ProbeHistory, ProbeThresholds, Vote, may_be_probed};
+use signpost_core::model::Label;
+use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
+use signpost_core::table::Random;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use crate::config::{HealthConfig, MAX_CLUSTERS};
-use crate::health::{Probe, ProbeHistory, ProbeThresholds, Vote, may_be_probed};
 use crate::metrics::HealthSample;
-use crate::model::Label;
-use crate::model::probe_spec::ProbeSpec;
-use crate::table::Random;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
@@ -334,7 +334,7 @@ mod tests {
         interval: Duration::from_millis(20),
         timeout: Duration::from_millis(500),
         thresholds: ProbeThresholds { fall: NonZeroU8::new(3).unwrap(), rise: NonZeroU8::new(2).unwrap() },
-        quorum: crate::config::QuorumConfig::Local,
+        quorum: signpost_core::settings::QuorumConfig::Local,
     };
 
     /// Simulates probes that succeed if the last octet of the address is even.
@@ -397,7 +397,11 @@ mod tests {
     #[tokio::test]
     async fn a_probe_specification_overrides_the_configuration() {
         let RunningProber { commands, mut updates, .. } = start_prober();
-        let port = crate::model::Port { name: None, protocol: crate::model::Protocol::Tcp, number: probe("::").port };
+        let port = signpost_core::model::Port {
+            name: None,
+            protocol: signpost_core::model::Protocol::Tcp,
+            number: probe("::").port,
+        };
         let spec = ProbeSpec::parse("tcp fall=1 interval=300s", &[port]).unwrap();
         let specified = Probe { spec: Some(Arc::new(spec)), ..probe("192.0.2.3") };
         // Without a specification, the same address is another target.

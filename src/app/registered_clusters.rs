@@ -6,11 +6,11 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use signpost_core::model::{Label, Region};
+use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
 use crate::atomic_file::{self, FileReplacement};
-use crate::config::{Config, MAX_CLUSTERS, Registration};
-use crate::model::{Label, Region};
 use crate::source::registrations::Registrations;
 
 /// Name of the file in the state directory. Snapshots of clusters have another suffix, so no cluster can have
@@ -98,8 +98,9 @@ fn write(directory: &Path, registered: BTreeMap<Label, Registration>) -> io::Res
 mod tests {
     use std::fs;
 
+    use signpost_core::settings::Credentials;
+
     use super::*;
-    use crate::config::Credentials;
 
     #[test]
     fn names_are_stored_without_credentials() {

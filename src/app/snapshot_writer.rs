@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use signpost_core::model::{ClusterId, Label, ServiceKey};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
@@ -16,8 +18,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::app::federation::{Federation, FederationRequest, send_request};
-use crate::config::{ClusterConfig, Config, ExportRule};
-use crate::model::{ClusterId, Label, ServiceKey};
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
 /// Minimum time between two snapshots of one cluster.

@@ -4,16 +4,17 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use signpost_core::index::{Index, ObjectKind, Update};
+use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment};
+use signpost_core::names::{Name, service_name};
+use signpost_core::ranking::IngressAddresses;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
+use signpost_core::table::Publisher;
+use signpost_core::zonefile::{self, ZoneData};
+
 use super::diagnose::count_of;
 use crate::app;
-use crate::config::{ClusterConfig, ClusterSource, Config, Schema};
-use crate::index::{Index, ObjectKind, Update};
-use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment};
-use crate::names::{Name, service_name};
-use crate::ranking::IngressAddresses;
 use crate::source;
-use crate::table::Publisher;
-use crate::zonefile::{self, ZoneData};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
@@ -23,7 +24,7 @@ pub enum CheckResult {
 
 /// Prints all problems. If all zone files are valid, also prints the services that would be served.
 pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
-    let config = match Config::load(path) {
+    let config = match crate::config::load(path) {
         Ok(config) => Arc::new(config),
         Err(errors) => {
             for line in errors.to_string().lines() {
@@ -103,7 +104,7 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
 fn load_zones(config: &Config, problems: &mut usize, out: &mut impl Write) -> io::Result<(Vec<ZoneData>, Vec<Name>)> {
     let (mut zones, mut invalid) = (Vec::new(), Vec::new());
     for zone in &config.zones {
-        match zonefile::load(&zone.file, &zone.name) {
+        match crate::config::load_zone(&zone.file, &zone.name) {
             Ok(data) => zones.push(data),
             Err(problem) => {
                 writeln!(out, "problem: {problem}")?;

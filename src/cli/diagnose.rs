@@ -12,20 +12,20 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use ipnet::IpNet;
+use signpost_core::model::{View, ViewRule};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
+use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
+use signpost_core::zonefile::ZoneData;
 
 use super::EXIT_FAILURE;
 use super::explain::request;
 use crate::app::LoadedConfig;
 use crate::atomic_file::{self, FileReplacement};
-use crate::config::{ClusterConfig, ClusterSource, Config, Schema};
-use crate::model::{View, ViewRule};
 use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::source::kube::secrets::list_once as list_secrets;
 use crate::source::manifests;
 use crate::source::registration::{LABEL, SecretError};
 use crate::status::{HealthSummary, ServerStatus, SyncState};
-use crate::wire::{LOCAL_PROXY_HEADER, rtype};
-use crate::zonefile::ZoneData;
 
 /// Bytes of a status. Each cluster and each directive needs about 500.
 const MAX_STATUS: u64 = 16 << 20;
@@ -285,7 +285,7 @@ fn local_address(address: SocketAddr) -> SocketAddr {
 fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
     let mut findings = Vec::new();
     let Some(servers) = zone.set(&zone.apex, rtype::NS) else { return findings };
-    for host in servers.rdatas.iter().filter_map(|rdata| crate::names::Name::from_wire(rdata).ok()) {
+    for host in servers.rdatas.iter().filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok()) {
         let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
         let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));
         let v6 = rdatas(rtype::AAAA).filter_map(|rdata| Some(IpAddr::from(<[u8; 16]>::try_from(&rdata[..]).ok()?)));
@@ -326,7 +326,7 @@ fn check_delegation(config: &Config, zone: &ZoneData) -> Finding {
         .set(&zone.apex, rtype::NS)
         .into_iter()
         .flat_map(|set| &set.rdatas)
-        .filter_map(|rdata| Some(crate::names::Name::from_wire(rdata).ok()?.to_string()))
+        .filter_map(|rdata| Some(signpost_core::names::Name::from_wire(rdata).ok()?.to_string()))
         .collect();
     match query_udp(resolver, &[], &zone.apex.to_string(), RecordType::NS) {
         Err(error) => {

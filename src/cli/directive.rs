@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use confirmation::Confirmation;
 use jiff::{SignedDuration, Timestamp};
+use signpost_core::model::directive::DirectiveAction;
+use signpost_core::model::{Label, ServiceKey, parse_duration};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, Registration};
+use target::{check_service, nearest_names, other_targets};
 
 use crate::atomic_file::FileReplacement;
-use crate::config::{ClusterConfig, ClusterSource, Config, ExportRule, Registration};
 use crate::explain::DirectiveStatus;
-use crate::model::directive::DirectiveAction;
-use crate::model::{Label, ServiceKey, parse_duration};
 use crate::source::directive::{self, DirectiveData};
 use crate::source::kube::client::ApiError;
 use crate::source::kube::directive::{delete_directive, write_directive};
 use crate::status::NamedDirective;
-use confirmation::Confirmation;
-use target::{check_service, nearest_names, other_targets};
 
 #[derive(Debug, Args)]
 pub struct DirectiveTarget {
@@ -81,7 +81,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Executes the command. Returns one line for the user.
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
-    let config = Config::load(&target.config).map_err(|errors| errors.to_string())?;
+    let config = crate::config::load(&target.config).map_err(|errors| errors.to_string())?;
     let source = target.kubeconfig.map(|file| ClusterSource::Kubeconfig { file, context: target.context });
     let (cluster, service) = find(&config, &target.target, source)?;
     let name = object_name(&command, service.as_ref());

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use signpost_core::settings::Config;
 
 use crate::app::{Offline, location_lookup};
-use crate::config::Config;
 use crate::explain::{ExplainRequest, Explanation, explain};
 
 /// Time limit for the connection, and for each read and write.
@@ -30,7 +30,7 @@ pub fn run(path: &Path, query: ExplainRequest, offline: bool) -> Result<Explanat
 pub(super) const OFFLINE_HINT: &str = ", or use --offline";
 
 pub(super) fn load(path: &Path) -> Result<Config, String> {
-    Config::load(path).map_err(|errors| errors.to_string())
+    crate::config::load(path).map_err(|errors| errors.to_string())
 }
 
 /// Requests `target` from the admin address in the configuration. `hint` is added to errors about an

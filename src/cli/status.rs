@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use signpost_core::settings::Config;
+
 use super::explain::{load, request};
 use super::{OutputFormat, print_result};
-use crate::config::Config;
 use crate::status::ServerStatus;
 
 /// Bytes of a status. Each cluster and each directive needs about 500.

@@ -6,12 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use signpost_core::location::CoordinatesError;
+use signpost_core::model::LabelError;
+use signpost_core::names::NameError;
+use signpost_core::settings::Alternatives;
 
 use super::MAX_CONFIG_SIZE;
 use super::special::Unpublishable;
-use crate::location::CoordinatesError;
-use crate::model::LabelError;
-use crate::names::NameError;
 
 /// Maximum number of problems that the message lists. Further problems are only counted.
 const MAX_SHOWN: usize = 100;
@@ -262,27 +263,6 @@ pub enum ConfigFault {
 impl ConfigFault {
     pub(super) fn too_many(what: &'static str, count: usize, limit: usize) -> ConfigFault {
         ConfigFault::TooMany { what, count, limit }
-    }
-}
-
-/// Allowed words, and the one that resembles the written word.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Alternatives {
-    pub possible: Vec<String>,
-    pub nearest: Option<String>,
-}
-
-impl Alternatives {
-    pub(super) fn new<S: AsRef<str>>(written: &str, possible: &[S]) -> Alternatives {
-        let lower = written.to_ascii_lowercase();
-        let nearest = possible
-            .iter()
-            .map(|word| (strsim::osa_distance(&lower, &word.as_ref().to_ascii_lowercase()), word.as_ref()))
-            // A word with up to a third of its letters wrong counts as a typing error.
-            .filter(|(distance, word)| *distance <= word.len() / 3)
-            .min_by_key(|(distance, _)| *distance)
-            .map(|(_, word)| word.to_owned());
-        Alternatives { possible: possible.iter().map(|word| word.as_ref().to_owned()).collect(), nearest }
     }
 }
 

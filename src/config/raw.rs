@@ -9,8 +9,9 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAcces
 use serde_path_to_error::{Path as KeyPath, Segment, Track};
 pub(super) use serde_saphyr::Spanned;
 use serde_saphyr::{Error as YamlError, Location, MessageFormatter, UserMessageFormatter};
+use signpost_core::settings::Alternatives;
 
-use super::error::{Alternatives, ConfigFault, ConfigProblem, Position};
+use super::error::{ConfigFault, ConfigProblem, Position};
 
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

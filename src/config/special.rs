@@ -4,9 +4,9 @@
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use signpost_core::location::is_special_purpose;
 
 use super::error::ConfigFault;
-use crate::location::is_special_purpose;
 
 /// Kind of addresses that are never published, even if they are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

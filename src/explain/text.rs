@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use signpost_core::location::SUBNET_BITS;
+
 use super::{
     AnswerText, ClientLocation, ClusterContact, DirectiveStatus, EndpointHealth, ExplainedCandidate, ExplainedService,
     Explanation, PublishedLoad, UnexportedBackend, VoteStatus,
 };
-use crate::location::SUBNET_BITS;
 
 /// Writes a table whose columns are as wide as their widest cell.
 pub fn columns<const N: usize>(f: &mut fmt::Formatter<'_>, indent: &str, rows: &[[String; N]]) -> fmt::Result {

@@ -19,21 +19,21 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use signpost_core::answer::Transport;
+use signpost_core::model::ListenerPolicy;
+use signpost_core::settings::{Limits, Listener};
+use signpost_core::table::TableReader;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::answer::Transport;
-use crate::config::{Limits, Listener};
 use crate::metrics::Metrics;
-use crate::model::ListenerPolicy;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::proxy_protocol::Proxies;
 use crate::net::tcp::{ResponderPool, StreamTiming};
 use crate::query_log::QueryLog;
-use crate::table::TableReader;
 
 /// Length of the queue of connections that the kernel has accepted, but this process has not: 10 ms at
 /// 100,000 connections per second. The kernel limits it to `net.core.somaxconn`.

@@ -8,10 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use signpost_core::wire::{ProxyHeader, ProxyHeaderError};
 
 use crate::metrics::{CloseReason, DatagramDrop, UdpCounters};
 use crate::net::udp::{BATCH, Batch};
-use crate::wire::{ProxyHeader, ProxyHeaderError};
 
 /// Addresses of the proxies. All their queries must have a header, and queries of other peers must not.
 #[derive(Clone)]

@@ -17,10 +17,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use signpost_core::answer::{
+    AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass,
+};
+use signpost_core::table::{LimitExemption, PinnedTable, Random, ResponseLimit, ResponseRate};
 
-use crate::answer::{AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass};
 use crate::metrics::{LimitAction, UdpCounters};
-use crate::table::{LimitExemption, PinnedTable, Random, ResponseLimit, ResponseRate};
 
 /// Number of cache lines in the table, a power of two. The table has space for 32,768 buckets, more than the number of
 /// networks that can exceed the default limit at the same time with all queries that one core can receive.

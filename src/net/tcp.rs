@@ -9,21 +9,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{ListenerPolicy, ViewRule};
+use signpost_core::settings::Limits;
+use signpost_core::table::TableReader;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::answer::{Client, Responder, ResponseAction, Transport};
-use crate::config::Limits;
 use crate::metrics::{CloseReason, Metrics};
-use crate::model::{ListenerPolicy, ViewRule};
 use crate::net::connections::{ClientKey, ConnectionPermit, Connections};
 use crate::net::proxy_protocol::Proxies;
 use crate::net::unix_time;
 use crate::query_log::{QueryLog, Sampler};
-use crate::table::TableReader;
 
 /// Time-outs for the connections of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

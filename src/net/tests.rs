@@ -4,16 +4,16 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use signpost_core::model::{ClusterId, View, ViewRule};
+use signpost_core::settings::{ClusterConfig, Config};
+use signpost_core::table::Publisher;
+use signpost_core::wire::{LOCAL_PROXY_HEADER, MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::*;
-use crate::config::{ClusterConfig, Config};
 use crate::metrics::CloseReason;
-use crate::model::{ClusterId, View, ViewRule};
-use crate::table::Publisher;
-use crate::wire::{LOCAL_PROXY_HEADER, MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 
 /// Longest duration of any step on a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(30);

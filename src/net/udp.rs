@@ -3,6 +3,8 @@
 //! The `unsafe` code consists of the system calls for batches, socket options that `socket2` lacks, and CPU
 //! affinity. All of it is in this file, which is therefore longer than others.
 
+#![allow(unsafe_code, reason = "calls recvmmsg and sendmmsg")]
+
 use std::hint::cold_path;
 use std::io;
 use std::mem::size_of;
@@ -15,17 +17,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use libc::{c_int, c_uint, c_void, iovec, mmsghdr, sockaddr_in, sockaddr_in6, socklen_t};
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::ListenerPolicy;
+use signpost_core::table::TableReader;
+use signpost_core::wire::{MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 use socket2::{Domain, Protocol, Type};
 
-use crate::answer::{Client, Responder, ResponseAction, Transport};
 use crate::metrics::{DatagramDrop, UdpCounters};
-use crate::model::ListenerPolicy;
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};
 use crate::net::rate_limit::RateLimiter;
 use crate::net::unix_time;
 use crate::query_log::Sampler;
-use crate::table::TableReader;
-use crate::wire::{MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 
 /// Maximum number of datagrams per system call. Larger batches do not reduce the cost of a query measurably.
 pub(super) const BATCH: usize = 32;
@@ -824,12 +826,14 @@ pub fn pin_to_core(core: usize) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::{Config, RateLimitConfig};
-    use crate::metrics::Metrics;
-    use crate::model::{ClusterId, View, ViewRule};
-    use crate::table::Publisher;
     use std::net::UdpSocket;
+
+    use signpost_core::model::{ClusterId, View, ViewRule};
+    use signpost_core::settings::{Config, RateLimitConfig};
+    use signpost_core::table::Publisher;
+
+    use super::*;
+    use crate::metrics::Metrics;
 
     const DEADLINE: Duration = Duration::from_secs(30);
     const ANY_PORT: &str = "127.0.0.1:0";
@@ -1028,8 +1032,13 @@ mod tests {
         let (_, mut sockets) = bind_some(1);
         let metrics = Metrics::new();
         let reader = crate::net::tests::empty_table();
-        let (worker, stopper) =
-            UdpWorker::new(sockets.remove(0), crate::model::ViewRule::BySource.into(), reader, 0, metrics.udp_worker());
+        let (worker, stopper) = UdpWorker::new(
+            sockets.remove(0),
+            signpost_core::model::ViewRule::BySource.into(),
+            reader,
+            0,
+            metrics.udp_worker(),
+        );
         let waiting = thread::spawn(move || {
             let mut batch = Batch::new(false);
             let received = batch.receive(&worker.socket, WaitMode::ForOne);

@@ -1,10 +1,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::*;
-use crate::model::{
+use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Load, Port, Protocol, directive::DirectiveAction,
 };
+
+use super::*;
 
 fn label(text: &str) -> Label {
     Label::parse(text).unwrap()

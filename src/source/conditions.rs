@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use signpost_core::index::{ObjectKey, ObjectKind};
+use signpost_core::model::Obstacle;
+
 use super::convert::Converted;
-use crate::index::{ObjectKey, ObjectKind};
-use crate::model::Obstacle;
 
 /// Maximum number of invalid objects of a kind that are stored.
 const MAX_INVALID: usize = 1_000;
@@ -142,7 +143,7 @@ impl Conditions {
     }
 }
 
-/// Returns the key under which an object is stored. [`Object::key`](crate::index::Object::key) has no namespace
+/// Returns the key under which an object is stored. [`Object::key`](signpost_core::index::Object::key) has no namespace
 /// for votes, but their deletions have one.
 fn stored_key(kind: ObjectKind, key: ObjectKey) -> ObjectKey {
     if kind.is_vote() { ObjectKey { namespace: "".into(), ..key } } else { key }
@@ -150,8 +151,9 @@ fn stored_key(kind: ObjectKind, key: ObjectKey) -> ObjectKey {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::settings::ClusterConfig;
+
     use super::*;
-    use crate::config::ClusterConfig;
     use crate::source::{convert, raw};
 
     fn convert(name: &str, kind: &str, port: u32) -> Converted {
@@ -159,7 +161,8 @@ mod tests {
             r#"{{"metadata": {{"name": "{name}", "namespace": "ns"}},
                 "spec": {{"type": "{kind}", "clusterIP": "10.0.0.1", "ports": [{{"port": {port}}}]}}}}"#
         );
-        let cluster = ClusterConfig { export: crate::config::ExportRule::LoadBalancer, ..ClusterConfig::named("c") };
+        let cluster =
+            ClusterConfig { export: signpost_core::settings::ExportRule::LoadBalancer, ..ClusterConfig::named("c") };
         convert::service(raw::from_json(text.as_bytes()).unwrap(), &cluster)
     }
 

@@ -9,18 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
-
-use super::{directive, raw, report};
-use crate::config::{ClusterConfig, ExportRule};
-use crate::index::{CLUSTER_LOAD_NAME, Object, ObjectKey};
-use crate::model::probe_spec::ProbeSpec;
-use crate::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
-use crate::model::{
+use signpost_core::index::{CLUSTER_LOAD_NAME, Object, ObjectKey};
+use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
+use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, LoadReport, MAX_PORTS,
     Obstacle, Port, Protocol, Service, ServiceExport, ServiceImport, ServiceKey, is_host_name,
 };
+use signpost_core::settings::{ClusterConfig, ExportRule};
 
 pub use super::problem::{FieldFault, ObjectProblem};
+use super::{directive, raw, report};
 
 /// Maximum number of a load balancer's `ingress` entries. Clouds give 1 to 3, large load balancers some dozens.
 pub const MAX_INGRESS: usize = 100;

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use signpost_core::model::directive::{Directive, DirectiveAction, MAX_DRAIN_DURATION};
+use signpost_core::model::{Label, parse_duration};
 
 use super::problem::{FieldFault, ObjectProblem};
 use super::raw;
-use crate::model::directive::{Directive, DirectiveAction, MAX_DRAIN_DURATION};
-use crate::model::{Label, parse_duration};
 
 /// `data` of a directive's ConfigMap.
 pub type DirectiveData = BTreeMap<String, String>;

@@ -30,19 +30,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use signpost_core::index::ObjectKind;
+use signpost_core::settings;
 use tokio::sync::watch as watch_channel;
 
 use self::backoff::BackoffConfig;
 use self::client::ApiClient;
-use self::reflector::{ClusterContext, Reflector};
-use super::{Feed, kinds};
-use crate::config;
-use crate::index::ObjectKind;
-
 pub use self::client::SourceError;
 pub use self::identity::Identities;
 pub use self::plugin::kill_plugins;
+use self::reflector::{ClusterContext, Reflector};
 pub use self::report_writer::{ReporterConfig, VoteUpdate, WriteCounters, write_reports};
+use super::{Feed, kinds};
 
 pub mod backoff;
 pub mod client;
@@ -136,12 +135,12 @@ pub struct KubeSource {
 
 /// Loads the kubeconfig or the service account of the pod and builds the client. No request is sent. An error
 /// requires action by the operator. An unreachable API server or a rejected certificate is not an error here.
-pub async fn prepare(cluster: &config::ClusterConfig) -> Result<KubeSource, SourceError> {
+pub async fn prepare(cluster: &settings::ClusterConfig) -> Result<KubeSource, SourceError> {
     prepare_with(cluster, Timing::default()).await
 }
 
 /// Does the same as [`prepare`] with other timeouts and intervals, for tests.
-pub async fn prepare_with(cluster: &config::ClusterConfig, timing: Timing) -> Result<KubeSource, SourceError> {
+pub async fn prepare_with(cluster: &settings::ClusterConfig, timing: Timing) -> Result<KubeSource, SourceError> {
     Ok(KubeSource { client: ApiClient::new(cluster, timing).await? })
 }
 

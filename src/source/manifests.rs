@@ -16,15 +16,15 @@ use std::time::SystemTime;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use signpost_core::index::{Object, ObjectKey, ObjectKind};
+use signpost_core::model::{EndpointSlice, Service};
+use signpost_core::settings::{ClusterConfig, Limits};
 
 use self::document::{Document, DocumentError, Syntax};
 use super::conditions::Conditions;
 use super::convert::{self, Converted, FieldFault, ObjectProblem};
 use super::raw;
 use super::stamp::FileStamp;
-use crate::config::{ClusterConfig, Limits};
-use crate::index::{Object, ObjectKey, ObjectKind};
-use crate::model::{EndpointSlice, Service};
 
 mod document;
 mod follow;

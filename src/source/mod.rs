@@ -20,12 +20,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use signpost_core::index::{ObjectKind, Update};
+use signpost_core::model::{ClusterId, Label};
+use signpost_core::settings;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
-
-use crate::config;
-use crate::index::{ObjectKind, Update};
-use crate::model::{ClusterId, Label};
 
 pub mod conditions;
 pub mod convert;
@@ -46,14 +45,14 @@ pub mod status;
 pub use stamp::FileStamp;
 
 /// Returns the kinds that the cluster's source reads.
-pub fn kinds(cluster: &config::ClusterConfig) -> Vec<ObjectKind> {
+pub fn kinds(cluster: &settings::ClusterConfig) -> Vec<ObjectKind> {
     let wants = |kind: &ObjectKind| match kind {
         ObjectKind::Lease | ObjectKind::HealthReport => cluster.vote_namespace.is_some(),
         // A cluster without exported Services can have the directive `release`.
         ObjectKind::Directive => {
-            cluster.directive_namespace.is_some() || matches!(cluster.source, config::ClusterSource::Manifests { .. })
+            cluster.directive_namespace.is_some() || matches!(cluster.source, settings::ClusterSource::Manifests { .. })
         }
-        _ if cluster.export == config::ExportRule::Nothing => false,
+        _ if cluster.export == settings::ExportRule::Nothing => false,
         ObjectKind::ServiceExport => cluster.uses_service_exports(),
         ObjectKind::ServiceImport => cluster.mcs,
         ObjectKind::Service | ObjectKind::EndpointSlice | ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => true,
@@ -63,12 +62,12 @@ pub fn kinds(cluster: &config::ClusterConfig) -> Vec<ObjectKind> {
 
 /// Returns the namespace in the cluster from which directives are read, or `None` for manifests, of which all
 /// namespaces are read.
-pub fn directive_namespace(cluster: &config::ClusterConfig) -> Option<&Label> {
+pub fn directive_namespace(cluster: &settings::ClusterConfig) -> Option<&Label> {
     match cluster.source {
-        config::ClusterSource::Manifests { .. } => None,
-        config::ClusterSource::Kubeconfig { .. }
-        | config::ClusterSource::InCluster
-        | config::ClusterSource::Registered(_) => cluster.directive_namespace.as_ref(),
+        settings::ClusterSource::Manifests { .. } => None,
+        settings::ClusterSource::Kubeconfig { .. }
+        | settings::ClusterSource::InCluster
+        | settings::ClusterSource::Registered(_) => cluster.directive_namespace.as_ref(),
     }
 }
 
@@ -100,7 +99,7 @@ impl SharedClusterId {
 /// Everything that a source needs to run: the cluster's configuration, channels and shared state.
 pub struct Feed {
     pub cluster: SharedClusterId,
-    pub config: Arc<config::ClusterConfig>,
+    pub config: Arc<settings::ClusterConfig>,
     pub updates: mpsc::Sender<SourceMessage>,
     pub status: Arc<status::SourceStatus>,
     /// Request by the application for a new complete list.
@@ -108,5 +107,5 @@ pub struct Feed {
     /// Receives the region and zones that the source finds on the nodes.
     pub discovered: Arc<places::DiscoveredPlaces>,
     pub stop: CancellationToken,
-    pub limits: Arc<config::Limits>,
+    pub limits: Arc<settings::Limits>,
 }

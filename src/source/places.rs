@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use signpost_core::model::{ClusterPlace, Label};
+use signpost_core::settings::ClusterConfig;
 use tokio::sync::Notify;
-
-use crate::config::ClusterConfig;
-use crate::model::{ClusterPlace, Label};
 
 /// Regions and availability zones that the sources found, by cluster name. They apply to clusters whose
 /// configuration states none.

@@ -3,10 +3,11 @@
 
 use std::fmt;
 
+use signpost_core::index::CLUSTER_LOAD_NAME;
+use signpost_core::model::probe_spec::ProbeSpecError;
+
 use super::status::SkipReason;
 use super::{directive, report};
-use crate::index::CLUSTER_LOAD_NAME;
-use crate::model::probe_spec::ProbeSpecError;
 
 /// Maximum number of characters of a quoted value. It prevents large objects from filling the log.
 const MAX_VALUE_LENGTH: usize = 80;

@@ -15,9 +15,9 @@ use compact_str::CompactString;
 use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_path_to_error::Segment;
+use signpost_core::index::ObjectKey;
 
 use super::problem::ObjectProblem;
-use crate::index::ObjectKey;
 
 /// Service of `v1`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

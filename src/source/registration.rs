@@ -12,9 +12,10 @@ use std::sync::Arc;
 use ::kube::config::{AuthInfo, Cluster, Context, Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
 use k8s_openapi::ByteString;
 use serde::Deserialize;
+use signpost_core::model::{Label, Region};
+use signpost_core::settings::{Credentials, MAX_CLUSTERS, Registration, RegistrationConflict};
 
-use crate::config::{Credentials, MAX_CLUSTERS, Registration, RegistrationConflict, is_topology};
-use crate::model::{Label, Region};
+use crate::config::is_topology;
 
 /// Label of the Secrets that register clusters. Its value does not matter.
 pub const LABEL: &str = "signpost.dev/cluster";

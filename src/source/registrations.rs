@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use signpost_core::model::Label;
+use signpost_core::settings::{Config, Registration, RegistrationConflict};
 use tokio::sync::Notify;
 
 use super::registration::SecretError;
 use super::status::SourceStatus;
-use crate::config::{Config, Registration, RegistrationConflict};
-use crate::model::Label;
 
 /// Currently registered clusters and the state of their Secrets.
 #[derive(Debug)]

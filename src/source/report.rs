@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use signpost_core::model::Label;
+use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent};
 
 use super::problem::{FieldFault, ObjectProblem};
-use crate::model::Label;
-use crate::model::votes::{EndpointVote, ProbedEndpoint, ReportContent};
 
 /// Key of the vote report in a ConfigMap's `data`.
 pub const KEY: &str = "report.json";

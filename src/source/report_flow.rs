@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use signpost_core::index::{Object, Update};
+use signpost_core::model::votes::ReportContent;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
-
-use crate::index::{Object, Update};
-use crate::model::votes::ReportContent;
 
 /// Unit of [`ReportFlow::space`] in bytes.
 const UNIT: usize = 1 << 10;
@@ -106,10 +105,11 @@ impl ReportFlow {
 mod tests {
     use std::time::Duration;
 
+    use signpost_core::index::ObjectKind;
+    use signpost_core::model::Label;
+    use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, VoteReport};
+
     use super::*;
-    use crate::index::ObjectKind;
-    use crate::model::Label;
-    use crate::model::votes::{EndpointVote, ProbedEndpoint, VoteReport};
 
     #[tokio::test]
     async fn a_source_waits_until_large_reports_are_applied() {

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use signpost_core::index::ObjectKind;
+use signpost_core::model::directive::DirectiveNamespace;
+use signpost_core::model::{Label, Moment};
+
 use super::conditions::Conditions;
 use super::report_flow::ReportFlow;
-use crate::index::ObjectKind;
-use crate::model::directive::DirectiveNamespace;
-use crate::model::{Label, Moment};
 
 /// Status of the source that reads one cluster. The module `index` decides whether the cluster has synced.
 #[derive(Debug)]

@@ -10,12 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+pub use signpost_core::index::ObjectKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-
-pub use signpost::index::ObjectKind;
 
 /// Type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

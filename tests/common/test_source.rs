@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use signpost::config::{self, ClusterSource, ExportRule, IngressRanges, Namespaces};
-use signpost::index::{Object, ObjectKey, Update};
-use signpost::model::{ClusterId, Label};
 use signpost::source::convert::{self, Converted};
 use signpost::source::kube::{self, Identities, Timing};
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
 use signpost::source::{Feed, SharedClusterId, SourceMessage, raw};
+use signpost_core::index::{Object, ObjectKey, Update};
+use signpost_core::model::{ClusterId, Label};
+use signpost_core::settings::{self, ClusterSource, ExportRule, IngressRanges, Namespaces};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -43,8 +43,8 @@ pub fn timing() -> Timing {
     timing
 }
 
-pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> config::ClusterConfig {
-    config::ClusterConfig {
+pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> settings::ClusterConfig {
+    settings::ClusterConfig {
         name: Label::parse(name).unwrap(),
         source: ClusterSource::Kubeconfig { file: file.path().to_owned(), context: None },
         region: None,
@@ -55,15 +55,15 @@ pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> config::ClusterCon
         ingress: IngressRanges::default(),
         export: ExportRule::LoadBalancer,
         namespaces: Namespaces::All,
-        weight: config::DEFAULT_WEIGHT,
+        weight: settings::DEFAULT_WEIGHT,
         vote_namespace: None,
         directive_namespace: None,
         mcs: false,
     }
 }
 
-pub fn limits() -> config::Limits {
-    config::Limits {
+pub fn limits() -> settings::Limits {
+    settings::Limits {
         udp_workers: 1,
         udp_receive_buffer: 0,
         tcp_connections: 0,
@@ -112,7 +112,7 @@ pub type ObjectMap = BTreeMap<ObjectKey, Object>;
 
 /// Converts API objects like the source does. The conversion has its own tests.
 pub fn convert_objects<'a>(
-    config: &config::ClusterConfig,
+    config: &settings::ClusterConfig,
     kind: ObjectKind,
     objects: impl Iterator<Item = &'a Value>,
 ) -> ObjectMap {
@@ -147,7 +147,7 @@ pub fn convert_objects<'a>(
 /// Running source and its published objects.
 pub struct TestSource {
     pub api: ScriptedApi,
-    pub config: Arc<config::ClusterConfig>,
+    pub config: Arc<settings::ClusterConfig>,
     pub status: Arc<SourceStatus>,
     pub relist: Arc<Notify>,
     pub discovered: Arc<DiscoveredPlaces>,
@@ -172,7 +172,7 @@ impl TestSource {
         api: &ScriptedApi,
         timing: Timing,
         identities: Arc<Identities>,
-        change: fn(&mut config::ClusterConfig),
+        change: fn(&mut settings::ClusterConfig),
     ) -> TestSource {
         let file = kubeconfig(&api.kubeconfig("good"));
         TestSource::start_from(api, timing, identities, change, file, "c1", 0).await
@@ -182,7 +182,7 @@ impl TestSource {
         api: &ScriptedApi,
         timing: Timing,
         identities: Arc<Identities>,
-        change: fn(&mut config::ClusterConfig),
+        change: fn(&mut settings::ClusterConfig),
         file: tempfile::NamedTempFile,
         name: &str,
         id: u16,

@@ -3,8 +3,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
-#[path = "../support/mmdb.rs"]
-mod mmdb;
+use signpost_core::location::mmdb_writer as mmdb;
 
 mod check;
 mod demo;

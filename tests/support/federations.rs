@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use proptest::prelude::*;
-use signpost::config::{self, AnswerMode, ClusterConfig, Config, FamilyRule, HostnameMode, IngressRanges};
-use signpost::location::is_special_purpose;
-use signpost::model::{
+use signpost_core::location::is_special_purpose;
+use signpost_core::model::{
     AnnotationOverrides, AvailabilityZone, ClusterAddress, ClusterBackend, ClusterId, Exposure, Network, Pod, Port,
     Protocol, Region, ServiceKey, View,
 };
+use signpost_core::settings::{self, AnswerMode, ClusterConfig, Config, FamilyRule, HostnameMode, IngressRanges};
 
 use super::{ZONE, cluster, config, key, label, load_balancer};
 
@@ -36,7 +36,7 @@ pub struct RandomFederation {
     /// True if the zone file contains [`STATIC_RECORDS`].
     pub statics: bool,
     /// Configuration of individual services.
-    pub service_configs: BTreeMap<ServiceKey, config::ServiceConfig>,
+    pub service_configs: BTreeMap<ServiceKey, settings::ServiceConfig>,
 }
 
 impl RandomFederation {
@@ -56,7 +56,7 @@ impl RandomFederation {
 
     /// Returns the number of addresses in an answer. `best` is the number of addresses in the best band, and
     /// `pods` tells whether they belong to pods.
-    fn limit(&self, service_config: Option<&config::ServiceConfig>, view: View, best: usize, pods: bool) -> usize {
+    fn limit(&self, service_config: Option<&settings::ServiceConfig>, view: View, best: usize, pods: bool) -> usize {
         let max_answers = service_config.map_or(self.max_answers, |service_config| service_config.max_answers);
         let mode = match (service_config, view) {
             (None, _) => self.mode,
@@ -109,7 +109,7 @@ pub fn federations() -> impl Strategy<Value = RandomFederation> {
     })
 }
 
-fn service_config() -> impl Strategy<Value = config::ServiceConfig> {
+fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
     let ttl = prop::option::of(prop_oneof![Just(7), Just(30), Just(90)]);
     let addresses = prop::collection::vec(0u8..3, 0..3);
     (ttl, 1u8..5, modes(), modes(), addresses).prop_map(
@@ -122,7 +122,7 @@ fn service_config() -> impl Strategy<Value = config::ServiceConfig> {
             let mut addresses: Vec<IpAddr> = addresses.into_iter().map(address).collect();
             addresses.sort();
             addresses.dedup();
-            config::ServiceConfig {
+            settings::ServiceConfig {
                 ttl,
                 max_answers,
                 external_mode,

@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
-use signpost::answer::{AnswerOutcome, Client, Responder, ResponseAction, Transport};
-use signpost::config::{
-    AnswerMode, ClusterConfig, ClusterSource, Config, DEFAULT_WEIGHT, ExportRule, FamilyRule, HostnameMode,
-    IngressRanges, Limits, Listener, Namespaces, Schema, ServerIdentity, ZoneConfig,
-};
-use signpost::model::{
+use signpost_core::answer::{AnswerOutcome, Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{
     ClusterAddress, ClusterBackend, ClusterId, CookieSecret, CookieSecrets, Exposure, FederatedService, Label, Port,
     Protocol, Region, ServiceKey, View, ViewRule,
 };
-use signpost::table::{Publisher, TableReader};
-use signpost::zonefile;
+use signpost_core::settings::{
+    AnswerMode, ClusterConfig, ClusterSource, Config, DEFAULT_WEIGHT, ExportRule, FamilyRule, HostnameMode,
+    IngressRanges, Limits, Listener, Namespaces, Schema, ServerIdentity, ZoneConfig,
+};
+use signpost_core::table::{Publisher, TableReader};
+use signpost_core::zonefile;
 
 /// Returns the CPU time of this thread. It is more reliable than the clock on a machine that also runs other
 /// work.
@@ -95,7 +95,7 @@ pub fn cluster(name: &str, region: &str) -> ClusterConfig {
 
 pub fn zone(name: &str) -> ZoneConfig {
     ZoneConfig {
-        name: signpost::names::Name::parse(name).unwrap(),
+        name: signpost_core::names::Name::parse(name).unwrap(),
         schema: Schema::Federation,
         file: PathBuf::new(),
         ttl: 30,
@@ -123,7 +123,7 @@ pub fn config(clusters: Vec<ClusterConfig>) -> Config {
         admin: None,
         admin_hosts: Vec::new(),
         identity: ServerIdentity { version: Some("v".into()), server: Some("s1".into()) },
-        location: signpost::config::LocationConfig::default(),
+        location: signpost_core::settings::LocationConfig::default(),
         resolvers: vec![],
         health: None,
         state_directory: None,

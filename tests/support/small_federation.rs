@@ -1,7 +1,7 @@
 //! Federation of three clusters, and readable forms of queries and answers.
 
-use signpost::config::Config;
-use signpost::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, Pod, View};
+use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, Pod, View};
+use signpost_core::settings::Config;
 
 use super::test_query::{TestQuery, type_number};
 use super::{TestServer, ZONE, ZONE_FILE, addresses, cluster, config, key, label, load_balancer, port};

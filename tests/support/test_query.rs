@@ -5,10 +5,10 @@ use std::fmt::Write;
 use hickory_proto::op::{Message, MessageType};
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{RData, Record};
-use signpost::answer::Transport;
-use signpost::model::View;
-use signpost::names::{Name, NameLabels};
-use signpost::wire::{class, rtype};
+use signpost_core::answer::Transport;
+use signpost_core::model::View;
+use signpost_core::names::{Name, NameLabels};
+use signpost_core::wire::{class, rtype};
 
 use super::TestServer;
 

@@ -1,9 +1,9 @@
 //! Annotations `signpost.dev/...` of federated objects.
 
-use crate::model::ClusterLabels;
-
 pub use selector::{ClusterSelector, LabelRequirement};
 pub use spread::{ClusterSpread, Spread};
+
+use crate::model::ClusterLabels;
 
 mod selector;
 mod spread;

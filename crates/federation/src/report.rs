@@ -7,11 +7,11 @@ mod workload;
 
 use std::collections::BTreeSet;
 
+use conditions::{Condition, Conditions};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::model::{FederatedObject, Kind, MemberObject};
-use conditions::{Condition, Conditions};
 
 /// Condition that shows whether all clusters have the object as the user wants it.
 pub const PROPAGATED: &str = "signpost.dev/Propagated";

@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+pub use ownership::{adoption_patch, release_patch};
+pub use read::{read_federated, read_member};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 use serde_json_borrow::ObjectAsVec;
@@ -13,9 +15,6 @@ use crate::model::{
     SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::request::Precondition;
-
-pub use ownership::{adoption_patch, release_patch};
-pub use read::{read_federated, read_member};
 
 mod compare;
 mod ownership;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::model::{ClusterId, ServiceKey};
+use signpost_core::model::{ClusterId, ServiceKey};
 
 /// Queue of services to compile. Clusters that sync at the same time mostly have the same services: each of
 /// them is compiled once, with the state of all clusters.
@@ -70,8 +70,9 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::model::Label;
+
     use super::*;
-    use crate::model::Label;
 
     fn keys(numbers: impl IntoIterator<Item = u32>) -> Vec<ServiceKey> {
         let label = |text: &str| Label::parse(text).unwrap();

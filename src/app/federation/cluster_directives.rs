@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use signpost_core::index::ObjectKind;
+use signpost_core::model::{ClusterId, Label, ServiceKey};
 use tokio::sync::mpsc;
 
 use super::{Federation, FederationRequest, send_request};
-use crate::index::ObjectKind;
-use crate::model::{ClusterId, Label, ServiceKey};
 use crate::source;
 use crate::status::{ClusterDirectives, DirectivesLookup, DirectivesRequest, NamedDirective, ServiceTarget};
 

@@ -7,24 +7,24 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
+use signpost_core::health::{
+    Effects, EndpointStatus, Health, HealthTracker, IgnoreReason, Probe, ProbeTargets, StatusCounts, Vote, VoteChanges,
+    VoteCounter, VoterStatus, may_be_probed,
+};
+use signpost_core::index::{Object, Update};
+use signpost_core::model::probe_spec::{ProbeMethod, ProbeSpec};
+use signpost_core::model::votes::{EndpointHost, ProbedEndpoint};
+use signpost_core::model::{ClusterBackend, ClusterId, Exposure, Label, Moment, Protocol, ServiceKey};
+use signpost_core::ranking::IngressAddresses;
+use signpost_core::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::vote_exchange::{ReportChange, ReporterHandle, apply_change, own_voter, propagate_panic, report_changes};
 use crate::app::prober::{self, ProbeCounters, ProbeUpdate, Prober, ProberCommand};
-use crate::config::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use crate::explain::{EndpointHealth, VoteStatus};
-use crate::health::{
-    Effects, EndpointStatus, Health, HealthTracker, IgnoreReason, Probe, ProbeTargets, StatusCounts, Vote, VoteChanges,
-    VoteCounter, VoterStatus, may_be_probed,
-};
-use crate::index::{Object, Update};
 use crate::metrics::{HealthSample, OwnReportSample, VoterSample};
-use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
-use crate::model::votes::{EndpointHost, ProbedEndpoint};
-use crate::model::{ClusterBackend, ClusterId, Exposure, Label, Moment, Protocol, ServiceKey};
-use crate::ranking::IngressAddresses;
 
 /// Maximum number of refused addresses that are logged and counted.
 const MAX_REFUSED_ADDRESSES: usize = 100;

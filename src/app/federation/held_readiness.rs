@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use signpost_core::index::{Index, IndexChanges};
+use signpost_core::model::{ClusterId, Moment};
+use signpost_core::table::Publisher;
 use tracing::{info, warn};
 
 use super::Federation;
-use crate::index::{Index, IndexChanges};
-use crate::model::{ClusterId, Moment};
 use crate::overview::ChangeKind;
-use crate::table::Publisher;
 
 /// Clusters whose services count as ready because of a mass loss of readiness.
 #[derive(Debug, Default)]

@@ -16,17 +16,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::{Added, ClusterHostnames, MAX_HOSTNAMES_PER_CLUSTER};
 use futures::stream::{FuturesUnordered, StreamExt};
+pub use lookup::{HostnameResolver, failing_resolver, hostname_resolver};
+use lookup::{LookupError, LookupResult, ResolvedAddresses};
+use signpost_core::model::{ClusterBackend, Label, Moment, ServiceKey};
+use signpost_core::names::Name;
+use signpost_core::settings::Config;
+use signpost_core::table::Random;
 use tracing::{info, warn};
 
 use super::random_seed;
-use crate::config::Config;
-use crate::model::{ClusterBackend, Label, Moment, ServiceKey};
-use crate::names::Name;
-use crate::table::Random;
-use cluster::{Added, ClusterHostnames, MAX_HOSTNAMES_PER_CLUSTER};
-pub use lookup::{HostnameResolver, failing_resolver, hostname_resolver};
-use lookup::{LookupError, LookupResult, ResolvedAddresses};
 
 /// Maximum number of simultaneous lookups. A cluster without a running lookup may always start one.
 const MAX_CONCURRENT_LOOKUPS: usize = 32;

@@ -7,11 +7,10 @@
 use std::collections::{HashMap, HashSet};
 
 use foldhash::quality::FixedState;
-
-use crate::index::{Object, ObjectKey, ObjectKind, Update};
-use crate::load::{LoadSource, LoadSubject, LoadTracker};
-use crate::model::{ClusterId, LoadReport, Moment};
-use crate::pacing::yield_if_due;
+use signpost_core::index::{Object, ObjectKey, ObjectKind, Update};
+use signpost_core::load::{LoadSource, LoadSubject, LoadTracker};
+use signpost_core::model::{ClusterId, LoadReport, Moment};
+use signpost_core::pacing::yield_if_due;
 
 /// Current reports of each cluster by object. Only ServiceLoads have a namespace, so keys of the two kinds
 /// differ.
@@ -133,9 +132,10 @@ impl LoadReports {
 mod tests {
     use std::time::Duration;
 
+    use signpost_core::load::SheddingRules;
+    use signpost_core::model::{Label, Load, ServiceKey};
+
     use super::*;
-    use crate::load::SheddingRules;
-    use crate::model::{Label, Load, ServiceKey};
 
     const C0: ClusterId = ClusterId(0);
     const C1: ClusterId = ClusterId(1);

@@ -2,16 +2,17 @@
 
 use std::sync::MutexGuard;
 
+use signpost_core::index::ObjectKey;
+use signpost_core::location::is_special_purpose;
+use signpost_core::model::{ClusterBackend, ClusterId, Exposure, Label, Obstacle, ServiceKey};
+use signpost_core::ranking::IngressAddresses;
+use signpost_core::settings::{HostnameMode, Schema};
+use signpost_core::table::OmissionKind;
+
 use super::Federation;
-use crate::config::{HostnameMode, Schema};
-use crate::index::ObjectKey;
-use crate::location::is_special_purpose;
-use crate::model::{ClusterBackend, ClusterId, Exposure, Label, Obstacle, ServiceKey};
 use crate::overview::{BackendSummary, ServiceState};
-use crate::ranking::IngressAddresses;
 use crate::source::conditions::Conditions;
 use crate::source::convert::missing_export;
-use crate::table::OmissionKind;
 
 /// Conditions of all clusters, by their ids. Their sources cannot report others meanwhile.
 pub type ClusterConditions<'a> = Vec<MutexGuard<'a, Conditions>>;
@@ -123,25 +124,27 @@ impl Federation {
         let object = object_key(key);
         let clusters = self.publisher.config().clusters_with_ids().zip(conditions);
         let others = clusters.filter(|((id, _), _)| !backends.iter().any(|backend| backend.cluster == *id));
-        let summary =
-            |((_, cluster), conditions): ((ClusterId, &crate::config::ClusterConfig), &MutexGuard<'_, Conditions>)| {
-                Some(BackendSummary {
-                    cluster: cluster.name.to_string(),
-                    state: ServiceState::NotExported,
-                    reason: Some(conditions.obstacle(&object)?.to_string()),
-                    exposure: "clusterOnly".to_owned(),
-                    ready: false,
-                    addresses: Vec::new(),
-                    inside: Vec::new(),
-                    pods: None,
-                    up: 0,
-                    suspect: 0,
-                    down: 0,
-                    unknown: 0,
-                    load: None,
-                    shed_percent: 0,
-                })
-            };
+        let summary = |((_, cluster), conditions): (
+            (ClusterId, &signpost_core::settings::ClusterConfig),
+            &MutexGuard<'_, Conditions>,
+        )| {
+            Some(BackendSummary {
+                cluster: cluster.name.to_string(),
+                state: ServiceState::NotExported,
+                reason: Some(conditions.obstacle(&object)?.to_string()),
+                exposure: "clusterOnly".to_owned(),
+                ready: false,
+                addresses: Vec::new(),
+                inside: Vec::new(),
+                pods: None,
+                up: 0,
+                suspect: 0,
+                down: 0,
+                unknown: 0,
+                load: None,
+                shed_percent: 0,
+            })
+        };
         others.filter_map(summary).collect()
     }
 }

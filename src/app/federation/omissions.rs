@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::ServiceKey;
-use crate::table::{Omission, OmissionKind};
+use signpost_core::model::ServiceKey;
+use signpost_core::table::{Omission, OmissionKind};
 
 /// Current omissions of all services.
 #[derive(Default)]

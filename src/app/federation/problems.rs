@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use signpost_core::index::{LimitExceeded, MAX_SLICES, ObjectKind};
+use signpost_core::model::ClusterId;
+use signpost_core::settings::{ClusterConfig, ExportRule};
+
 use super::Federation;
-use crate::config::{ClusterConfig, ExportRule};
-use crate::index::{LimitExceeded, MAX_SLICES, ObjectKind};
-use crate::model::ClusterId;
 use crate::source::conditions::Conditions;
 
 /// Maximum number of services that a sentence names.

@@ -1,25 +1,25 @@
 //! Requests to the federation task from the admin interface, `explain`, zone dumps and the snapshot writer.
 
+use signpost_core::control::directives::TrackedDirective;
+use signpost_core::health::Health;
+use signpost_core::load::{LoadSource, LoadSubject};
+use signpost_core::model::{
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment, Obstacle, ServiceKey,
+};
+use signpost_core::ranking::IngressAddresses;
+use signpost_core::settings::{ClusterConfig, Listener, Schema, ZoneConfig};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Federation;
-use super::directives::TrackedDirective;
 use super::health_monitor::HealthMonitor;
 use super::obstacles::ClusterConditions;
 use super::unresponsive::is_watched;
 use crate::app::describe_view;
 use crate::app::snapshot_writer::SnapshotStart;
-use crate::config::{ClusterConfig, Listener, Schema, ZoneConfig};
 use crate::dump::ServiceCatalog;
 use crate::explain::{ClusterContact, DetailsLookup, DirectiveStatus, PublishedLoad, ServiceDetails, percent};
-use crate::health::Health;
-use crate::load::{LoadSource, LoadSubject};
 use crate::metrics::{HealthSample, VoterSample};
-use crate::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment, Obstacle, ServiceKey,
-};
 use crate::overview::{self, KeyList, Overview, ServiceScope};
-use crate::ranking::IngressAddresses;
 use crate::status::{self, ClusterDirectives, DirectivesRequest, ServerStatus};
 
 /// Maximum number of pod addresses in the summary of a headless backend.

@@ -1,13 +1,13 @@
 //! Snapshots of clusters: their content, and how the federation is restored from them.
 
 use jiff::Timestamp;
+use signpost_core::index::{ObjectKind, Update};
+use signpost_core::model::{ClusterId, ServiceKey};
+use signpost_core::settings::ExportRule;
 use tracing::info;
 
 use super::Federation;
 use crate::app::snapshot_writer::SnapshotStart;
-use crate::config::ExportRule;
-use crate::index::{ObjectKind, Update};
-use crate::model::{ClusterId, ServiceKey};
 use crate::snapshot::{self, ClusterSnapshot, SnapshotHeader, SnapshotScope};
 use crate::source;
 

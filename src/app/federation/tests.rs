@@ -3,14 +3,15 @@
 use std::net::Ipv4Addr;
 use std::pin::pin;
 
+use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
+use signpost_core::index::{Object, ObjectKey, Update};
+use signpost_core::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, ServiceExport, View, ViewRule};
+use signpost_core::settings::{AnswerMode, ClusterSecrets, IngressRanges, Listener, Namespaces, Schema, ZoneConfig};
+use signpost_core::table::TableReader;
+
 use super::*;
-use crate::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
-use crate::config::{AnswerMode, ClusterSecrets, IngressRanges, Listener, Namespaces, Schema, ZoneConfig};
-use crate::index::{Object, ObjectKey, Update};
-use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, ServiceExport, View, ViewRule};
 use crate::source::convert::{self, Converted};
 use crate::source::raw;
-use crate::table::TableReader;
 
 fn config(clusters: &[&str]) -> Arc<Config> {
     Arc::new(Config::with_clusters(clusters.iter().map(|name| ClusterConfig::named(name)).collect()))
@@ -483,8 +484,11 @@ fn no_resolver() -> HostnameResolver {
 /// The status shows what needs attention now. A missing optional kind does not.
 #[tokio::test]
 async fn the_status_shows_current_problems_only() {
-    let limits =
-        crate::config::Limits { endpoints_per_service: 1, objects_per_cluster: 20, ..config(&["a"]).limits.clone() };
+    let limits = signpost_core::settings::Limits {
+        endpoints_per_service: 1,
+        objects_per_cluster: 20,
+        ..config(&["a"]).limits.clone()
+    };
     let config = Arc::new(Config { limits, ..(*config(&["a"])).clone() });
     let (started, published) = (Instant::now(), Arc::new(FederationStatus::default()));
     let (publisher, _) = Publisher::new(config.clone(), &[], 0);

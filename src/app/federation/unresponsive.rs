@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use signpost_core::model::{ClusterId, Moment};
+use signpost_core::settings::{ClusterConfig, ClusterSource};
+use signpost_core::table::Publisher;
 use tracing::{info, warn};
 
 use super::Federation;
-use crate::config::{ClusterConfig, ClusterSource};
-use crate::model::{ClusterId, Moment};
 use crate::overview::ChangeKind;
 use crate::source::{self, status::SourceStatus};
-use crate::table::Publisher;
 
 /// Time without an event or bookmark after which a cluster is unresponsive. API servers send a bookmark at
 /// least every 25 s, and a watch restarts after 35 s without one. The rest is sufficient for a second

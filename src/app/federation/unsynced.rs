@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use signpost_core::model::{ClusterId, Label, Moment};
+use signpost_core::settings::Config;
+use signpost_core::table::Publisher;
 use tracing::warn;
 
 use super::Federation;
-use crate::config::Config;
-use crate::model::{ClusterId, Label, Moment};
 use crate::overview::ChangeKind;
-use crate::table::Publisher;
 
 /// Time limit of clusters that have not synced since the start. It begins after `limits.syncWait`, when queries are
 /// answered. Until its end, SERVFAIL makes resolvers ask another instance.

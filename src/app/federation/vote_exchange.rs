@@ -5,16 +5,16 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use signpost_core::health::{OwnVoter, Vote, VoteChanges, VoteCounter};
+use signpost_core::index::{Object, ObjectKind, Update};
+use signpost_core::model::votes::{Heartbeat, ProbedEndpoint, VoteReport};
+use signpost_core::model::{Label, Moment};
+use signpost_core::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::config::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
-use crate::health::{OwnVoter, Vote, VoteChanges, VoteCounter};
-use crate::index::{Object, ObjectKind, Update};
 use crate::metrics::OwnReportSample;
-use crate::model::votes::{Heartbeat, ProbedEndpoint, VoteReport};
-use crate::model::{Label, Moment};
 use crate::source::kube::{ReporterConfig, VoteUpdate, WriteCounters, write_reports};
 
 /// Handle of the task that writes this instance's votes to the API server. Dropping it stops the task.

@@ -10,6 +10,8 @@ use http_body_util::{BodyExt, Empty};
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Uri, Version};
 use hyper_util::rt::TokioIo;
+use signpost_core::health::Probe;
+use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -17,9 +19,6 @@ use tokio_rustls::rustls;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-
-use crate::health::Probe;
-use crate::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 
 /// Maximum size of a response, including its headers. Probes should request something short.
 const MAX_RESPONSE_BYTES: u64 = 4 << 10;

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::health::Probe;
-use crate::model::Label;
-use crate::model::probe_spec::{ProbeMethod, ProbeRequest};
+use signpost_core::health::Probe;
+use signpost_core::model::Label;
+use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest};
 
 /// Maximum number of probes per second to all targets.
 pub const MAX_PROBES_PER_SECOND: u32 = 20_000;

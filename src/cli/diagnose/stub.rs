@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use signpost_core::zonefile::ZoneData;
 
 use super::{DNS_PORT, query_udp, serial};
 use crate::source::kube::diagnose::Finding;
-use crate::zonefile::ZoneData;
 
 /// Parses `ADDRESS` or `ADDRESS:PORT`. An IPv6 address with a port needs brackets.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {

@@ -6,12 +6,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use signpost_core::model::ServiceKey;
+use signpost_core::settings::{ClusterConfig, Config};
 
 use super::target::nearest_names;
 use crate::cli::explain::{encode, request};
-use crate::config::{ClusterConfig, Config};
 use crate::explain::DirectiveStatus;
-use crate::model::ServiceKey;
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;
 use crate::status::ClusterDirectives;

@@ -1,10 +1,11 @@
 //! Checks of a directive's target, with errors that name what exists instead.
 
+use signpost_core::model::ServiceKey;
+use signpost_core::model::directive::DirectiveAction;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, Namespaces};
+
 use super::in_api;
-use crate::config::{ClusterConfig, ClusterSource, Config, ExportRule, Namespaces};
 use crate::explain::DirectiveStatus;
-use crate::model::ServiceKey;
-use crate::model::directive::DirectiveAction;
 use crate::source::kube::directive::has_service;
 use crate::source::manifests;
 use crate::status::{ClusterDirectives, NamedDirective, ServiceTarget};

@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::OnceLock;
 
+use signpost_core::model::{CookieSecret, CookieSecrets};
+use signpost_core::settings::RateLimitConfig;
+
 use super::{ConfigResolver, open_file};
-use crate::config::RateLimitConfig;
 use crate::config::error::ConfigFault;
 use crate::config::raw::{RawCookies, RawRateLimit, RawRateLimitMode};
-use crate::model::{CookieSecret, CookieSecrets};
 
 /// Maximum size of the file with the cookie secrets in bytes. Two lines have 66.
 const MAX_SECRET_FILE_SIZE: u64 = 4096;

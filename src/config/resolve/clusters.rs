@@ -4,16 +4,16 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use signpost_core::model::{AvailabilityZone, Label, Network, Region};
+use signpost_core::settings::{
+    ClusterConfig, ClusterSecrets, ClusterSource, DEFAULT_WEIGHT, ExportRule, IngressRanges, MAX_AVAILABILITY_ZONES,
+    MAX_CIDRS, MAX_NAMESPACES, Namespaces,
+};
 
 use super::{ConfigResolver, shortened};
 use crate::config::error::{ConfigFault, Position};
 use crate::config::raw::{RawCluster, RawClusterSecrets, RawExport, RawKubeconfig, RawListOrAll, Spanned, position};
 use crate::config::special::{check_global_ingress_cidr, check_ingress_cidr};
-use crate::config::{
-    ClusterConfig, ClusterSecrets, ClusterSource, DEFAULT_WEIGHT, ExportRule, IngressRanges, MAX_AVAILABILITY_ZONES,
-    MAX_CIDRS, MAX_NAMESPACES, Namespaces,
-};
-use crate::model::{AvailabilityZone, Label, Network, Region};
 
 /// CIDR of a list, with its key and position.
 pub(super) struct ListedCidr {

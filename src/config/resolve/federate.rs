@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
+use signpost_core::model::{Label, are_labels};
+use signpost_core::names::Name;
+use signpost_core::settings::{
+    ClusterSecrets, ClusterSource, DEFAULT_WEIGHT, ExportRule, IngressRanges, MAX_CLUSTERS, Namespaces,
+};
 
 use super::listeners::AdminSettings;
 use super::{ConfigResolver, is_topology, shortened};
 use crate::config::error::{ConfigErrors, ConfigFault, ConfigProblem};
+use crate::config::parse_file;
 use crate::config::raw::{RawAdmin, RawKubeconfig, Spanned, position};
-use crate::config::{
-    ClusterSecrets, ClusterSource, DEFAULT_WEIGHT, ExportRule, IngressRanges, MAX_CLUSTERS, Namespaces, parse_file,
-};
-use crate::model::{Label, are_labels};
-use crate::names::Name;
 
 const DEFAULT_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8056);
 const DEFAULT_NAMESPACE: &str = "signpost";

@@ -3,13 +3,15 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
+use signpost_core::health::ProbeThresholds;
+use signpost_core::model::probe_spec::PROBE_INTERVALS;
+use signpost_core::model::{ClusterId, Label, are_labels};
+use signpost_core::settings::Alternatives;
+use signpost_core::settings::{ClusterConfig, ClusterSource, HealthConfig, MajorityConfig, QuorumConfig};
+
 use super::{ConfigResolver, shortened};
-use crate::config::error::{Alternatives, ConfigFault};
+use crate::config::error::ConfigFault;
 use crate::config::raw::{RawDirectives, RawHealth, RawQuorum, Spanned};
-use crate::config::{ClusterConfig, ClusterSource, HealthConfig, MajorityConfig, QuorumConfig};
-use crate::health::ProbeThresholds;
-use crate::model::probe_spec::PROBE_INTERVALS;
-use crate::model::{ClusterId, Label, are_labels};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);

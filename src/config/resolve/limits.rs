@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use signpost_core::model::parse_duration;
+use signpost_core::settings::Limits;
+
 use super::{ConfigResolver, shortened};
-use crate::config::Limits;
 use crate::config::error::ConfigFault;
 use crate::config::raw::{RawLimits, RawWorkers, Spanned};
-use crate::model::parse_duration;
 
 const MAX_UDP_WORKERS: u16 = 256;
 const DEFAULT_TCP_CONNECTIONS: u32 = 1024;

@@ -4,14 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use signpost_core::model::{ClusterId, Label, ListenerPolicy, View, ViewRule};
+use signpost_core::names::Name;
+use signpost_core::settings::Alternatives;
+use signpost_core::settings::{ExposedListener, Leak};
+use signpost_core::settings::{Listener, MAX_ADMIN_HOSTS, MAX_LISTENER_ADDRESSES};
 
 use super::{ConfigResolver, RawAdmin, shortened};
-use crate::config::error::{Alternatives, ConfigFault, Position};
-use crate::config::exposed_listener::{ExposedListener, Leak};
+use crate::config::error::{ConfigFault, Position};
 use crate::config::raw::{RawAdminServer, RawListener, RawView, Spanned, position};
-use crate::config::{Listener, MAX_ADMIN_HOSTS, MAX_LISTENER_ADDRESSES};
-use crate::model::{ClusterId, Label, ListenerPolicy, View, ViewRule};
-use crate::names::Name;
 
 /// Listeners, and what other sections and warnings need to know of them.
 #[derive(Default)]
@@ -128,7 +129,7 @@ impl ConfigResolver<'_> {
     }
 
     pub(super) fn resolve_resolvers(&mut self, raw: Option<Spanned<Vec<Spanned<String>>>>) -> Vec<SocketAddr> {
-        let list = self.take_list(raw, "resolvers", "resolvers", crate::config::MAX_RESOLVERS);
+        let list = self.take_list(raw, "resolvers", "resolvers", signpost_core::settings::MAX_RESOLVERS);
         let list = self.without_duplicates(list, "resolvers");
         list.iter().filter_map(|(key, raw)| self.parse_address(raw, key)).collect()
     }

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ipnet::IpNet;
+use signpost_core::location::{Coordinates, cloud_region_coordinates};
+use signpost_core::model::{AvailabilityZone, Region};
+use signpost_core::settings::Alternatives;
+use signpost_core::settings::{
+    ClusterConfig, MAX_DATABASES, MAX_DISTANCES, MAX_PLACE_CIDRS, MAX_PLACE_LISTS, MAX_REGIONS,
+};
+use signpost_core::settings::{Database, LocationConfig, PlaceList};
 
 use super::clusters::parse_cidr;
 use super::{ConfigResolver, shortened};
-use crate::config::error::{Alternatives, ConfigFault};
-use crate::config::location::{Database, LocationConfig, PlaceList};
+use crate::config::error::ConfigFault;
 use crate::config::raw::{RawDatabase, RawDistance, RawLocation, RawPlace, RawRegion, Spanned};
-use crate::config::{ClusterConfig, MAX_DATABASES, MAX_DISTANCES, MAX_PLACE_CIDRS, MAX_PLACE_LISTS, MAX_REGIONS};
-use crate::location::{Coordinates, cloud_region_coordinates};
-use crate::model::{AvailabilityZone, Region};
 
 const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
 /// Longest distance. Two places on Earth are at most 20,037 km apart, but the network path may be longer.

@@ -9,22 +9,22 @@ mod listeners;
 mod location;
 mod zones;
 
-pub use clusters::is_topology;
-pub use federate::{FederateConfig, MemberConfig};
-
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+pub use clusters::is_topology;
+pub use federate::{FederateConfig, MemberConfig};
+use signpost_core::model::{Label, LabelError};
+use signpost_core::settings::{
+    ClusterSource, Config, KubeconfigDigests, MAX_CLUSTERS, MAX_VIEWS, QueryLogConfig, Schema, ServerIdentity,
+};
+
 use self::listeners::{AdminSettings, ResolvedListeners};
 use super::error::{ConfigFault, ConfigProblem, Position};
 use super::raw::{RawAdmin, RawConfig, RawIdentity, Spanned, position};
-use super::{
-    ClusterSource, Config, KubeconfigDigests, MAX_CLUSTERS, MAX_VIEWS, QueryLogConfig, Schema, ServerIdentity,
-};
-use crate::model::{Label, LabelError};
 
 const DEFAULT_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8055);
 /// Longest identity in octets: one character-string of a TXT record (RFC 1035 section 3.3).

@@ -4,16 +4,17 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use signpost_core::model::{Label, ServiceKey};
+use signpost_core::names::{Name, NameError};
+use signpost_core::settings::{
+    AnswerMode, FamilyRule, HostnameMode, MAX_ADDRESSES_PER_SERVICE, MAX_SERVICE_OVERRIDES, MAX_ZONES, Schema,
+    ServiceConfig, ZoneConfig,
+};
+
 use super::{ConfigResolver, shortened};
 use crate::config::error::ConfigFault;
 use crate::config::raw::{RawFamilies, RawHostnames, RawMode, RawSchema, RawServiceConfig, RawZone, Spanned, position};
 use crate::config::special::check_service_address;
-use crate::config::{
-    AnswerMode, FamilyRule, HostnameMode, MAX_ADDRESSES_PER_SERVICE, MAX_SERVICE_OVERRIDES, MAX_ZONES, Schema,
-    ServiceConfig, ZoneConfig,
-};
-use crate::model::{Label, ServiceKey};
-use crate::names::{Name, NameError};
 
 const DEFAULT_TTL: u32 = 30;
 const DEFAULT_NEGATIVE_TTL: u32 = 5;

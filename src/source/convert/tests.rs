@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
+use signpost_core::settings::Namespaces;
 
 use super::*;
-use crate::config::Namespaces;
 use crate::source::status::SkipReason;
 
 fn cluster(export: ExportRule, namespaces: &[&str]) -> ClusterConfig {

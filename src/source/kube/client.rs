@@ -16,6 +16,7 @@ use ::kube::config::{Config, InClusterError, KubeConfigOptions, Kubeconfig, Kube
 use http_body_util::BodyExt;
 use jiff::Timestamp;
 use serde::Deserialize;
+use signpost_core::settings;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::forward::connect;
@@ -24,7 +25,6 @@ use super::encoding::{EncodedObject, Encoding};
 use super::list::{JsonListDecoder, ListError, ListHead};
 use super::watch::EventError;
 use super::{plugin, protobuf};
-use crate::config;
 use crate::source::status::ErrorReason;
 
 /// Path of the namespace whose UID identifies the cluster.
@@ -172,7 +172,7 @@ const PLUGIN_NOT_RUN: &str = "the credential plugin has not run yet";
 /// Client for one cluster's API server.
 pub struct ApiClient {
     cluster: String,
-    source: config::ClusterSource,
+    source: settings::ClusterSource,
     timing: Timing,
     /// True while a client is being built. The command of an `auth-provider` cannot be stopped, so only one
     /// build runs at a time.
@@ -196,14 +196,14 @@ struct ClientState {
 impl ApiClient {
     /// Loads the credentials and builds a client. All files must be valid. No request is sent, and no
     /// credential plugin runs, because a plugin can take long.
-    pub async fn new(cluster: &config::ClusterConfig, timing: Timing) -> Result<ApiClient, SourceError> {
+    pub async fn new(cluster: &settings::ClusterConfig, timing: Timing) -> Result<ApiClient, SourceError> {
         ApiClient::from_source(cluster.name.as_str(), &cluster.source, timing).await
     }
 
     /// Does the same as [`new`](ApiClient::new) for any source. `name` identifies the API server in messages.
     pub async fn from_source(
         name: &str,
-        source: &config::ClusterSource,
+        source: &settings::ClusterSource,
         timing: Timing,
     ) -> Result<ApiClient, SourceError> {
         let name = name.to_owned();
@@ -235,7 +235,7 @@ impl ApiClient {
     }
 
     /// Returns a client with default timeouts whose credential plugin has run.
-    pub async fn open(cluster: &config::ClusterConfig) -> Result<ApiClient, ApiError> {
+    pub async fn open(cluster: &settings::ClusterConfig) -> Result<ApiClient, ApiError> {
         let client = ApiClient::new(cluster, Timing::default()).await;
         let client = client.map_err(|error| ApiError::Credentials(error.to_string()))?;
         client.fetch_first_credential().await;
@@ -639,7 +639,7 @@ fn plugin_error_text(error: &AuthError) -> String {
 /// stored in the result instead, because it may succeed later.
 async fn build_client(
     cluster: &str,
-    source: &config::ClusterSource,
+    source: &settings::ClusterSource,
     timing: Timing,
     is_building: &Arc<AtomicBool>,
 ) -> Result<ClientState, SourceError> {
@@ -698,13 +698,15 @@ fn is_plugin_error(error: &AuthError) -> bool {
 /// Client configuration, and a function that adds the context to errors that are found later.
 type ClientConfig = (Config, Box<dyn Fn(String) -> SourceError + Send>);
 
-async fn load_config(cluster: &str, source: &config::ClusterSource) -> Result<ClientConfig, SourceError> {
+async fn load_config(cluster: &str, source: &settings::ClusterSource) -> Result<ClientConfig, SourceError> {
     match source {
-        config::ClusterSource::Kubeconfig { file, context } => load_kubeconfig(cluster, file, context.as_deref()).await,
-        config::ClusterSource::InCluster => load_in_cluster(cluster),
-        config::ClusterSource::Registered(Some(credentials)) => load_registered(cluster, credentials).await,
-        config::ClusterSource::Registered(None) => Err(SourceError::SecretNotRead { cluster: cluster.to_owned() }),
-        config::ClusterSource::Manifests { .. } => Err(SourceError::NoApi { cluster: cluster.to_owned() }),
+        settings::ClusterSource::Kubeconfig { file, context } => {
+            load_kubeconfig(cluster, file, context.as_deref()).await
+        }
+        settings::ClusterSource::InCluster => load_in_cluster(cluster),
+        settings::ClusterSource::Registered(Some(credentials)) => load_registered(cluster, credentials).await,
+        settings::ClusterSource::Registered(None) => Err(SourceError::SecretNotRead { cluster: cluster.to_owned() }),
+        settings::ClusterSource::Manifests { .. } => Err(SourceError::NoApi { cluster: cluster.to_owned() }),
     }
 }
 
@@ -771,7 +773,7 @@ async fn load_kubeconfig(cluster: &str, file: &Path, context: Option<&str>) -> R
 }
 
 /// Loads the kubeconfig from a Secret. `registration` has already removed references to files, plugins and proxies.
-async fn load_registered(cluster: &str, credentials: &config::Credentials) -> Result<ClientConfig, SourceError> {
+async fn load_registered(cluster: &str, credentials: &settings::Credentials) -> Result<ClientConfig, SourceError> {
     let cluster = cluster.to_owned();
     let to_error = move |_: String| SourceError::RegisteredKubeconfig { cluster: cluster.clone() };
     let kubeconfig =

@@ -6,8 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
 use ::kube::config::Kubeconfig;
-
-use crate::config::{ClusterSource, KubeconfigDigests};
+use signpost_core::settings::{ClusterSource, KubeconfigDigests};
 
 /// Returns the digest of each source with a kubeconfig. Sources whose kubeconfig is unusable are omitted.
 pub fn digest_kubeconfigs<'s>(sources: impl IntoIterator<Item = &'s ClusterSource>) -> KubeconfigDigests {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use signpost_core::health::{Voters, WitnessAdvice, WitnessBenefit};
+use signpost_core::index::ObjectKind;
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, QuorumConfig};
 
 use super::client::{ApiClient, ApiError};
 use super::resource::{Requirement, Resource};
-use crate::config::{ClusterConfig, Config, ExportRule, Namespaces, QuorumConfig};
-use crate::health::{Voters, WitnessAdvice, WitnessBenefit};
-use crate::index::ObjectKind;
 use crate::source::kinds;
 use crate::source::status::ErrorReason;
 
@@ -171,10 +171,11 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
 mod tests {
     use std::num::NonZeroU8;
 
+    use signpost_core::health::ProbeThresholds;
+    use signpost_core::model::Label;
+    use signpost_core::settings::{HealthConfig, MajorityConfig};
+
     use super::*;
-    use crate::config::{HealthConfig, MajorityConfig};
-    use crate::health::ProbeThresholds;
-    use crate::model::Label;
 
     #[test]
     fn a_witness_is_recommended_if_it_helps() {

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use signpost_core::model::{Label, ServiceKey};
+use signpost_core::settings;
 
 use super::client::{ApiClient, ApiError, Verb};
-use crate::config;
-use crate::model::{Label, ServiceKey};
 use crate::source::directive::{DirectiveData, KEYS, config_map, revoked};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates or replaces a directive.
 pub async fn write_directive(
-    cluster: &config::ClusterConfig,
+    cluster: &settings::ClusterConfig,
     namespace: &Label,
     name: &str,
     data: &DirectiveData,
@@ -35,7 +35,7 @@ pub async fn write_directive(
 /// The instances ignore the directive as soon as it is revoked. They would take longer to find out whether a
 /// deletion is intended, or a consequence of the deletion of the whole namespace.
 pub async fn delete_directive(
-    cluster: &config::ClusterConfig,
+    cluster: &settings::ClusterConfig,
     namespace: &Label,
     name: &str,
 ) -> Result<bool, ApiError> {
@@ -56,7 +56,7 @@ pub async fn delete_directive(
 }
 
 /// Reports whether the cluster has this Service, exported or not.
-pub async fn has_service(cluster: &config::ClusterConfig, service: &ServiceKey) -> Result<bool, ApiError> {
+pub async fn has_service(cluster: &settings::ClusterConfig, service: &ServiceKey) -> Result<bool, ApiError> {
     let collection = format!("/api/v1/namespaces/{}/services", service.namespace);
     ApiClient::open(cluster).await?.has_object(&collection, service.name.as_str()).await
 }

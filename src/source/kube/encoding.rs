@@ -4,11 +4,11 @@ use std::borrow::Cow;
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
+use signpost_core::index::{ObjectKey, ObjectKind};
 
 use super::list::{JsonListDecoder, ListError, ListHead};
 use super::protobuf::{self, FrameBuffer};
 use super::watch::{EventError, EventKind, LineBuffer, WatchEvent, resource_version};
-use crate::index::{ObjectKey, ObjectKind};
 use crate::source::protobuf::decode_metadata;
 use crate::source::raw;
 

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use signpost_core::model::Label;
+
 use super::client::ApiError;
-use crate::model::Label;
 
 /// Owner of each cluster UID, shared by all sources. Two names for the same cluster would count each of its
 /// endpoints twice, so only one source can own a UID. There is at most one entry per running source.

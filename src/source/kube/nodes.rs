@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Deserialize;
+use signpost_core::model::{AvailabilityZone, ClusterPlace, Region};
+use signpost_core::settings::MAX_AVAILABILITY_ZONES;
 use tokio::time::{Instant, sleep};
 
 use super::client::{ApiClient, ApiError, encode_query};
 use super::list::JsonListDecoder;
-use crate::config::{MAX_AVAILABILITY_ZONES, is_topology};
-use crate::model::{AvailabilityZone, ClusterPlace, Region};
+use crate::config::is_topology;
 
 /// Number of nodes per page. The metadata of a node takes a few kB.
 const PAGE_SIZE: u32 = 500;

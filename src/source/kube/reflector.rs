@@ -6,6 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::select_all;
+use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Update};
+use signpost_core::model::directive::DirectiveNamespace;
+use signpost_core::model::{ClusterPlace, Label};
+use signpost_core::pacing::yield_if_due;
+use signpost_core::settings::Namespaces;
 use tokio::sync::{Notify, watch as watch_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -20,11 +25,6 @@ use super::nodes;
 use super::resource::{Requirement, Resource};
 use super::vote_list::{self, VoteList};
 use super::watch::EventKind;
-use crate::config::Namespaces;
-use crate::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Update};
-use crate::model::directive::DirectiveNamespace;
-use crate::model::{ClusterPlace, Label};
-use crate::pacing::yield_if_due;
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted, ObjectProblem};
 use crate::source::status::ErrorReason;

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
+use signpost_core::health::{HEARTBEAT_TIMEOUT, OwnReport};
+use signpost_core::model::Label;
+use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent, VoteReport};
+use signpost_core::settings;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::client::{ApiClient, ApiError};
-use crate::config;
-use crate::health::{HEARTBEAT_TIMEOUT, OwnReport};
-use crate::model::Label;
-use crate::model::votes::{EndpointVote, ProbedEndpoint, ReportContent, VoteReport};
 use crate::source::report;
 use crate::source::status::ErrorReason;
 
@@ -36,7 +36,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Identity of this instance as a voter, and the location of its reports.
 pub struct ReporterConfig {
     /// Cluster that this instance votes for.
-    pub cluster: config::ClusterConfig,
+    pub cluster: settings::ClusterConfig,
     pub namespace: Label,
     /// Name of this instance among the voters of its cluster.
     pub replica: String,

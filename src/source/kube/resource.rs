@@ -1,6 +1,6 @@
 //! API resources of the watched kinds.
 
-use crate::index::ObjectKind;
+use signpost_core::index::ObjectKind;
 
 /// API resource of a kind.
 pub struct Resource {

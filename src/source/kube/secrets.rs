@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use signpost_core::index::LossGuard;
+use signpost_core::model::{Label, Moment};
+use signpost_core::settings::{ClusterSecrets, ClusterSource, MAX_CLUSTERS, Registration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -18,9 +21,6 @@ use super::idle_watch::IdleWatch;
 use super::list::JsonListDecoder;
 use super::reflector::{RESTORE_CONFIRMATIONS, ResourceVersion};
 use super::watch::{EventKind, LineBuffer, WatchEvent};
-use crate::config::{ClusterSecrets, ClusterSource, MAX_CLUSTERS, Registration};
-use crate::index::LossGuard;
-use crate::model::{Label, Moment};
 use crate::source::registration::{self, LABEL, SecretError};
 use crate::source::registrations::Registrations;
 use crate::source::status::ErrorReason;
@@ -368,8 +368,9 @@ impl SecretReflector {
 
 #[cfg(test)]
 mod tests {
+    use signpost_core::settings::{Credentials, ExportRule, IngressRanges, Namespaces};
+
     use super::*;
-    use crate::config::{Credentials, ExportRule, IngressRanges, Namespaces};
 
     fn label(text: &str) -> Label {
         Label::parse(text).unwrap()

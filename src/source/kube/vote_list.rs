@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::health::{MAX_KNOWN_REPLICAS, ReportLimits};
-use crate::index::{Object, ObjectKey};
-use crate::model::votes::VoteReport;
+use signpost_core::health::{MAX_KNOWN_REPLICAS, ReportLimits};
+use signpost_core::index::{Object, ObjectKey};
+use signpost_core::model::votes::VoteReport;
+
 use crate::source::report_flow::{ReportFlow, report_size};
 
 /// Maximum size of a changed report in JSON, in bytes, unless its replica is known to be running.
@@ -72,9 +73,10 @@ mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
 
+    use signpost_core::model::Label;
+    use signpost_core::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, ReportContent};
+
     use super::*;
-    use crate::model::Label;
-    use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, ReportContent};
 
     #[test]
     fn reports_without_a_running_replica_leave_space_for_the_others() {

@@ -10,12 +10,12 @@ use std::time::{Duration, SystemTime};
 
 use notify::event::{AccessKind, AccessMode, EventKind};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
+use signpost_core::index::{ObjectKey, ObjectKind, Update};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use super::{DirectoryContents, FileDigests, LocatedProblem};
-use crate::index::{ObjectKey, ObjectKind, Update};
 use crate::source::status::ErrorReason;
 use crate::source::{Feed, kinds};
 

@@ -4,14 +4,14 @@ use std::os::unix::fs::symlink;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use signpost_core::index::Update;
+use signpost_core::model::ClusterId;
 use tempfile::TempDir;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::index::Update;
-use crate::model::ClusterId;
 use crate::source::status::{ErrorReason, SkipReason, SourceStatus};
 use crate::source::{Feed, SharedClusterId, SourceMessage};
 

@@ -9,15 +9,15 @@
 // The models do not use every function. The files' own tests are not compiled.
 #[rustfmt::skip]
 #[allow(dead_code)]
-#[path = "../../../src/table/arena.rs"]
+#[path = "../../../crates/core/src/table/arena.rs"]
 mod arena;
 #[rustfmt::skip]
 #[allow(dead_code)]
-#[path = "../../../src/table/map.rs"]
+#[path = "../../../crates/core/src/table/map.rs"]
 mod map;
 #[rustfmt::skip]
 #[allow(dead_code)]
-#[path = "../../../src/memory.rs"]
+#[path = "../../../crates/core/src/memory.rs"]
 mod memory;
 mod shim;
 

@@ -14,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
 use cluster::{Cluster, Failed, SETTLING_TIME};
 use federation_step::{Tombstone, read_record, read_tombstone, tombstone_name};
+use jiff::Timestamp;
 use queue::{Priority, WorkQueue};
 use restore_guard::RestoreGuard;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::model::{ClusterLabels, ClusterName, FederatedObject, Kind, MemberObject, ObjectKey, Revision};
 use crate::request::{Request, Target, UserEvent};

@@ -46,13 +46,12 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-pub use self::plan::{Plan, UnreadableMember, plan};
-pub use self::settings::ProcessSettings;
-
 use self::admin::AdminState;
 use self::api::ApiServer;
 use self::contact::Contacts;
 use self::metrics::Metrics;
+pub use self::plan::{Plan, UnreadableMember, plan};
+pub use self::settings::ProcessSettings;
 use self::shared::SharedController;
 use crate::model::{ClusterLabels, ClusterName};
 use crate::request::Target;

@@ -1,8 +1,9 @@
 //! Faults and the random plan of a run.
 
+use serde_json::json;
+
 use super::{ACTIVE_TIME, MINUTE, Millis, Random, SECOND, Simulation, Step};
 use crate::model::{Kind, ObjectKey};
-use serde_json::json;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {

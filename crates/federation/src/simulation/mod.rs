@@ -22,14 +22,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use jiff::{SignedDuration, Timestamp};
-
-use crate::model::{ClusterName, Kind, ObjectKey};
-use crate::request::{Failure, Request, Response, Target};
 use api_server::{ApiServer, Backup};
 use faults::{Fault, Plan};
 use instance::Instance;
+use jiff::{SignedDuration, Timestamp};
 use rules::{Rule, Rules, Violation, violation};
+
+use crate::model::{ClusterName, Kind, ObjectKey};
+use crate::request::{Failure, Request, Response, Target};
 
 /// Simulated time in milliseconds since the start.
 type Millis = u64;

@@ -1,10 +1,11 @@
 use std::num::NonZeroU8;
 
+use signpost_core::health::ProbeThresholds;
+use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::{ClusterAddress, Label, Port};
+use signpost_core::settings::{ClusterSource, IngressRanges};
+
 use super::*;
-use crate::config::{ClusterSource, IngressRanges};
-use crate::health::ProbeThresholds;
-use crate::model::probe_spec::ProbeSpec;
-use crate::model::{ClusterAddress, Label, Port};
 
 mod losses;
 mod majority;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::{Moment, ServiceKey};
+use signpost_core::model::{Moment, ServiceKey};
 
 /// Maximum number of different hostnames of one cluster that are resolved.
 pub const MAX_HOSTNAMES_PER_CLUSTER: usize = 5_000;

@@ -15,10 +15,10 @@ use hickory_resolver::net::{DnsError, NetError, NoRecords};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::RecordType;
 use hickory_resolver::system_conf::read_system_conf;
+use signpost_core::settings::{Config, MAX_RESOLVERS};
 use tokio::time::timeout;
 
 use super::MIN_TTL;
-use crate::config::{Config, MAX_RESOLVERS};
 
 /// Timeout of a lookup including its retries.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,12 +4,12 @@ use std::sync::Mutex;
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, NS};
 use hickory_proto::rr::{Name as DnsName, RData, Record, RecordType};
+use signpost_core::model::{ClusterId, Exposure, Label};
+use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, Schema, ZoneConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
-use crate::config::{AnswerMode, ClusterConfig, FamilyRule, Schema, ZoneConfig};
-use crate::model::{ClusterId, Exposure, Label};
 
 fn at(seconds: u64) -> Moment {
     Moment(Duration::from_secs(seconds))
@@ -52,7 +52,7 @@ fn config() -> Config {
         external_mode: AnswerMode::Ordered,
         internal_mode: AnswerMode::Ordered,
         families: FamilyRule::Common,
-        hostnames: crate::config::HostnameMode::Addresses,
+        hostnames: signpost_core::settings::HostnameMode::Addresses,
         services: HashMap::new(),
     });
     config

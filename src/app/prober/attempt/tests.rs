@@ -1,13 +1,13 @@
 use std::num::NonZeroU16;
 
+use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::{Port, Protocol};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use super::*;
-use crate::model::probe_spec::ProbeSpec;
-use crate::model::{Port, Protocol};
 
 /// Timeout of probes that end by themselves.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,8 +2,9 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU16;
 
+use signpost_core::model::probe_spec::ProbeSpec;
+
 use super::*;
-use crate::model::probe_spec::ProbeSpec;
 
 const SECOND: Duration = Duration::from_secs(1);
 

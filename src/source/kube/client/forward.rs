@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use signpost_core::settings::ClusterSource;
+
 use super::{ApiClient, ApiError, SourceError, classify_error, status_error};
-use crate::config::ClusterSource;
 use crate::source::kube::Timing;
 use crate::source::kube::encoding::EncodedObject;
 

@@ -1,10 +1,11 @@
 //! Tests of the decision by a majority of clusters, with the reports of simulated instances.
 
+use signpost_core::health::{IgnoreReason, electorate_hash};
+use signpost_core::index::{Object, ObjectKey, ObjectKind};
+use signpost_core::model::votes::{EndpointVote, Heartbeat, HeartbeatContent, ReportContent, VoteReport};
+use signpost_core::settings::MajorityConfig;
+
 use super::*;
-use crate::config::MajorityConfig;
-use crate::health::{IgnoreReason, electorate_hash};
-use crate::index::{Object, ObjectKey, ObjectKind};
-use crate::model::votes::{EndpointVote, Heartbeat, HeartbeatContent, ReportContent, VoteReport};
 use crate::source::kube::VoteUpdate;
 
 /// Simulated instance in another process. The monitor only knows the objects that this instance writes.

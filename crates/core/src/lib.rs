@@ -1,0 +1,19 @@
+//! Core of Signpost: everything that needs no I/O.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::disallowed_macros))]
+
+pub mod answer;
+pub mod control;
+pub mod health;
+pub mod index;
+pub mod load;
+pub mod location;
+pub mod memory;
+pub mod model;
+pub mod names;
+pub mod pacing;
+pub mod ranking;
+pub mod settings;
+pub mod table;
+pub mod wire;
+pub mod zonefile;

@@ -1,0 +1,556 @@
+//! Compilation of a federated service into its entry of the table. This is the only place where cluster data,
+//! configuration, health and load are combined.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::{mem, ptr};
+
+use super::MIN_TTL;
+use super::entry::{
+    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, ServiceSettings, flag,
+};
+use super::ready_ports::ReadyPorts;
+use super::zone::{ServicePolicy, Zone};
+use crate::health;
+use crate::load::Shedding;
+use crate::location::is_special_purpose;
+use crate::model::{
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Label, MAX_PORTS, Pod, Port, ServiceKey,
+};
+use crate::names::{MAX_NAME_LENGTH, Name};
+use crate::ranking::{AnswerLimits, IngressAddresses, PerFamily};
+use crate::settings::{self, ClusterConfig, Config, Visibility};
+
+/// Part of a service that is missing from answers, with the reason.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Omission {
+    /// A name or label exceeds the limits of DNS (255 and 63 octets). `name` is the part before the zone or
+    /// service name.
+    LongName { zone: Name, name: String },
+    /// The zone file has records at this name, which replace those of the service.
+    ReplacedByStatic { name: Name },
+    /// A zone cut or DNAME in the zone file occludes this name.
+    Occluded { name: Name },
+    /// A load balancer's address is not in the cluster's declared ranges.
+    UndeclaredAddress { cluster: ClusterId, address: IpAddr },
+    /// A load balancer has more addresses than an entry can hold. `omitted` is the number of those that are ignored.
+    TooMany { omitted: usize },
+    /// The ServiceExports of a service have more ports than [`MAX_PORTS`] together. `omitted` is the number of this
+    /// cluster's ports that are ignored.
+    TooManyPorts { cluster: ClusterId, omitted: usize },
+    /// An RRset has more records than an answer may contain.
+    Sampled { records: usize, limit: u16 },
+    /// A ServiceExport conflicts with an older one of another cluster.
+    ExportConflict { cluster: ClusterId, conflict: ExportConflictKind },
+}
+
+/// Kind of a conflict between two ServiceExports.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ExportConflictKind {
+    /// Headless service in one cluster, but not in the other.
+    Type,
+    /// The port with this name has another number in the other ServiceExport. The name is empty for an
+    /// unnamed port.
+    Port(String),
+}
+
+/// Kind of an [`Omission`], which metrics use as label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum OmissionKind {
+    LongName,
+    ReplacedByStatic,
+    Occluded,
+    UndeclaredAddress,
+    TooMany,
+    ExportConflict,
+}
+
+impl OmissionKind {
+    pub const ALL: [OmissionKind; 6] = [
+        OmissionKind::LongName,
+        OmissionKind::ReplacedByStatic,
+        OmissionKind::Occluded,
+        OmissionKind::UndeclaredAddress,
+        OmissionKind::TooMany,
+        OmissionKind::ExportConflict,
+    ];
+
+    pub fn label(self) -> &'static str {
+        match self {
+            OmissionKind::LongName => "long_name",
+            OmissionKind::ReplacedByStatic => "replaced_by_static",
+            OmissionKind::Occluded => "occluded",
+            OmissionKind::UndeclaredAddress => "undeclared_address",
+            OmissionKind::TooMany => "too_many",
+            OmissionKind::ExportConflict => "export_conflict",
+        }
+    }
+}
+
+impl Omission {
+    pub fn kind(&self) -> OmissionKind {
+        match self {
+            Omission::LongName { .. } => OmissionKind::LongName,
+            Omission::ReplacedByStatic { .. } => OmissionKind::ReplacedByStatic,
+            Omission::Occluded { .. } => OmissionKind::Occluded,
+            Omission::UndeclaredAddress { .. } => OmissionKind::UndeclaredAddress,
+            Omission::TooMany { .. } | Omission::TooManyPorts { .. } | Omission::Sampled { .. } => {
+                OmissionKind::TooMany
+            }
+            Omission::ExportConflict { .. } => OmissionKind::ExportConflict,
+        }
+    }
+
+    /// Returns a sentence for operators. `config` has the names of the clusters.
+    pub fn sentence(&self, key: &ServiceKey, config: &Config) -> String {
+        match self {
+            Omission::LongName { zone, name } => {
+                format!(
+                    "{key}: no name for {name} in {zone}, because it would exceed the DNS limits (63 octets per label, \
+                     255 per name)"
+                )
+            }
+            Omission::ReplacedByStatic { name } => {
+                format!("{key}: the zone file's records at {name} replace those of the service")
+            }
+            Omission::Occluded { name } => {
+                format!("{key}: {name} is occluded by a delegation or DNAME in the zone file")
+            }
+            Omission::UndeclaredAddress { cluster, address } => {
+                let cluster = &config.cluster(*cluster).name;
+                let reason = match is_special_purpose(*address) {
+                    true => "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs",
+                    false => "it is not in the cluster's globalIngressCidrs",
+                };
+                format!("{cluster} {key}: load balancer address {address} is not published: {reason}")
+            }
+            Omission::TooMany { omitted } => {
+                format!(
+                    "{key}: {omitted} addresses ignored, because the limit is {MAX_CANDIDATE_ADDRESSES} per cluster"
+                )
+            }
+            Omission::TooManyPorts { cluster, omitted } => {
+                let cluster = &config.cluster(*cluster).name;
+                format!(
+                    "{cluster} {key}: {omitted} ports of the ServiceExport ignored, because the limit is {MAX_PORTS} \
+                     for the exports of all clusters together"
+                )
+            }
+            Omission::Sampled { records, limit } => {
+                format!("{key}: {records} records; each answer contains {limit} of them, chosen at random (maxPods)")
+            }
+            Omission::ExportConflict { cluster, conflict } => {
+                let cluster = &config.cluster(*cluster).name;
+                match conflict {
+                    ExportConflictKind::Type => format!(
+                        "{cluster} {key}: ServiceExport ignored, because only one of it and an older ServiceExport in \
+                         another cluster is headless"
+                    ),
+                    ExportConflictKind::Port(name) => format!(
+                        "{cluster} {key}: number of port {name:?} ignored, because an older ServiceExport in another \
+                         cluster has a different one"
+                    ),
+                }
+            }
+        }
+    }
+}
+
+/// Load shedding and health of a service, which are not part of the clusters' objects.
+pub struct RuntimeOverrides<'a> {
+    /// Load shedding of the service in each cluster.
+    pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
+    /// Health of each external address of a backend.
+    pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> health::Health,
+}
+
+impl RuntimeOverrides<'_> {
+    /// Overrides without load shedding, with all addresses up.
+    pub const NONE: RuntimeOverrides<'static> = RuntimeOverrides {
+        shedding: &|_| Shedding { fraction: 0, overloaded: false },
+        health: &|_, _| health::Health::Fine,
+    };
+}
+
+/// Service compiled for one zone.
+pub(super) struct CompiledService<'a> {
+    /// Entry of the name map, see `entry.rs`.
+    pub entry: &'a [u8],
+    pub omissions: Vec<Omission>,
+}
+
+/// Compiler from services to table entries. It reuses its buffers, because a large federation needs a million
+/// compilations.
+#[derive(Default)]
+pub(super) struct Compiler {
+    encoder: Encoder,
+    ingress: IngressAddresses,
+    cluster_ips: Vec<IpAddr>,
+    /// Addresses of all backends that are visible in several views.
+    visible_addresses: Vec<IpAddr>,
+    /// Addresses of all backends that are visible only in the view of their own cluster.
+    local_addresses: Vec<IpAddr>,
+}
+
+impl Compiler {
+    /// Compiles a service for one zone. `owner` is the name `S.N.Z` in wire form. Returns an error if the
+    /// zone file occludes this name.
+    pub fn compile(
+        &mut self,
+        service: &FederatedService,
+        owner: &[u8],
+        zone: &Zone,
+        config: &Config,
+        overrides: &RuntimeOverrides<'_>,
+    ) -> Result<CompiledService<'_>, Omission> {
+        let mut names = NameChecker { zone, owner, zones: &config.zones, omissions: Vec::new() };
+        if zone.has_deep_names() && zone.is_occluded(&names.name(&[])) {
+            return Err(Omission::Occluded { name: names.name(&[]) });
+        }
+        let service_config = config.zones[zone.config_index].services.get(&service.key);
+        self.encode(service, &mut names, service_config, &config.clusters, overrides);
+        let shares_addresses = self.shares_addresses();
+        let mut omissions = names.omissions;
+        omissions.sort();
+        omissions.dedup();
+        Ok(CompiledService { entry: self.encoder.end(shares_addresses), omissions })
+    }
+
+    /// Encodes the entry of a service. `service_config` contains the service's settings from the
+    /// configuration.
+    fn encode(
+        &mut self,
+        service: &FederatedService,
+        names: &mut NameChecker<'_>,
+        service_config: Option<&settings::ServiceConfig>,
+        clusters: &[ClusterConfig],
+        overrides: &RuntimeOverrides<'_>,
+    ) {
+        names.check_static(&[]);
+        names.check_ports(service);
+        let hostnames = service_config.map_or(names.zone.policy.hostnames, |service_config| service_config.hostnames);
+        let settings = settings(service, &names.zone.policy, service_config, hostnames);
+        let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
+        // True if external and internal clients get different addresses of the backend.
+        let is_split = |backend: &ClusterBackend| {
+            let ranges = &clusters[backend.cluster.index()].ingress;
+            let is_internal = |address: &IpAddr| ranges.visibility(*address) == Visibility::InsideClusters;
+            let exposed = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
+            exposed && !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal)
+        };
+        let split = service.backends.iter().filter(|backend| is_split(backend)).count();
+        let candidates = service.backends.len() + split + service.imports.len();
+        self.encoder.begin(names.zone.key(names.owner), candidates, settings);
+        self.visible_addresses.clear();
+        self.local_addresses.clear();
+        let mut totals = RecordTotals::default();
+        // Imports come first: a view that sees one ignores all other candidates.
+        for (cluster, import) in &service.imports {
+            self.local_addresses.extend(&import.addresses);
+            self.encoder.push(&CandidateParts {
+                cluster: *cluster,
+                clients: ClientGroup::All,
+                weight: clusters[cluster.index()].weight,
+                flags: flag::READY | flag::IMPORT,
+                shedding: Shedding::default(),
+                health: IngressHealth::default(),
+                aliases: &[],
+                ingress: &[],
+                cluster_ips: &import.addresses,
+                ports: &import.ports,
+                hosts: &[],
+                pod_addresses: &[],
+            });
+        }
+        let ready_ports = ReadyPorts::new(service, clusters);
+        for backend in &service.backends {
+            let cluster = &clusters[backend.cluster.index()];
+            let ports = ready_ports.as_ref().map(|ready_ports| ready_ports.published(backend, cluster));
+            self.ingress.set(backend, cluster);
+            let undeclared = self.ingress.undeclared.iter();
+            names
+                .omissions
+                .extend(undeclared.map(|&address| Omission::UndeclaredAddress { cluster: backend.cluster, address }));
+            // A global load balancer replaces the ingress addresses of all clusters, so every backend is
+            // reachable through it.
+            let exposed = backend.exposure == Exposure::LoadBalancer || !replacement.is_empty();
+            let (external, internal) = match (replacement.is_empty(), exposed) {
+                (false, _) => (replacement, replacement),
+                (true, true) => (&self.ingress.external[..], &self.ingress.internal[..]),
+                (true, false) => (&[][..], &[][..]),
+            };
+            self.cluster_ips.clear();
+            if let ClusterAddress::Virtual(addresses) = &backend.cluster_address {
+                for address in addresses {
+                    if !self.cluster_ips.contains(address) {
+                        self.cluster_ips.push(*address);
+                    }
+                }
+            }
+            let headless = backend.cluster_address == ClusterAddress::Headless;
+            let mut flags = names.name_flags(&[cluster.name.as_bytes()]);
+            let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
+            set(flag::READY, backend.ready);
+            set(flag::EXPOSED, exposed);
+            set(flag::HEADLESS, headless);
+            let hosts = if headless { names.hosts(backend, cluster) } else { Vec::new() };
+            let pod_addresses = sorted_unique(hosts.iter().flat_map(|host| &host.addresses));
+            self.visible_addresses.extend(internal.iter().chain(&pod_addresses));
+            self.local_addresses.extend(&self.cluster_ips);
+            totals.add(internal, &pod_addresses, &hosts, backend);
+            let uses_cname = hostnames == settings::HostnameMode::Cname && exposed && replacement.is_empty();
+            // If all addresses of a load balancer are undeclared, its host name is not published either.
+            let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
+            let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
+            let with_health = |addresses| {
+                let (addresses, mut health) =
+                    order_by_health(addresses, |address| (overrides.health)(backend, address));
+                if !aliases.is_empty() {
+                    // Clients resolve an alias for both families, so it is down only if all addresses are.
+                    let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
+                    let down = !addresses.is_empty() && addresses.iter().all(|address| is_down(address.is_ipv4()));
+                    health.down = PerFamily { ipv4: down, ipv6: down };
+                }
+                (addresses, health)
+            };
+            let (ingress, health) = with_health(internal);
+            let parts = CandidateParts {
+                cluster: backend.cluster,
+                clients: ClientGroup::All,
+                weight: backend.overrides.backend_weight(cluster.weight),
+                flags,
+                shedding: (overrides.shedding)(backend.cluster),
+                health,
+                aliases: &aliases,
+                ingress: &ingress,
+                cluster_ips: &self.cluster_ips,
+                ports: ports.as_deref().unwrap_or(&backend.ports),
+                hosts: &hosts,
+                pod_addresses: &pod_addresses,
+            };
+            if is_split(backend) {
+                // External clients do not use clusterIPs and pods.
+                let (ingress, health) = with_health(external);
+                let (cluster_ips, hosts, pod_addresses) = (&[], &[], &[]);
+                let (clients, ingress) = (ClientGroup::External, &ingress[..]);
+                // External clients only get the host name if an address is published.
+                let aliases = if ingress.is_empty() { &[] } else { &aliases[..] };
+                self.encoder.push(&CandidateParts {
+                    clients,
+                    ingress,
+                    health,
+                    aliases,
+                    cluster_ips,
+                    hosts,
+                    pod_addresses,
+                    ..parts
+                });
+                self.encoder.push(&CandidateParts { clients: ClientGroup::Internal, ..parts });
+            } else {
+                self.encoder.push(&parts);
+            }
+        }
+        let RecordTotals { omitted, most_records: records } = totals;
+        if omitted > 0 {
+            names.omissions.push(Omission::TooMany { omitted });
+        }
+        let limit = names.zone.policy.max_pods;
+        if records > usize::from(limit) {
+            names.omissions.push(Omission::Sampled { records, limit });
+        }
+    }
+
+    /// Reports whether a view can see an address twice. Equal clusterIPs of two clusters do not count,
+    /// because no view sees both.
+    fn shares_addresses(&mut self) -> bool {
+        let (visible_addresses, local_addresses) = (&mut self.visible_addresses, &self.local_addresses);
+        visible_addresses.sort_unstable();
+        visible_addresses.windows(2).any(|pair| pair[0] == pair[1])
+            || local_addresses.iter().any(|address| visible_addresses.binary_search(address).is_ok())
+    }
+}
+
+/// Orders the addresses of each family by health: suspect ones last. Down addresses are omitted unless all are down.
+fn order_by_health(
+    addresses: &[IpAddr],
+    health: impl Fn(IpAddr) -> health::Health,
+) -> (Cow<'_, [IpAddr]>, IngressHealth) {
+    if addresses.iter().all(|&address| health(address) == health::Health::Fine) {
+        return (Cow::Borrowed(addresses), IngressHealth::default());
+    }
+    let verdicts: Vec<health::Health> = addresses.iter().map(|&address| health(address)).collect();
+    let (mut ordered, mut summary) = (Vec::with_capacity(addresses.len()), IngressHealth::default());
+    for v4 in [true, false] {
+        let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
+        let mut append = |verdict| {
+            let before = ordered.len();
+            ordered.extend(family().filter(|(_, health)| **health == verdict).map(|(address, _)| *address));
+            ordered.len() - before
+        };
+        let up = append(health::Health::Fine).min(MAX_CANDIDATE_ADDRESSES);
+        let suspect = append(health::Health::Suspect).min(MAX_CANDIDATE_ADDRESSES - up);
+        summary.suspect[usize::from(!v4)] = suspect as u8;
+        if up + suspect == 0 && !health::defect!(EmptyAnswer) && append(health::Health::Down) > 0 {
+            *(if v4 { &mut summary.down.ipv4 } else { &mut summary.down.ipv6 }) = true;
+        }
+    }
+    (Cow::Owned(ordered), summary)
+}
+
+/// Returns the settings of a service, or `None` if they equal those of its zone.
+fn settings(
+    service: &FederatedService,
+    policy: &ServicePolicy,
+    service_config: Option<&settings::ServiceConfig>,
+    hostnames: settings::HostnameMode,
+) -> Option<ServiceSettings> {
+    // The lowest TTL that a cluster requests applies, so that its changes become visible in time. A higher one than
+    // the zone's would delay the changes of all other clusters.
+    let requested_ttl = service.backends.iter().filter_map(|backend| backend.overrides.ttl).min();
+    let zone_ttl = requested_ttl.map_or(policy.ttl, |requested| requested.min(policy.ttl));
+    let ttl = service_config.and_then(|service_config| service_config.ttl).unwrap_or(zone_ttl);
+    // Addresses of resolved host names are valid for a limited time.
+    let max_ttl = match hostnames {
+        settings::HostnameMode::Addresses => service.backends.iter().filter_map(|backend| backend.max_ttl).min(),
+        settings::HostnameMode::Cname => None,
+    };
+    let ttl = max_ttl.map_or(ttl, |max_ttl| ttl.min(max_ttl.max(MIN_TTL)));
+    let limits = |mode, max_addresses| AnswerLimits { mode, max_addresses };
+    let (external, internal) = match service_config {
+        Some(service_config) => {
+            let max_answers = service_config.max_answers;
+            (limits(service_config.external_mode, max_answers), limits(service_config.internal_mode, max_answers))
+        }
+        None => (policy.external, policy.internal),
+    };
+    // A single cluster must not change the order for the clients of all others.
+    let sticky_count = service.backends.iter().filter(|backend| backend.sticky).count();
+    let sticky = sticky_count > 0 && 2 * sticky_count >= service.backends.len();
+    let zone_settings =
+        ServiceSettings { ttl: policy.ttl, external: policy.external, internal: policy.internal, sticky: false };
+    let settings = ServiceSettings { ttl, external, internal, sticky };
+    (settings != zone_settings).then_some(settings)
+}
+
+/// Checker for the DNS names of a service. It collects the names that answers must omit.
+struct NameChecker<'a> {
+    zone: &'a Zone,
+    /// Name `S.N.Z` in wire form.
+    owner: &'a [u8],
+    /// Zones of the configuration.
+    zones: &'a [settings::ZoneConfig],
+    omissions: Vec<Omission>,
+}
+
+impl NameChecker<'_> {
+    /// Returns the hosts of a headless service. Pods with the same hostname are one host, for example if the
+    /// template of a Deployment sets it. The pods are ordered by hostname.
+    fn hosts<'s>(&mut self, backend: &'s ClusterBackend, cluster: &ClusterConfig) -> Vec<HostParts<'s>> {
+        let same_hostname = |a: &Pod, b: &Pod| a.hostname == b.hostname;
+        let host = |pods: &'s [Pod]| {
+            let addresses = sorted_unique(pods.iter().flat_map(|pod| &pod.addresses));
+            let label = &pods[0].hostname;
+            let flags = self.name_flags(&[label.as_bytes(), cluster.name.as_bytes()]);
+            let ports = match pods {
+                [only] => Cow::Borrowed(&*only.ports),
+                _ => pods.iter().flat_map(|pod| pod.ports.iter().cloned()).collect(),
+            };
+            HostParts { label, flags, addresses, ports }
+        };
+        backend.pods.chunk_by(same_hostname).map(host).collect()
+    }
+
+    /// Returns the host names of the load balancers, without those in our own zones, which could form loops.
+    fn aliases(&self, backend: &ClusterBackend) -> Vec<Name> {
+        let names = backend.hostnames.iter().filter_map(|name| Name::parse(name).ok());
+        names.filter(|name| !self.zones.iter().any(|zone| name.is_at_or_below(&zone.name))).collect()
+    }
+
+    /// Checks the names `_port._proto.S.N.Z`.
+    fn check_ports(&mut self, service: &FederatedService) {
+        // `_port` and `_proto` have at most 70 octets, so most names need no check.
+        let may_be_too_long = self.owner.len() + 70 > MAX_NAME_LENGTH;
+        let needs_check = |name: &Label| self.zone.has_deep_names() || may_be_too_long || name.as_bytes().len() > 62;
+        let mut names: BTreeSet<(&Label, &'static str)> = BTreeSet::new();
+        for backend in &service.backends {
+            // Most pods share one list, which needs only one check.
+            let mut previous = ptr::null();
+            let is_new = |list: &&[Port]| mem::replace(&mut previous, list.as_ptr()) != list.as_ptr();
+            let pod_ports = backend.pods.iter().map(|pod| &*pod.ports).filter(is_new).flatten();
+            let ports = backend.ports.iter().chain(pod_ports);
+            let named = ports.filter_map(|port| Some((port.name.as_ref()?, port.protocol.label())));
+            names.extend(named.filter(|(name, _)| needs_check(name)));
+        }
+        for (name, protocol) in names {
+            self.name_flags(&[format!("_{name}").as_bytes(), protocol.as_bytes()]);
+        }
+    }
+
+    /// Checks a name with these labels before `S.N.Z` and returns its flags.
+    fn name_flags(&mut self, labels: &[&[u8]]) -> u8 {
+        let length: usize = labels.iter().map(|label| 1 + label.len()).sum();
+        if labels.iter().any(|label| label.len() > 63) || length + self.owner.len() > MAX_NAME_LENGTH {
+            let name = labels.iter().map(|l| String::from_utf8_lossy(l)).collect::<Vec<_>>().join(".");
+            self.omissions.push(Omission::LongName { zone: self.zone.apex.clone(), name });
+            return flag::NAME_TOO_LONG;
+        }
+        if self.check_static(labels) { flag::STATIC } else { 0 }
+    }
+
+    /// Reports whether static data replaces the service's data at the name with these labels before `S.N.Z`.
+    /// If so, adds an omission.
+    fn check_static(&mut self, labels: &[&[u8]]) -> bool {
+        if !self.zone.has_deep_names() {
+            return false;
+        }
+        let name = self.name(labels);
+        if self.zone.is_occluded(&name) {
+            self.omissions.push(Omission::Occluded { name });
+        } else if self.zone.has_rrsets(&name) {
+            self.omissions.push(Omission::ReplacedByStatic { name });
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Returns the name with these labels before `S.N.Z`.
+    fn name(&self, labels: &[&[u8]]) -> Name {
+        let owner = Name::from_wire(self.owner).expect("the owner is a valid name");
+        let child = |name: Name, label: &&[u8]| name.child(label).expect("the length was checked");
+        labels.iter().rev().fold(owner, child)
+    }
+}
+
+/// Returns the addresses sorted and without duplicates.
+fn sorted_unique<'a>(addresses: impl Iterator<Item = &'a IpAddr>) -> Vec<IpAddr> {
+    let mut addresses: Vec<IpAddr> = addresses.copied().collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}
+
+/// Number of a service's records, to find those that answers do not contain.
+#[derive(Default)]
+struct RecordTotals {
+    /// Addresses that exceed the capacity of the entry.
+    omitted: usize,
+    /// Highest number of records of one type that a single cluster has.
+    most_records: usize,
+}
+
+impl RecordTotals {
+    fn add(&mut self, ingress: &[IpAddr], pods: &[IpAddr], hosts: &[HostParts<'_>], backend: &ClusterBackend) {
+        for v4 in [true, false] {
+            let of_family = |a: &&IpAddr| a.is_ipv4() == v4;
+            self.omitted += ingress.iter().filter(of_family).count().saturating_sub(MAX_CANDIDATE_ADDRESSES);
+            self.most_records = self.most_records.max(pods.iter().filter(of_family).count());
+        }
+        let targets = match hosts.is_empty() {
+            true => backend.ports.len(),
+            false => hosts.iter().map(|host| host.ports.len()).sum(),
+        };
+        self.most_records = self.most_records.max(targets);
+    }
+}

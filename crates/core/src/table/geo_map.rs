@@ -1,0 +1,151 @@
+//! Client locations as the table uses them: an external client's address gives the proximity of each cluster.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ipnet::IpNet;
+
+use super::{AnswerTable, Retired};
+use crate::location::{ClientOrderings, GeoLocation, LookupProgress, OrderingId, UNKNOWN_LOCATION, merge_layers};
+use crate::memory::prefetch;
+use crate::model::Label;
+use crate::ranking::{Proximity, Tier, cluster_sites, region_distances};
+use crate::settings::{Config, PlaceList};
+
+/// Prefixes from one source with their locations.
+pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
+
+/// Proximity of each cluster for external clients, by their location. Valid for one list of clusters.
+pub struct GeoMap {
+    orderings: ClientOrderings,
+    /// Proximities by ordering, then by cluster. One contiguous array needs few cache lines per answer.
+    proximities: Box<[Proximity]>,
+    cluster_count: usize,
+}
+
+impl GeoMap {
+    /// Builds the map. `places` has the prefixes of the files in `config.location.places`, `databases` those
+    /// of each database.
+    ///
+    /// Places from the configuration and its files take precedence over the clusters' client CIDRs, and these
+    /// over the databases. Earlier databases take precedence over later ones.
+    pub fn new(config: &Config, places: GeoLayer, databases: Vec<GeoLayer>) -> GeoMap {
+        let mut operator = places;
+        operator.extend(inline_places(config));
+        let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
+        let layers = [operator, clusters].into_iter().chain(databases);
+        let orderings =
+            ClientOrderings::build(&cluster_sites(&config.clusters), &region_distances(config), merge_layers(layers));
+        let proximity = |&tier: &u8| Proximity { tier: Tier::new(tier), reaches_pods: false };
+        let proximities = orderings.orderings().flatten().map(proximity).collect();
+        GeoMap { orderings, proximities, cluster_count: config.clusters.len() }
+    }
+
+    pub fn client_orderings(&self) -> &ClientOrderings {
+        &self.orderings
+    }
+
+    /// Returns the proximity of each cluster if it is the same for all clients.
+    pub(super) fn common_proximities(&self) -> Option<&[Proximity]> {
+        (!self.orderings.depends_on_location()).then(|| self.proximities(UNKNOWN_LOCATION))
+    }
+
+    /// Returns the proximity of each cluster and the scope prefix length for client subnets (RFC 7871).
+    #[inline(always)]
+    pub(super) fn look_up(&self, address: ClientAddress<'_>) -> (&[Proximity], u8) {
+        let (ordering, scope) = self.orderings.look_up(address.address, address.is_subnet, address.progress);
+        (self.proximities(ordering), scope)
+    }
+
+    /// Starts [`look_up`](GeoMap::look_up) and prefetches the memory that its second step reads.
+    #[inline(always)]
+    pub(super) fn begin_lookup(&self, address: ClientAddress<'_>) -> LookupProgress {
+        let (progress, next) = self.orderings.prefixes(address.is_subnet).begin(address.address);
+        prefetch(next);
+        progress
+    }
+
+    /// Continues [`look_up`](GeoMap::look_up) and prefetches the memory that its last step reads.
+    #[inline(always)]
+    pub(super) fn continue_lookup(&self, address: ClientAddress<'_>) -> Option<LookupProgress> {
+        let (progress, last) = self.orderings.prefixes(address.is_subnet).advance(address.progress?);
+        prefetch(last);
+        Some(progress)
+    }
+
+    #[inline]
+    fn proximities(&self, ordering: OrderingId) -> &[Proximity] {
+        &self.proximities[usize::from(ordering.0) * self.cluster_count..][..self.cluster_count]
+    }
+}
+
+/// Address that determines a client's location.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientAddress<'a> {
+    address: &'a IpAddr,
+    /// True if the address is the first one of a client subnet (RFC 7871).
+    is_subnet: bool,
+    /// Progress of a lookup that was started for this address.
+    progress: Option<LookupProgress>,
+}
+
+impl<'a> ClientAddress<'a> {
+    /// `is_subnet` is true if `address` is the first address of a client subnet instead of the client's own
+    /// address.
+    #[inline]
+    pub fn new(address: &'a IpAddr, is_subnet: bool) -> ClientAddress<'a> {
+        ClientAddress { address, is_subnet, progress: None }
+    }
+
+    /// Adds the progress that [`prefetch_location`](super::PinnedTable::prefetch_location) or
+    /// [`prefetch_ordering`](super::PinnedTable::prefetch_ordering) returned for this address. The
+    /// [`PinnedTable`](super::PinnedTable) must be the same.
+    #[inline]
+    pub fn with_progress(self, progress: Option<LookupProgress>) -> ClientAddress<'a> {
+        ClientAddress { progress, ..self }
+    }
+
+    pub fn address(&self) -> IpAddr {
+        *self.address
+    }
+}
+
+/// Returns the prefixes in the configuration itself. They take precedence over equal prefixes from files.
+pub fn inline_places(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocation)> {
+    let inline = config.location.places.iter().filter_map(|place| match place {
+        PlaceList::Inline { region, availability_zone, cidrs } => Some((region, availability_zone, cidrs)),
+        PlaceList::File(_) => None,
+    });
+    inline.flat_map(|(region, availability_zone, cidrs)| {
+        let location = GeoLocation {
+            region: Some(region.clone()),
+            availability_zones: availability_zone.iter().cloned().collect(),
+            coordinates: None,
+        };
+        cidrs.iter().map(move |cidr| (*cidr, location.clone()))
+    })
+}
+
+/// Returns the client CIDRs of each cluster with the cluster's location and name.
+pub fn cluster_clients(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocation, &Label)> {
+    config.clusters.iter().flat_map(|cluster| {
+        let location = GeoLocation {
+            region: cluster.region.clone(),
+            availability_zones: cluster.availability_zones.clone(),
+            coordinates: None,
+        };
+        cluster.client_cidrs.iter().map(move |cidr| (*cidr, location.clone(), &cluster.name))
+    })
+}
+
+/// Publisher of new geo maps (see [`GeoMap`]) for the current table. It is valid until the table is replaced,
+/// because a geo map belongs to the table's list of clusters.
+pub struct GeoMapPublisher(pub(super) Arc<ArcSwap<AnswerTable>>);
+
+impl GeoMapPublisher {
+    /// Publishes a geo map and returns the old one.
+    pub fn publish(&self, geo_map: GeoMap) -> Retired {
+        Retired(self.0.load().geo_map.swap(Arc::new(geo_map)))
+    }
+}

@@ -1,0 +1,82 @@
+//! Settings of response rate limiting, and the clients that it does not apply to.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::location::is_special_purpose;
+use crate::settings::{Config, RateLimitConfig};
+
+/// Settings of the limit for responses to each client network. `net::rate_limit` applies them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResponseLimit {
+    /// Limit of each worker, if the clients' queries are spread over all of them.
+    pub per_worker: ResponseRate,
+    /// Limit of each worker of a listener with proxies. A proxy can use few sockets, so that all queries of a client
+    /// reach the same worker.
+    pub behind_proxies: ResponseRate,
+    /// One in this many limited responses is sent in a short form; the others are dropped.
+    pub slip: u32,
+    /// True if limited responses are only counted.
+    pub log_only: bool,
+    /// Clients without a limit, in addition to those inside clusters.
+    exempt: Box<[IpNet]>,
+}
+
+/// Rate of responses of one worker to a client network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ResponseRate {
+    /// Time between two responses at the limit, in ticks. 0: there is no limit.
+    pub interval: u32,
+    /// Time in ticks whose responses a client network can use at once.
+    pub capacity: u32,
+}
+
+/// Reason why a client has no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitExemption {
+    /// The client is inside a cluster or in the configured list.
+    Client,
+    /// The client's address is not globally routable, and neither are the others of its network. A forged query with
+    /// such an address cannot direct responses to a victim on the Internet.
+    Network,
+}
+
+impl ResponseLimit {
+    /// Number of ticks per second: about one microsecond each.
+    pub const TICKS_PER_SECOND: u32 = 1 << 20;
+    /// Minimum number of responses that a client network can use at once. With fewer, the random distribution of queries
+    /// over many workers would limit networks below the configured rate.
+    const MIN_BURST: u32 = 20;
+
+    /// Returns the settings for the UDP workers. Queries with different source ports are spread evenly over the workers, so
+    /// each worker gets an equal share of the configured rate, but at least one response per second.
+    pub(super) fn new(config: &Config) -> Option<ResponseLimit> {
+        let RateLimitConfig { responses_per_second, slip, log_only, exempt } = config.rate_limit.as_ref()?;
+        let ticks = u64::from(Self::TICKS_PER_SECOND);
+        let share = |workers: u16| {
+            let interval = ticks * u64::from(workers.max(1)) / u64::from((*responses_per_second).max(1));
+            let interval = interval.clamp(1, ticks) as u32;
+            ResponseRate { interval, capacity: Self::TICKS_PER_SECOND.max(interval * Self::MIN_BURST) }
+        };
+        Some(ResponseLimit {
+            per_worker: share(config.limits.udp_workers),
+            behind_proxies: share(1),
+            slip: (*slip).max(1),
+            log_only: *log_only,
+            exempt: exempt.as_slice().into(),
+        })
+    }
+
+    /// Reports why a client has no limit. `is_cluster_client` states whether it is inside a cluster.
+    pub(super) fn exemption(&self, client: IpAddr, is_cluster_client: bool) -> Option<LimitExemption> {
+        let client = client.to_canonical();
+        if is_special_purpose(client) {
+            Some(LimitExemption::Network)
+        } else if is_cluster_client || self.exempt.iter().any(|cidr| cidr.contains(&client)) {
+            Some(LimitExemption::Client)
+        } else {
+            None
+        }
+    }
+}

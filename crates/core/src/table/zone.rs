@@ -1,0 +1,468 @@
+//! Zones with their static data from zone files, in the form that answers are made from.
+//!
+//! `S.N.Z` is the name of the service S in the namespace N and the zone Z.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use foldhash::fast::FixedState;
+
+use super::RR_HEADER;
+use super::compose::ARecordHeader;
+use super::map::NameKey;
+use super::rrsets::{AdditionalRrset, PreparedRrsets, RrsetBuilder, append_record};
+use crate::names::{Name, copy_short, names_equal, split_first_name};
+use crate::ranking::AnswerLimits;
+use crate::settings::{self, FamilyRule, HostnameMode, Schema};
+use crate::wire::{Question, rtype};
+use crate::zonefile::{RrSet, ZoneData};
+
+/// Rules for the services of a zone.
+#[derive(Debug, Clone, Copy)]
+pub struct ServicePolicy {
+    /// TTL in seconds.
+    pub ttl: u32,
+    /// Limits of answers to external and internal clients.
+    pub external: AnswerLimits,
+    pub internal: AnswerLimits,
+    /// Maximum number of pods, and of SRV records, in an answer.
+    pub max_pods: u16,
+    pub families: FamilyRule,
+    pub hostnames: HostnameMode,
+}
+
+/// Zone of the table. A configured zone with the schema `mcs` consists of two of them.
+pub struct Zone {
+    /// Index in the table's zones, of which there are at most 256.
+    pub(super) number: u8,
+    /// Index in the configuration's zones.
+    pub(super) config_index: usize,
+    /// Number of the zone in metrics, see [`Publisher::label_zones`](super::Publisher::label_zones).
+    label: AtomicU8,
+    pub(super) apex: Name,
+    label_count: usize,
+    /// True if the zone has services and contains no apex of another zone, so all its names belong to it.
+    pub(super) is_innermost: bool,
+    /// True if the zone is innermost and has the schema `federation`, and no static data is at or above the
+    /// names `S.N.Z`. Only the service's entry then decides about such a name.
+    pub(super) allows_fast_path: bool,
+    /// Name of the configured zone, which owns the SOA record. The apex of the MCS services is below this name.
+    name: Name,
+    schema: ZoneSchema,
+    pub(super) policy: ServicePolicy,
+    /// Header of the A records at the names `S.N.Z`.
+    pub(super) a_record_header: ARecordHeader,
+    /// Names with static data and empty non-terminals, by owner name in wire form.
+    nodes: HashMap<Box<[u8]>, ZoneNode, FixedState>,
+    soa: NegativeSoa,
+    nodata_ttl: u32,
+    nxdomain_ttl: u32,
+    /// True if static data can be at or above the names `S.N.Z`.
+    has_deep_names: bool,
+    has_wildcards: bool,
+}
+
+/// Names of services below the apex.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ZoneSchema {
+    StaticOnly,
+    Federation,
+    /// Part of a zone with the schema `mcs` that is not below the label `svc`. It contains no services.
+    McsParent,
+    /// Services of a zone with the schema `mcs`, below the label `svc`. Negative answers have the SOA record
+    /// of the configured zone.
+    McsServices,
+}
+
+/// Label above all services of a zone with the schema `mcs`.
+const SVC: &[u8] = b"svc";
+/// Label and data of the record with the schema version (MCS DNS specification, section 2.2).
+const DNS_VERSION: &[u8] = b"dns-version";
+const SCHEMA_VERSION: &[u8] = b"\x051.0.0";
+const SCHEMA_VERSION_TTL: u32 = 28_800;
+
+/// SOA record for negative answers, with compressed names (RFC 1035 section 4.1.4). The owner and the ends of
+/// other names are pointers to the zone's name in the question.
+pub struct NegativeSoa {
+    octets: Box<[u8]>,
+    /// Offsets of the pointers. Unused elements repeat the owner's offset 0.
+    pointers: [usize; 3],
+}
+
+impl NegativeSoa {
+    /// Offset of the TTL, after owner, type and class.
+    const TTL: usize = 6;
+
+    fn new(apex: &Name, rdata: &[u8]) -> NegativeSoa {
+        let mut compressed = Vec::with_capacity(rdata.len());
+        let mut pointers = [0; 3];
+        let mut rest = rdata;
+        for pointer in &mut pointers[1..] {
+            let (name, following) = split_first_name(rest).expect("SOA data begins with two names");
+            rest = following;
+            // The root has one octet, a pointer has two.
+            if apex.label_count() > 0 && Name::from_wire(name).is_ok_and(|name| name.is_at_or_below(apex)) {
+                compressed.extend_from_slice(&name[..name.len() - apex.as_wire().len()]);
+                *pointer = RR_HEADER + compressed.len();
+                compressed.extend_from_slice(&[0; 2]);
+            } else {
+                compressed.extend_from_slice(name);
+            }
+        }
+        compressed.extend_from_slice(rest);
+        let mut octets = vec![0; 2];
+        append_record(&mut octets, rtype::SOA, 0, &compressed);
+        NegativeSoa { octets: octets.into(), pointers }
+    }
+
+    #[inline]
+    pub fn octet_count(&self) -> usize {
+        self.octets.len()
+    }
+
+    /// Writes the record to `target`. `zone` is a pointer to the zone's name.
+    // Always inlined: as a function call, it adds 29 instructions to a negative answer.
+    #[inline(always)]
+    pub fn write(&self, target: &mut [u8], zone: [u8; 2], ttl: u32) {
+        copy_short(&self.octets, target);
+        for at in self.pointers {
+            target[at..at + 2].copy_from_slice(&zone);
+        }
+        target[NegativeSoa::TTL..NegativeSoa::TTL + 4].copy_from_slice(&ttl.to_be_bytes());
+    }
+}
+
+/// Owner name of the zone file, or an empty non-terminal above one.
+#[derive(Default)]
+pub struct ZoneNode {
+    pub rrsets: PreparedRrsets,
+    kind: NodeKind,
+    /// True if the name has a child `*`.
+    has_wildcard_child: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum NodeKind {
+    #[default]
+    Plain,
+    /// The name has an NS RRset below the apex. `mandatory_glue`: a name server is at or below the name.
+    ZoneCut { mandatory_glue: bool },
+    /// The name has a DNAME record (RFC 6672).
+    Dname,
+}
+
+/// Result of a search in the static data, from the apex to a name (RFC 1034 section 4.3.2 step 3).
+pub enum StaticMatch<'a> {
+    /// The name itself exists.
+    Exact(&'a ZoneNode),
+    /// A zone cut is at or above the name. `labels` is the number of its labels.
+    ZoneCut { node: &'a ZoneNode, labels: usize, mandatory_glue: bool },
+    /// A DNAME record is above the name. `labels` is the number of its owner's labels.
+    Dname { node: &'a ZoneNode, labels: usize },
+    /// The name does not exist. `labels` is the number of the closest encloser's labels.
+    ClosestEncloser { labels: usize },
+}
+
+impl ZoneNode {
+    pub fn has_rrsets(&self) -> bool {
+        !self.rrsets.is_empty()
+    }
+}
+
+impl Zone {
+    /// Returns the number of the zone in metrics.
+    pub fn label(&self) -> u8 {
+        self.label.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_label(&self, label: u8) {
+        self.label.store(label, Ordering::Relaxed);
+    }
+
+    /// Builds the zones of the table for a configured zone: two for the schema `mcs`, otherwise one.
+    pub(super) fn build(config_index: usize, config: &settings::ZoneConfig, data: &ZoneData, seed: u64) -> Vec<Zone> {
+        let new_zone = |schema, apex: &Name| Zone::new(config_index, config, data, seed, schema, apex);
+        match config.schema {
+            Schema::Federation => vec![new_zone(ZoneSchema::Federation, &config.name)],
+            Schema::Static => vec![new_zone(ZoneSchema::StaticOnly, &config.name)],
+            Schema::Mcs => {
+                let mut parent = new_zone(ZoneSchema::McsParent, &config.name);
+                // Validation limits the length of the zone's name accordingly.
+                let child = |label| config.name.child(label).expect("the zone's name leaves space for the label");
+                let services = child(SVC);
+                parent.nodes.entry(services.as_wire().into()).or_default();
+                let version = child(DNS_VERSION);
+                if !parent.has_rrsets(&version) {
+                    let rdatas = vec![SCHEMA_VERSION.to_vec()];
+                    let rrset = RrSet { rtype: rtype::TXT, ttl: SCHEMA_VERSION_TTL, rdatas };
+                    parent.add(&version, &[rrset], data, &[]);
+                }
+                vec![parent, new_zone(ZoneSchema::McsServices, &services)]
+            }
+        }
+    }
+
+    fn new(
+        config_index: usize,
+        config: &settings::ZoneConfig,
+        data: &ZoneData,
+        seed: u64,
+        schema: ZoneSchema,
+        apex: &Name,
+    ) -> Zone {
+        let (nodata_ttl, nxdomain_ttl, minimum) = match config.schema {
+            // RFC 2308 section 5: resolvers use the lower of the SOA's TTL and its MINIMUM field. MINIMUM
+            // must therefore not be below the TTL for NODATA or that for NXDOMAIN.
+            Schema::Federation | Schema::Mcs => (config.ttl, config.negative_ttl, config.ttl.max(config.negative_ttl)),
+            Schema::Static => {
+                let negative_ttl = data.soa.ttl.min(data.soa.minimum);
+                (negative_ttl, negative_ttl, data.soa.minimum)
+            }
+        };
+        let mut soa_rdata = data.soa.rdata.clone();
+        let minimum_at = soa_rdata.len() - 4;
+        soa_rdata[minimum_at..].copy_from_slice(&minimum.to_be_bytes());
+        let soa = NegativeSoa::new(&config.name, &soa_rdata);
+
+        let label_count = apex.label_count();
+        let mut zone = Zone {
+            number: 0,
+            config_index,
+            label: AtomicU8::new(0),
+            apex: apex.clone(),
+            label_count,
+            is_innermost: false,
+            allows_fast_path: false,
+            name: config.name.clone(),
+            schema,
+            policy: ServicePolicy {
+                ttl: config.ttl,
+                external: AnswerLimits { mode: config.external_mode, max_addresses: config.max_answers },
+                internal: AnswerLimits { mode: config.internal_mode, max_addresses: config.max_answers },
+                max_pods: config.max_pods,
+                families: config.families,
+                hostnames: config.hostnames,
+            },
+            a_record_header: ARecordHeader::new(config.ttl),
+            nodes: HashMap::with_hasher(FixedState::with_seed(seed)),
+            soa,
+            nodata_ttl,
+            nxdomain_ttl,
+            has_deep_names: false,
+            has_wildcards: false,
+        };
+        // The apex exists even if it has no data.
+        zone.nodes.entry(apex.as_wire().into()).or_default();
+        for (owner, rrsets) in data.sets.iter().filter(|(owner, _)| owner.is_at_or_below(apex)) {
+            zone.add(owner, rrsets, data, &soa_rdata);
+        }
+        zone
+    }
+
+    /// Adds the RRsets of an owner name and the empty non-terminals above it.
+    fn add(&mut self, owner: &Name, rrsets: &[RrSet], data: &ZoneData, soa_rdata: &[u8]) {
+        let mut builder = RrsetBuilder::default();
+        let mut kind = NodeKind::Plain;
+        for rrset in rrsets {
+            let soa = [soa_rdata.to_vec()];
+            let rdatas = if rrset.rtype == rtype::SOA { &soa[..] } else { &rrset.rdatas[..] };
+            let additional = additional_addresses(rrset, data);
+            let omitted = builder.add(rrset.rtype, rrset.ttl, rdatas, &additional);
+            debug_assert_eq!(omitted, 0, "the zone file parser rejects RRsets that exceed a message");
+            if rrset.rtype == rtype::NS && *owner != self.name {
+                let below = |target: &Name| target.is_at_or_below(owner);
+                kind = NodeKind::ZoneCut { mandatory_glue: target_names(rrset).iter().any(below) };
+            } else if rrset.rtype == rtype::DNAME {
+                kind = NodeKind::Dname;
+            }
+        }
+        let depth = owner.label_count() - self.label_count;
+        let wildcard = owner.labels().next() == Some(b"*") && depth > 0;
+        self.has_wildcards |= wildcard;
+        self.has_deep_names |= depth >= 2 || kind != NodeKind::Plain;
+        let node = self.nodes.entry(owner.as_wire().into()).or_default();
+        node.rrsets = builder.finish();
+        node.kind = kind;
+        // All names above an existing name exist (RFC 8020).
+        let mut name = owner.clone();
+        let mut is_parent = true;
+        while name != self.apex {
+            name = name.parent().expect("an owner is at or below the apex");
+            let node = self.nodes.entry(name.as_wire().into()).or_default();
+            node.has_wildcard_child |= is_parent && wildcard;
+            is_parent = false;
+        }
+    }
+
+    pub fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// Returns the number of labels of the SOA record's owner.
+    pub fn soa_label_count(&self) -> usize {
+        self.name.label_count()
+    }
+
+    /// Reports whether external clients are refused.
+    pub fn is_internal_only(&self) -> bool {
+        matches!(self.schema, ZoneSchema::McsParent | ZoneSchema::McsServices)
+    }
+
+    #[inline]
+    pub(super) fn is_mcs(&self) -> bool {
+        self.schema == ZoneSchema::McsServices
+    }
+
+    #[inline]
+    pub fn label_count(&self) -> usize {
+        self.label_count
+    }
+
+    /// Returns the table key of a name below the apex. `name` is in wire form.
+    pub(super) fn key<'n>(&self, name: &'n [u8]) -> NameKey<'n> {
+        NameKey { zone: self.number, name: &name[..name.len() - self.apex.as_wire().len()] }
+    }
+
+    /// Reports whether the name is at or below the apex.
+    #[inline]
+    pub(super) fn contains(&self, query: &Question) -> bool {
+        self.label_count <= query.label_count() && names_equal(query.suffix(self.label_count), self.apex.as_wire())
+    }
+
+    pub fn apex(&self) -> &Name {
+        &self.apex
+    }
+
+    /// Reports whether services have names in this zone.
+    #[inline]
+    pub fn has_services(&self) -> bool {
+        matches!(self.schema, ZoneSchema::Federation | ZoneSchema::McsServices)
+    }
+
+    /// Sets the zone's index in the table. `before` has all zones that can be below this one.
+    pub(super) fn set_position(&mut self, before: &[Zone]) {
+        // Validation allows at most 256 zones.
+        self.number = before.len() as u8;
+        self.is_innermost = self.has_services() && !before.iter().any(|zone| zone.apex.is_at_or_below(&self.apex));
+        self.allows_fast_path = self.is_innermost && self.schema == ZoneSchema::Federation && !self.has_deep_names;
+    }
+
+    /// Reports whether only a service's entry decides about the name `S.N.Z`.
+    #[inline]
+    pub fn allows_fast_path(&self) -> bool {
+        self.allows_fast_path
+    }
+
+    /// Reports whether static data can be at or above the names `S.N.Z`.
+    pub fn has_deep_names(&self) -> bool {
+        self.has_deep_names
+    }
+
+    #[inline]
+    pub fn has_wildcards(&self) -> bool {
+        self.has_wildcards
+    }
+
+    #[inline]
+    pub fn nodata_ttl(&self) -> u32 {
+        self.nodata_ttl
+    }
+
+    #[inline]
+    pub fn nxdomain_ttl(&self) -> u32 {
+        self.nxdomain_ttl
+    }
+
+    #[inline]
+    pub fn soa(&self) -> &NegativeSoa {
+        &self.soa
+    }
+
+    /// Searches the static data from the apex down to the name. `at_parent`: the query type is DS, which
+    /// belongs to the parent side of a zone cut.
+    pub fn search_static(&self, query: &Question, at_parent: bool) -> StaticMatch<'_> {
+        let count = query.label_count();
+        let mut found = None;
+        for labels in self.label_count..=count {
+            let Some(node) = self.nodes.get(query.suffix(labels)) else {
+                return StaticMatch::ClosestEncloser { labels: labels.saturating_sub(1).max(self.label_count) };
+            };
+            match node.kind {
+                NodeKind::ZoneCut { mandatory_glue } if !(at_parent && labels == count) => {
+                    return StaticMatch::ZoneCut { node, labels, mandatory_glue };
+                }
+                NodeKind::Dname if labels < count => return StaticMatch::Dname { node, labels },
+                NodeKind::Plain | NodeKind::ZoneCut { .. } | NodeKind::Dname => {}
+            }
+            found = Some(node);
+        }
+        found.map_or(StaticMatch::ClosestEncloser { labels: self.label_count }, StaticMatch::Exact)
+    }
+
+    /// Returns the wildcard below the closest encloser (RFC 4592 section 3.3.1).
+    pub fn wildcard(&self, query: &Question, encloser_labels: usize) -> Option<&ZoneNode> {
+        let encloser = query.suffix(encloser_labels);
+        if !self.nodes.get(encloser)?.has_wildcard_child {
+            return None;
+        }
+        let mut name = [0u8; crate::names::MAX_NAME_LENGTH];
+        name[..2].copy_from_slice(b"\x01*");
+        let target = name.get_mut(2..2 + encloser.len())?;
+        target.copy_from_slice(encloser);
+        self.nodes.get(&name[..2 + encloser.len()])
+    }
+
+    /// Reports whether the name is occluded by a zone cut at or above it or by a DNAME above it.
+    pub(super) fn is_occluded(&self, name: &Name) -> bool {
+        if !self.has_deep_names {
+            return false;
+        }
+        let mut next = Some(name.clone());
+        while let Some(current) = next.filter(|n| n.is_at_or_below(&self.apex)) {
+            let kind = self.nodes.get(current.as_wire()).map_or(NodeKind::Plain, |node| node.kind);
+            match kind {
+                NodeKind::ZoneCut { .. } => return true,
+                NodeKind::Dname if current != *name => return true,
+                NodeKind::Dname | NodeKind::Plain => {}
+            }
+            next = current.parent();
+        }
+        false
+    }
+
+    pub(super) fn has_rrsets(&self, name: &Name) -> bool {
+        self.nodes.get(name.as_wire()).is_some_and(ZoneNode::has_rrsets)
+    }
+}
+
+/// Returns the names that NS or SRV records refer to.
+fn target_names(rrset: &RrSet) -> Vec<Name> {
+    let skip = match rrset.rtype {
+        rtype::NS => 0,
+        rtype::SRV => 6,
+        _ => return Vec::new(),
+    };
+    rrset.rdatas.iter().filter_map(|rdata| Name::from_wire(rdata.get(skip..)?).ok()).collect()
+}
+
+/// Returns the addresses of the names that an RRset refers to, as far as the zone file has them.
+fn additional_addresses(rrset: &RrSet, data: &ZoneData) -> Vec<AdditionalRrset> {
+    let mut additional = Vec::new();
+    for target in target_names(rrset) {
+        for (rtype, v4) in [(rtype::A, true), (rtype::AAAA, false)] {
+            let Some(rrset) = data.set(&target, rtype) else { continue };
+            let addresses: Vec<IpAddr> = rrset.rdatas.iter().filter_map(|rdata| parse_address(rdata)).collect();
+            additional.extend(AdditionalRrset::new(target.as_wire(), &addresses, v4, rrset.ttl));
+        }
+    }
+    additional
+}
+
+fn parse_address(rdata: &[u8]) -> Option<IpAddr> {
+    match rdata.len() {
+        4 => <[u8; 4]>::try_from(rdata).ok().map(IpAddr::from),
+        16 => <[u8; 16]>::try_from(rdata).ok().map(IpAddr::from),
+        _ => None,
+    }
+}

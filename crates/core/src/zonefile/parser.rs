@@ -1,0 +1,397 @@
+//! Parser of zone files: directives, included files, and the fields before a record's data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use super::rdata::encode;
+use super::text::{self, EntryReader, Token, ZoneFileEntry, shortened};
+use super::types::{self, parse_type, type_name};
+use super::{
+    MAX_INCLUDE_DEPTH, MAX_INCLUDED_FILES, MAX_RECORDS, MAX_SET_OCTETS, MAX_TTL, MAX_WARNINGS, MAX_ZONE_FILE_SIZE,
+    WarningKind, ZoneData, ZoneFileError, ZoneFileFault, ZoneWarning, check, generate,
+};
+use crate::names::Name;
+
+/// Function that returns the start of a file, up to a number of bytes.
+pub type ReadFile = fn(&Path, u64) -> Result<Vec<u8>, ZoneFileFault>;
+
+/// Reads and checks the zone file of the zone `apex`, with the files that it includes.
+pub fn load(path: &Path, apex: &Name, read: ReadFile) -> Result<ZoneData, ZoneFileError> {
+    let text = read_text(read, path, MAX_ZONE_FILE_SIZE);
+    let text = text.map_err(|(line, reason)| ZoneFileError { file: path.to_path_buf(), line, reason })?;
+    parse_with_includes(&text, apex, path, read)
+}
+
+/// Parses and checks `text` as the zone file of the zone `apex`. Errors refer to it as `file`. It cannot include
+/// other files.
+///
+/// The origin is initially the apex. The TTL of a record without one is that of `$TTL`, else the last stated
+/// one (RFC 1035 section 5.1), else the minimum of the preceding SOA record.
+pub fn parse(text: &str, apex: &Name, file: &Path) -> Result<ZoneData, ZoneFileError> {
+    parse_with_includes(text, apex, file, |_, _| Err(ZoneFileFault::NotAFile))
+}
+
+/// The names of included files are relative to the directory of `file`.
+fn parse_with_includes(text: &str, apex: &Name, file: &Path, read: ReadFile) -> Result<ZoneData, ZoneFileError> {
+    let mut parser = ZoneParser::new(apex, file, text.len() as u64, read);
+    let result = parser.read_file(text, 0);
+    let ZoneParser { sets, warnings, files, .. } = parser;
+    result.and_then(|()| check::check_zone(apex, sets, warnings, &files)).map_err(|(at, reason)| ZoneFileError {
+        file: files[at.file].clone(),
+        line: at.line,
+        reason,
+    })
+}
+
+/// Reads a file of at most `limit` bytes. Errors in its text have a line.
+fn read_text(read: ReadFile, path: &Path, limit: u64) -> Result<String, (Option<u32>, ZoneFileFault)> {
+    let octets = read(path, limit + 1).map_err(|fault| (None, fault))?;
+    if octets.len() as u64 > limit {
+        return Err((None, ZoneFileFault::LongFile));
+    }
+    String::from_utf8(octets).map_err(|e| {
+        let line = text::line_of(e.as_bytes(), e.utf8_error().valid_up_to());
+        (Some(line), ZoneFileFault::NotUtf8)
+    })
+}
+
+/// Place in the zone file or in an included file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    /// Index of the file, in the order in which the files were opened. The zone file has the index 0.
+    pub file: usize,
+    /// Line, counted from 1; `None` for the whole file.
+    pub line: Option<u32>,
+}
+
+impl Position {
+    pub const WHOLE_ZONE: Position = Position { file: 0, line: None };
+}
+
+/// Fault with its place.
+pub(super) type LocatedFault = (Position, ZoneFileFault);
+
+/// RRset while the file is parsed.
+pub(super) struct ParsedSet {
+    /// Place of the first record.
+    pub at: Position,
+    pub ttl: u32,
+    pub rdatas: BTreeSet<Vec<u8>>,
+    octets: usize,
+    pub mixed_ttl: bool,
+}
+
+pub(super) type ParsedSets = BTreeMap<Name, BTreeMap<u16, ParsedSet>>;
+
+/// Warnings that the parser has found so far, limited to [`MAX_WARNINGS`].
+#[derive(Default)]
+pub(super) struct WarningList {
+    list: Vec<(Position, WarningKind)>,
+    more: usize,
+}
+
+impl WarningList {
+    pub fn push(&mut self, at: Position, kind: WarningKind) {
+        if self.list.len() < MAX_WARNINGS {
+            self.list.push((at, kind));
+        } else {
+            self.more += 1;
+        }
+    }
+
+    pub fn into_list(mut self, files: &[PathBuf]) -> Vec<ZoneWarning> {
+        self.list.sort_by_key(|(at, _)| *at);
+        if self.more > 0 {
+            self.list.push((Position::WHOLE_ZONE, WarningKind::More { count: self.more }));
+        }
+        let warnings = self.list.into_iter();
+        warnings.map(|(at, kind)| ZoneWarning { file: files[at.file].clone(), line: at.line, kind }).collect()
+    }
+}
+
+/// State of the parser between two entries of the file.
+struct ZoneParser<'a> {
+    read: ReadFile,
+    apex: &'a Name,
+    origin: Name,
+    owner: Option<Name>,
+    /// TTL from `$TTL`, or from the SOA's minimum.
+    default_ttl: Option<u32>,
+    /// TTL of the latest record that contained one.
+    last_ttl: Option<u32>,
+    records: usize,
+    sets: ParsedSets,
+    warnings: WarningList,
+    /// The zone file and all included files.
+    files: Vec<PathBuf>,
+    /// Number of `$INCLUDE` directives around the current entry.
+    include_depth: usize,
+    /// Bytes that further included files may have.
+    remaining_size: u64,
+}
+
+/// Fields of a record before its data.
+struct RecordHeader {
+    ttl: Option<u32>,
+    rtype: u16,
+    /// Index of the data's first token.
+    data: usize,
+}
+
+impl<'a> ZoneParser<'a> {
+    fn new(apex: &'a Name, file: &Path, size: u64, read: ReadFile) -> Self {
+        ZoneParser {
+            read,
+            apex,
+            origin: apex.clone(),
+            owner: None,
+            default_ttl: None,
+            last_ttl: None,
+            records: 0,
+            sets: BTreeMap::new(),
+            warnings: WarningList::default(),
+            files: vec![file.to_path_buf()],
+            include_depth: 0,
+            remaining_size: MAX_ZONE_FILE_SIZE.saturating_sub(size),
+        }
+    }
+
+    fn read_file(&mut self, text: &str, file: usize) -> Result<(), LocatedFault> {
+        let mut entries = EntryReader::new(text);
+        let mut entry = ZoneFileEntry::default();
+        let at = |(line, reason)| (Position { file, line: Some(line) }, reason);
+        while entries.next_into(&mut entry).map_err(at)? {
+            let first = entry.tokens[0];
+            if entry.inherits_owner || first.quoted || !first.raw.starts_with('$') {
+                self.add_record(&entry, file).map_err(at)?;
+                continue;
+            }
+            match first.raw.to_ascii_uppercase().as_str() {
+                "$INCLUDE" => self.include(&entry.tokens, file)?,
+                "$GENERATE" => self.generate(&entry.tokens, file).map_err(at)?,
+                directive => self.apply_setting(directive, &entry.tokens).map_err(|reason| at((first.line, reason)))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a directive that changes the records after it.
+    fn apply_setting(&mut self, directive: &str, tokens: &[Token<'_>]) -> Result<(), ZoneFileFault> {
+        let value = match tokens {
+            [_, value] => Some(value),
+            _ => None,
+        };
+        match directive {
+            "$ORIGIN" => {
+                let bad = ZoneFileFault::BadDirective { directive: "$ORIGIN", expected: "one name" };
+                self.origin = text::parse_name(value.ok_or(bad)?, &self.origin)?;
+            }
+            "$TTL" => {
+                let ttl = value.and_then(|v| text::parse_seconds(v.raw)).filter(|t| *t <= MAX_TTL);
+                let expected = "one time from 0 to 2147483647 s, like 300 or 5m";
+                self.default_ttl = Some(ttl.ok_or(ZoneFileFault::BadDirective { directive: "$TTL", expected })?);
+            }
+            _ => return Err(ZoneFileFault::UnknownDirective { found: shortened(tokens[0].raw) }),
+        }
+        Ok(())
+    }
+
+    /// Reads an included file, which starts with the current origin and owner. Afterwards, the origin is the same as
+    /// before (RFC 1035 section 5.1). So is the owner, and a `$TTL` stays in effect, as in BIND.
+    fn include(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), LocatedFault> {
+        let at = |reason| (Position { file, line: Some(tokens[0].line) }, reason);
+        let (name, origin) = match tokens {
+            [_, name] => (name, None),
+            [_, name, origin] => (name, Some(origin)),
+            _ => {
+                let expected = "a file, and optionally the origin of its names";
+                return Err(at(ZoneFileFault::BadDirective { directive: "$INCLUDE", expected }));
+            }
+        };
+        if self.include_depth == MAX_INCLUDE_DEPTH {
+            return Err(at(ZoneFileFault::DeepInclude));
+        }
+        if self.files.len() > MAX_INCLUDED_FILES {
+            return Err(at(ZoneFileFault::ManyIncludes));
+        }
+        let name = text::parse_string(name).map_err(at)?;
+        let directory = self.files[file].parent().unwrap_or(Path::new(""));
+        let path = directory.join(OsStr::from_bytes(&name));
+        let included = self.files.len();
+        let text = read_text(self.read, &path, self.remaining_size).map_err(|(line, reason)| match reason {
+            ZoneFileFault::Unopened { why } => at(ZoneFileFault::UnopenedInclude { path: path.clone(), why }),
+            ZoneFileFault::NotAFile => {
+                let why = "it is not a regular file".to_owned();
+                at(ZoneFileFault::UnopenedInclude { path: path.clone(), why })
+            }
+            reason => (Position { file: included, line }, reason),
+        });
+        self.files.push(path);
+        let text = text?;
+        self.remaining_size -= text.len() as u64;
+        let (outer_origin, outer_owner) = (self.origin.clone(), self.owner.clone());
+        if let Some(origin) = origin {
+            self.origin = text::parse_name(origin, &self.origin).map_err(at)?;
+        }
+        self.include_depth += 1;
+        self.read_file(&text, included)?;
+        self.include_depth -= 1;
+        (self.origin, self.owner) = (outer_origin, outer_owner);
+        Ok(())
+    }
+
+    /// Adds the records of `$GENERATE RANGE OWNER [TTL] [CLASS] TYPE DATA`.
+    fn generate(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), (u32, ZoneFileFault)> {
+        let line = tokens[0].line;
+        let at = |reason| (line, reason);
+        let expected = "a range, an owner, a type and data, like 1-9 host-$ A 192.0.2.$";
+        let bad = || at(ZoneFileFault::BadDirective { directive: "$GENERATE", expected });
+        let [_, range, owner, _, _, ..] = tokens else { return Err(bad()) };
+        if owner.quoted {
+            return Err(bad());
+        }
+        let range = generate::parse_range(range.raw).ok_or_else(bad)?;
+        let head = self.parse_record_header(tokens, 3).map_err(at)?;
+        let template = generate::template(owner, &tokens[3..head.data], &tokens[head.data..]);
+        for number in range {
+            let text = generate::substitute(&template, number).ok_or_else(bad)?;
+            let mut entry = ZoneFileEntry::default();
+            EntryReader::starting_at(&text, line).next_into(&mut entry)?;
+            self.add_record(&entry, file)?;
+        }
+        Ok(())
+    }
+
+    fn add_record(&mut self, entry: &ZoneFileEntry<'_>, file: usize) -> Result<(), (u32, ZoneFileFault)> {
+        let tokens = &entry.tokens;
+        let line = tokens[0].line;
+        self.records += 1;
+        if self.records > MAX_RECORDS {
+            return Err((line, ZoneFileFault::ManyRecords));
+        }
+        if !entry.inherits_owner {
+            self.owner = Some(self.parse_owner(&tokens[0]).map_err(|reason| (line, reason))?);
+        }
+        let owner = self.owner.clone().ok_or((line, ZoneFileFault::NoOwner))?;
+        let head =
+            self.parse_record_header(tokens, usize::from(!entry.inherits_owner)).map_err(|reason| (line, reason))?;
+        let data = encode(head.rtype, &tokens[head.data..], &self.origin).map_err(|reason| {
+            // The line of the data is more precise. If there is no data, the line of the record is used.
+            (tokens.get(head.data).map_or(line, |t| t.line), reason)
+        })?;
+        let at = Position { file, line: Some(line) };
+        let ttl = self.resolve_ttl(&head, &data, at).map_err(|reason| (line, reason))?;
+        self.add_to_set(owner, head.rtype, ttl, data, at).map_err(|reason| (line, reason))
+    }
+
+    fn parse_owner(&self, token: &Token<'_>) -> Result<Name, ZoneFileFault> {
+        let owner = text::parse_name(token, &self.origin)?;
+        let zone = self.apex;
+        if owner.is_at_or_below(zone) {
+            return Ok(owner);
+        }
+        let (origin, zone) = (self.origin.clone(), zone.clone());
+        Err(match owner.is_at_or_below(&origin) && !zone.is_at_or_below(&origin) {
+            true => ZoneFileFault::ForeignOrigin { owner, zone, origin },
+            false => ZoneFileFault::OutsideZone { owner, zone },
+        })
+    }
+
+    /// Parses `[TTL] [class] type`; TTL and class may be in either order.
+    fn parse_record_header(&self, tokens: &[Token<'_>], mut at: usize) -> Result<RecordHeader, ZoneFileFault> {
+        let mut ttl = None;
+        let mut class = false;
+        loop {
+            let word = tokens.get(at).ok_or(ZoneFileFault::EndBeforeType)?;
+            at += 1;
+            let found = || shortened(word.raw);
+            if word.quoted {
+                return Err(ZoneFileFault::NoType { found: found() });
+            }
+            if word.raw.starts_with(|c: char| c.is_ascii_digit()) {
+                let seconds = text::parse_seconds(word.raw).ok_or_else(|| match word.raw.contains(['.', ':']) {
+                    // This is an address: the type is missing, or was taken for the owner.
+                    true => ZoneFileFault::NoType { found: found() },
+                    false => ZoneFileFault::BadTtl { found: found() },
+                })?;
+                if seconds > MAX_TTL {
+                    return Err(ZoneFileFault::BadTtl { found: found() });
+                }
+                if ttl.replace(seconds).is_some() {
+                    return Err(ZoneFileFault::Twice { found: found() });
+                }
+                continue;
+            }
+            match word.raw.to_ascii_uppercase().as_str() {
+                "IN" | "CLASS1" if class => return Err(ZoneFileFault::Twice { found: found() }),
+                "IN" | "CLASS1" => class = true,
+                "CH" | "HS" | "CS" | "NONE" | "ANY" => return Err(ZoneFileFault::WrongClass { found: found() }),
+                _ => {
+                    let rtype = parse_type(word.raw).ok_or_else(|| ZoneFileFault::NoType { found: found() })??;
+                    return Ok(RecordHeader { ttl, rtype, data: at });
+                }
+            }
+        }
+    }
+
+    fn resolve_ttl(&mut self, head: &RecordHeader, data: &[u8], at: Position) -> Result<u32, ZoneFileFault> {
+        if head.ttl.is_some() {
+            self.last_ttl = head.ttl;
+        }
+        if let Some(ttl) = head.ttl.or(self.default_ttl).or(self.last_ttl) {
+            return Ok(ttl);
+        }
+        if head.rtype != types::SOA {
+            return Err(ZoneFileFault::NoTtl);
+        }
+        let minimum = check::soa_number(data, check::SOA_MINIMUM);
+        self.default_ttl = Some(minimum);
+        self.warnings.push(at, WarningKind::TtlFromMinimum { ttl: minimum });
+        Ok(minimum)
+    }
+
+    fn add_to_set(
+        &mut self,
+        owner: Name,
+        rtype: u16,
+        ttl: u32,
+        data: Vec<u8>,
+        at: Position,
+    ) -> Result<(), ZoneFileFault> {
+        let name = || type_name(rtype);
+        if rtype == types::SOA && owner != *self.apex {
+            return Err(ZoneFileFault::SoaBelowApex { owner, zone: self.apex.clone() });
+        }
+        let wildcard = owner.labels().next() == Some(b"*");
+        if wildcard && matches!(rtype, types::NS | types::DNAME | types::DS) {
+            return Err(ZoneFileFault::Wildcard { owner, rtype: name() });
+        }
+        let set = self.sets.entry(owner.clone()).or_default().entry(rtype).or_insert_with(|| ParsedSet {
+            at,
+            ttl,
+            rdatas: BTreeSet::new(),
+            octets: 0,
+            mixed_ttl: false,
+        });
+        if set.ttl != ttl {
+            set.ttl = set.ttl.min(ttl);
+            set.mixed_ttl = true;
+        }
+        let octets = 12 + data.len();
+        if !set.rdatas.insert(data) {
+            self.warnings.push(at, WarningKind::Duplicate { owner, rtype: name() });
+            return Ok(());
+        }
+        set.octets += octets;
+        if set.octets > MAX_SET_OCTETS {
+            return Err(ZoneFileFault::LongSet { owner, rtype: name() });
+        }
+        let single = matches!(rtype, types::SOA | types::CNAME | types::DNAME);
+        if single && set.rdatas.len() > 1 {
+            return Err(ZoneFileFault::Single { owner, rtype: name() });
+        }
+        Ok(())
+    }
+}
