@@ -22,7 +22,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::model::{ClusterId, Label, ListenerPolicy, Obstacle, ServiceKey, View, ViewRule};
-use signpost_core::ranking::Tier;
+use signpost_core::routing::Tier;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::{CandidateExplanation, ClientAddress, ServiceExplanation, TableReader};
 use signpost_core::wire;

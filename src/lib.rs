@@ -11,7 +11,7 @@
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
 //! | [`health`] | decides from probes and votes which endpoints are up, suspect or down |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
-//! | [`ranking`] | sorts the candidates of a service into bands, nearest first |
+//! | [`routing`] | sorts the candidates of a service into bands, nearest first |
 //! | [`zonefile`] | parses zone files |
 //! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
 //! | [`wire`] | parses queries and writes responses |
@@ -40,7 +40,7 @@
 //! `tests/tidy.rs` enforces them as far as the sources show them.
 //!
 //! 1. Only `source` uses `kube` and `k8s_openapi`, and only `metrics` uses `prometheus`.
-//! 2. `model`, `names`, `wire`, `index`, `load`, `health`, `location`, `ranking`, `table` and `answer` are
+//! 2. `model`, `names`, `wire`, `index`, `load`, `health`, `location`, `routing`, `table` and `answer` are
 //!    synchronous and pure: they use no clock, socket, file, environment or random source. Time, randomness
 //!    and addresses are arguments. One exception: `index` and `load` call `pacing`, which reads the clock to
 //!    yield in time, but does not change results.

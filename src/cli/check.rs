@@ -7,7 +7,7 @@ use std::sync::Arc;
 use signpost_core::index::{Index, ObjectKind, Update};
 use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment};
 use signpost_core::names::{Name, service_name};
-use signpost_core::ranking::IngressAddresses;
+use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
 use signpost_core::table::Publisher;
 use signpost_core::zonefile::{self, ZoneData};

@@ -684,7 +684,7 @@ fn usable_address_at(path: impl Fn() -> String, text: &str) -> Result<IpAddr, Ob
 }
 
 /// Reports whether the address has a different meaning on each machine, so that no answer may contain it. The
-/// API server refuses such addresses for endpoints, too. The module `ranking` decides about special-purpose
+/// API server refuses such addresses for endpoints, too. The module `routing` decides about special-purpose
 /// addresses (RFC 6890).
 fn is_unusable(address: IpAddr) -> bool {
     let common = address.is_unspecified() || address.is_loopback() || address.is_multicast();

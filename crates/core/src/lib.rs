@@ -12,7 +12,7 @@ pub mod memory;
 pub mod model;
 pub mod names;
 pub mod pacing;
-pub mod ranking;
+pub mod routing;
 pub mod settings;
 pub mod table;
 pub mod wire;

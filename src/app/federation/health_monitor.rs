@@ -15,7 +15,7 @@ use signpost_core::index::{Object, Update};
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeSpec};
 use signpost_core::model::votes::{EndpointHost, ProbedEndpoint};
 use signpost_core::model::{ClusterBackend, ClusterId, Exposure, Label, Moment, Protocol, ServiceKey};
-use signpost_core::ranking::IngressAddresses;
+use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

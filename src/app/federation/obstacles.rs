@@ -5,7 +5,7 @@ use std::sync::MutexGuard;
 use signpost_core::index::ObjectKey;
 use signpost_core::location::is_special_purpose;
 use signpost_core::model::{ClusterBackend, ClusterId, Exposure, Label, Obstacle, ServiceKey};
-use signpost_core::ranking::IngressAddresses;
+use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{HostnameMode, Schema};
 use signpost_core::table::OmissionKind;
 

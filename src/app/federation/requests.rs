@@ -6,7 +6,7 @@ use signpost_core::load::{LoadSource, LoadSubject};
 use signpost_core::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment, Obstacle, ServiceKey,
 };
-use signpost_core::ranking::IngressAddresses;
+use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, Listener, Schema, ZoneConfig};
 use tokio::sync::{mpsc, oneshot};
 

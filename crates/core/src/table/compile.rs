@@ -19,7 +19,7 @@ use crate::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Label, MAX_PORTS, Pod, Port, ServiceKey,
 };
 use crate::names::{MAX_NAME_LENGTH, Name};
-use crate::ranking::{AnswerLimits, IngressAddresses, PerFamily};
+use crate::routing::{AnswerLimits, IngressAddresses, PerFamily};
 use crate::settings::{self, ClusterConfig, Config, Visibility};
 
 /// Part of a service that is missing from answers, with the reason.

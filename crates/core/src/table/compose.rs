@@ -27,7 +27,7 @@ use super::{ClusterState, MIN_TTL, RR_HEADER, max_rrset_addresses};
 use crate::load::Shedding;
 use crate::model::{ClusterId, Protocol};
 use crate::names::NameLabels;
-use crate::ranking::{AnswerLimits, Band, CandidateState, CandidateSummary, Proximity, Selection, Tier};
+use crate::routing::{AnswerLimits, Band, CandidateState, CandidateSummary, Proximity, Selection, Tier};
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};

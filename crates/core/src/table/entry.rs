@@ -59,7 +59,7 @@ use super::port_comparison::PortComparison;
 use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, Protocol};
 use crate::names::{Name, names_equal, split_first_name};
-use crate::ranking::{AnswerLimits, PerFamily, Proximity, Tier};
+use crate::routing::{AnswerLimits, PerFamily, Proximity, Tier};
 use crate::settings::AnswerMode;
 
 /// Length of a candidate in octets.

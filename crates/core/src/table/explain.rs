@@ -10,7 +10,7 @@ use super::{
 use crate::load::Shedding;
 use crate::model::ClusterId;
 use crate::names::{Name, NameLabels};
-use crate::ranking::{Band, Tier};
+use crate::routing::{Band, Tier};
 use crate::wire::{Question, rtype};
 
 /// Cluster backend of a service, with its role in the answers to one client.

@@ -10,7 +10,7 @@ use super::{AnswerTable, Retired};
 use crate::location::{ClientOrderings, GeoLocation, LookupProgress, OrderingId, UNKNOWN_LOCATION, merge_layers};
 use crate::memory::prefetch;
 use crate::model::Label;
-use crate::ranking::{Proximity, Tier, cluster_sites, region_distances};
+use crate::routing::{Proximity, Tier, cluster_sites, region_distances};
 use crate::settings::{Config, PlaceList};
 
 /// Prefixes from one source with their locations.

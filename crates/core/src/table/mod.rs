@@ -62,7 +62,7 @@ use crate::location::ClientTable;
 pub use crate::location::LookupProgress;
 use crate::model::{ClusterId, CookieSecrets, FederatedService, Label, ServiceKey, View, ViewRule, is_label};
 use crate::names::{names_equal, write_service_name};
-use crate::ranking::{Proximity, proximities};
+use crate::routing::{Proximity, proximities};
 use crate::settings::{Config, Namespaces};
 use crate::wire::Question;
 use crate::zonefile::ZoneData;

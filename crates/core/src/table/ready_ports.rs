@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use crate::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService, Label, Port, Protocol};
-use crate::ranking::IngressAddresses;
+use crate::routing::IngressAddresses;
 use crate::settings::ClusterConfig;
 
 type PortName<'a> = (Option<&'a Label>, Protocol);

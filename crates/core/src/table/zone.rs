@@ -13,7 +13,7 @@ use super::compose::ARecordHeader;
 use super::map::NameKey;
 use super::rrsets::{AdditionalRrset, PreparedRrsets, RrsetBuilder, append_record};
 use crate::names::{Name, copy_short, names_equal, split_first_name};
-use crate::ranking::AnswerLimits;
+use crate::routing::AnswerLimits;
 use crate::settings::{self, FamilyRule, HostnameMode, Schema};
 use crate::wire::{Question, rtype};
 use crate::zonefile::{RrSet, ZoneData};

@@ -12,7 +12,7 @@ use super::{
     AddressSource, Draws, RrsetKind, Scratch, ServiceLookup, ServiceRrset, ServiceView, VisibleCandidate,
     address_rrset, affinity_key, draw_weighted, in_band, sticky,
 };
-use crate::ranking::{Band, RequestedRecords, Selection};
+use crate::routing::{Band, RequestedRecords, Selection};
 use crate::table::Random;
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};

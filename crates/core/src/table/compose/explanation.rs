@@ -11,7 +11,7 @@ use super::super::entry::{address_size, flag};
 use super::super::rrsets::rr_header;
 use super::{Scratch, ServiceView, VisibleCandidate};
 use crate::names::NameLabels;
-use crate::ranking::{Band, Tier};
+use crate::routing::{Band, Tier};
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};
 

@@ -12,7 +12,7 @@ use super::super::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER};
 use super::{Random, RrsetKind, Scratch, ServiceLookup, ServiceRrset, ServiceView, VisibleCandidate, in_band};
 use crate::model::Protocol;
 use crate::names::copy_short;
-use crate::ranking::{RequestedRecords, Selection};
+use crate::routing::{RequestedRecords, Selection};
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};
 

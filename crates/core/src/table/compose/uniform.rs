@@ -16,7 +16,7 @@ use super::{AnswerContext, ServiceView, UNRESPONSIVE_PENALTY};
 use crate::load::Shedding;
 use crate::model::ClusterId;
 use crate::names::copy_short;
-use crate::ranking::{AnswerLimits, Tier};
+use crate::routing::{AnswerLimits, Tier};
 use crate::wire::{HEADER_LENGTH, QUESTION_POINTER, pointer_to, rtype};
 
 /// Length in octets of an A record whose owner is a compression pointer.
