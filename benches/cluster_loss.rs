@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 
 use large_federation::LargeFederation;
 use query_load::{LoadResult, Plan, QuerySource};
-use signpost::app::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES};
+use signpost::daemon::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES};
 use signpost::metrics::Metrics;
 use signpost::net::connections::Connections;
 use signpost::net::{self, udp};
@@ -293,7 +293,7 @@ impl TestDaemon {
         let members: Vec<ClusterHandle> =
             (0..federation.clusters).map(|id| ClusterHandle::new(ClusterId(id), started)).collect();
         let lost = members[usize::from(LOST_CLUSTER)].clone();
-        let resolver = signpost::app::hostname_resolver(&config);
+        let resolver = signpost::daemon::hostname_resolver(&config);
         let publishing =
             Federation::new(started, publisher, members, Arc::new(FederationStatus::default()), resolver, 1);
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);

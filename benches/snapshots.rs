@@ -22,7 +22,7 @@ use signpost_core::model::{ClusterId, Moment};
 
 const QUICK: [u32; 2] = [1_000, 20_000];
 const FULL: [u32; 3] = [1_000, 20_000, 200_000];
-/// Services per batch, as in `app/snapshot_writer.rs`.
+/// Services per batch, as in `daemon/snapshot_writer.rs`.
 const BATCH: usize = 256;
 const CLUSTER: ClusterId = ClusterId(0);
 

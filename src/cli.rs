@@ -19,7 +19,7 @@ use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
 use ipnet::IpNet;
 use tracing_subscriber::EnvFilter;
 
-use crate::app;
+use crate::daemon;
 use crate::dump::DumpRequest;
 use crate::explain::ExplainRequest;
 
@@ -246,7 +246,7 @@ enum LogFormat {
 pub fn main() -> ExitCode {
     match Arguments::parse().command {
         Command::Serve { config, logging, take_over } => {
-            run_logged(&logging, || app::serve(config, take_over).map_err(|error| error.to_string()))
+            run_logged(&logging, || daemon::serve(config, take_over).map_err(|error| error.to_string()))
         }
         Command::Federate { command: Some(FederateCommand::Plan { config, output }), .. } => {
             // Refused Secrets are only logged.

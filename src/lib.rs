@@ -24,7 +24,7 @@
 //! | [`status`] | reports the status of clusters, health and directives |
 //! | [`overview`] | lists services with their states, and recent changes |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
-//! | [`app`] | starts, connects, reloads and stops the modules above |
+//! | [`daemon`] | starts, connects, reloads and stops the modules above |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
 //! | [`cli`] | implements the commands |
 //!
@@ -32,7 +32,7 @@
 //! kernel, the processor and the allocator. [`pacing`] makes long-running work yield its core to queries.
 //! [`atomic_file`] replaces files atomically.
 //!
-//! Start reading at [`answer::Responder::answer`] for the path of a query, or at [`app`] for the life of the
+//! Start reading at [`answer::Responder::answer`] for the path of a query, or at [`daemon`] for the life of the
 //! process.
 //!
 //! # Invariants
@@ -46,17 +46,17 @@
 //!    yield in time, but does not change results.
 //! 3. The table has one writer: `table::Publisher` is not `Clone`. Readers never wait, and never see a partly
 //!    updated service.
-//! 4. Each task is awaited by the code that starts it. If a permanent task ends unexpectedly, `app` stops the
+//! 4. Each task is awaited by the code that starts it. If a permanent task ends unexpectedly, `daemon` stops the
 //!    process with an error that names the task or its parent. A connection's task can fail alone.
 //! 5. Every queue and cache that clients or clusters can fill has a named limit. The channels of the prober
 //!    and of the vote reporter have none, because they carry only changes between tasks of this process.
 //! 6. Only `net/udp.rs`, `table/map.rs`, `table/arena.rs` and `memory.rs` contain `unsafe`.
 
 pub mod admin;
-pub mod app;
 pub mod atomic_file;
 pub mod cli;
 pub mod config;
+pub mod daemon;
 pub mod dump;
 pub mod explain;
 pub mod federate;

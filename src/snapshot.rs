@@ -33,7 +33,8 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{EndpointSlice, Label, Service, ServiceExport, ServiceImport, ServiceKey};
-use signpost_core::settings::{ClusterConfig, ClusterSource, ExportRule, Namespaces};
+use signpost_core::settings::ClusterConfig;
+use signpost_core::settings::ClusterScope;
 
 use crate::atomic_file::{self, FileReplacement};
 use crate::source::status::SyncPoint;
@@ -51,20 +52,11 @@ pub struct SnapshotHeader {
     pub cluster: Label,
     pub written: Timestamp,
     #[serde(rename = "rules")]
-    pub scope: SnapshotScope,
+    pub scope: ClusterScope,
     /// UID of the namespace `kube-system`, which identifies the cluster.
     uid: Option<String>,
     /// Last resourceVersion of each kind and watched namespace.
     versions: Vec<KindVersion>,
-}
-
-/// Settings that determine which objects of a cluster are used.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct SnapshotScope {
-    pub manifests: bool,
-    pub export: ExportRule,
-    pub namespaces: Namespaces,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,7 +156,7 @@ impl SnapshotHeader {
             format: FORMAT,
             cluster: cluster.name.clone(),
             written,
-            scope: SnapshotScope::new(cluster),
+            scope: ClusterScope::new(cluster),
             uid: sync_point.cluster_uid,
             versions: sync_point.resource_versions.into_iter().map(version).collect(),
         }
@@ -180,27 +172,6 @@ impl SnapshotHeader {
             cluster_uid: self.uid.clone(),
             resource_versions: self.versions.iter().filter_map(version).collect(),
         }
-    }
-}
-
-impl SnapshotScope {
-    pub fn new(cluster: &ClusterConfig) -> SnapshotScope {
-        SnapshotScope {
-            manifests: matches!(cluster.source, ClusterSource::Manifests { .. }),
-            export: cluster.export,
-            namespaces: cluster.namespaces.clone(),
-        }
-    }
-
-    /// Reports whether the `new` settings allow everything that these settings allow.
-    pub fn is_within(&self, new: &SnapshotScope) -> bool {
-        let namespaces = match (&new.namespaces, &self.namespaces) {
-            (Namespaces::All, _) => true,
-            (Namespaces::Only(_), Namespaces::All) => false,
-            (new @ Namespaces::Only(_), Namespaces::Only(old)) => old.iter().all(|name| new.allows(name.as_str())),
-        };
-        let export = new.export == self.export || new.export == ExportRule::All;
-        export && namespaces && new.manifests == self.manifests
     }
 }
 

@@ -24,12 +24,12 @@ use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use serde::Deserialize;
-use signpost::app::{LoadedConfig, location_lookup, new_index};
+use signpost::daemon::{LoadedConfig, location_lookup, new_index};
 use signpost::explain::{self, explain};
 use signpost::source::convert::{self, Converted};
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
-use signpost::source::{Feed, SharedClusterId, kinds, kube, manifests, raw};
+use signpost::source::{Feed, SharedClusterId, kube, manifests, raw};
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::health::Health;
 use signpost_core::index::{Index, Object, ObjectKind, Update};
@@ -229,7 +229,7 @@ impl CaseFederation {
     /// Publishes the objects and returns a responder for them.
     fn publish(&self, loaded: &LoadedConfig, source: ObjectSource<'_>) -> TestResponder {
         let config = &loaded.config;
-        let (atlas, places) = signpost::app::read_location_files(config);
+        let (atlas, places) = signpost::daemon::read_location_files(config);
         assert!(places.errors.is_empty(), "{}: {:?}", self.title, places.errors);
         let mut index = new_index(&self.with_api_servers(config));
         let mut loads = LoadTracker::new(SheddingRules::new(Duration::from_secs(1)));
@@ -423,7 +423,7 @@ impl ApiServer {
 async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
     let (sender, mut updates) = mpsc::channel(1);
     let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
-    let mut missing = kinds(&cluster);
+    let mut missing = cluster.kinds();
     let prepared = kube::prepare(&cluster).await.unwrap_or_else(|error| panic!("{error}"));
     let feed = Feed {
         cluster: SharedClusterId::new(ClusterId(0)),

@@ -13,7 +13,7 @@ use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use serde_json::{Value, json};
-use signpost::app::new_index;
+use signpost::daemon::new_index;
 use signpost::source::convert::{self, Converted, ObjectProblem};
 use signpost::source::raw;
 use signpost_core::answer::Transport;

@@ -35,7 +35,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "app",
+            "daemon",
             "atomic_file",
             "config",
             "dump",
@@ -53,7 +53,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "app",
+        "daemon",
         &[
             "atomic_file",
             "config",
@@ -90,17 +90,17 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "status/"]),
     ("tower::", &["source/"]),
     ("prometheus::", &["metrics.rs", "metrics/"]),
-    ("hickory_resolver", &["app/federation/hostnames", "cli/diagnose.rs"]),
+    ("hickory_resolver", &["daemon/federation/hostnames", "cli/diagnose.rs"]),
     ("hickory_proto", &["cli/diagnose", "explain.rs", "query_log.rs"]),
     ("libc::", &["net/", "memory.rs", "atomic_file.rs"]),
     ("seize", &["table/map.rs"]),
     ("axum", &["admin.rs", "admin/"]),
-    ("h2::", &["app/prober/"]),
-    ("hyper::", &["app/prober/"]),
-    ("tokio_rustls", &["app/prober/"]),
+    ("h2::", &["daemon/prober/"]),
+    ("hyper::", &["daemon/prober/"]),
+    ("tokio_rustls", &["daemon/prober/"]),
     ("ring::", &["admin/page.rs", "snapshot.rs"]),
     ("base64::", &["admin/page.rs", "zonefile/"]),
-    ("sd_notify", &["app.rs"]),
+    ("sd_notify", &["daemon.rs"]),
     ("siphasher", &["answer/cookie.rs"]),
 ];
 

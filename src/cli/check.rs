@@ -13,7 +13,7 @@ use signpost_core::table::Publisher;
 use signpost_core::zonefile::{self, ZoneData};
 
 use super::diagnose::count_of;
-use crate::app;
+use crate::daemon;
 use crate::source;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,12 +42,12 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
     for warning in config.location_warnings() {
         writeln!(out, "warning: {warning}")?;
     }
-    for problem in &app::read_location_files(config).1.errors {
+    for problem in &daemon::read_location_files(config).1.errors {
         let (severity, count) = if problem.is_warning() { ("warning", 0) } else { ("problem", 1) };
         writeln!(out, "{severity}: {problem}")?;
         problems += count;
     }
-    let mut index = app::new_index(config);
+    let mut index = daemon::new_index(config);
     for (i, cluster) in config.clusters.iter().enumerate() {
         let id = ClusterId(i as u16);
         match &cluster.source {

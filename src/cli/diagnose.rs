@@ -19,8 +19,8 @@ use signpost_core::zonefile::ZoneData;
 
 use super::EXIT_FAILURE;
 use super::explain::request;
-use crate::app::LoadedConfig;
 use crate::atomic_file::{self, FileReplacement};
+use crate::daemon::LoadedConfig;
 use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::source::kube::secrets::list_once as list_secrets;
 use crate::source::manifests;

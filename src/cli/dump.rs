@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::explain::{OFFLINE_HINT, client_parameters, encode, load, request};
-use crate::app::Offline;
+use crate::daemon::Offline;
 use crate::dump::{Dump, DumpRequest, END};
 
 /// Bytes of a zone file. A service needs about 500.

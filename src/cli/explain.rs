@@ -9,7 +9,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use signpost_core::settings::Config;
 
-use crate::app::{Offline, location_lookup};
+use crate::daemon::{Offline, location_lookup};
 use crate::explain::{ExplainRequest, Explanation, explain};
 
 /// Time limit for the connection, and for each read and write.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Load, Port, Protocol, directive::DirectiveAction,
 };
+use signpost_core::settings::{ExportRule, Namespaces};
 
 use super::*;
 
@@ -232,12 +233,12 @@ fn a_snapshot_is_replaced_only_by_a_complete_one() {
 #[test]
 fn a_snapshot_is_used_only_if_the_settings_still_allow_its_content() {
     let only = |names: &[&str]| Namespaces::Only(names.iter().map(|name| label(name)).collect());
-    let scope = |export, namespaces| SnapshotScope { manifests: false, export, namespaces };
+    let scope = |export, namespaces| ClusterScope { manifests: false, export, namespaces };
     let (all, load_balancers) =
         (scope(ExportRule::All, Namespaces::All), scope(ExportRule::LoadBalancer, Namespaces::All));
     assert!(all.is_within(&all) && load_balancers.is_within(&all) && load_balancers.is_within(&load_balancers));
     assert!(!all.is_within(&load_balancers));
-    assert!(!all.is_within(&SnapshotScope { manifests: true, ..all.clone() }));
+    assert!(!all.is_within(&ClusterScope { manifests: true, ..all.clone() }));
     assert!(!all.is_within(&scope(ExportRule::All, only(&["a"]))));
     assert!(scope(ExportRule::All, only(&["a"])).is_within(&scope(ExportRule::All, only(&["a", "b"]))));
     assert!(!scope(ExportRule::All, only(&["a", "b"])).is_within(&scope(ExportRule::All, only(&["a"]))));

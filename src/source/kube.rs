@@ -41,7 +41,7 @@ pub use self::identity::Identities;
 pub use self::plugin::kill_plugins;
 use self::reflector::{ClusterContext, Reflector};
 pub use self::report_writer::{ReporterConfig, VoteUpdate, WriteCounters, write_reports};
-use super::{Feed, kinds};
+use super::Feed;
 
 pub mod backoff;
 pub mod client;
@@ -156,7 +156,7 @@ pub async fn run(source: KubeSource, feed: Feed, identities: Arc<Identities>) {
     }
     // An earlier source of this cluster may have marked kinds as missing.
     ObjectKind::ALL.into_iter().for_each(|kind| feed.status.set_missing(kind, false));
-    let kinds = kinds(&feed.config);
+    let kinds = feed.config.kinds();
     let cluster = ClusterContext::new(source.client, feed, identities);
     let reflectors = kinds.into_iter().map(|kind| Reflector::new(&cluster, kind, relist_requests.clone()).run());
     let forward_requests = async {

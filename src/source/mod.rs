@@ -20,7 +20,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use signpost_core::index::{ObjectKind, Update};
+use signpost_core::index::Update;
 use signpost_core::model::{ClusterId, Label};
 use signpost_core::settings;
 use tokio::sync::{Notify, mpsc};
@@ -43,22 +43,6 @@ mod stamp;
 pub mod status;
 
 pub use stamp::FileStamp;
-
-/// Returns the kinds that the cluster's source reads.
-pub fn kinds(cluster: &settings::ClusterConfig) -> Vec<ObjectKind> {
-    let wants = |kind: &ObjectKind| match kind {
-        ObjectKind::Lease | ObjectKind::HealthReport => cluster.vote_namespace.is_some(),
-        // A cluster without exported Services can have the directive `release`.
-        ObjectKind::Directive => {
-            cluster.directive_namespace.is_some() || matches!(cluster.source, settings::ClusterSource::Manifests { .. })
-        }
-        _ if cluster.export == settings::ExportRule::Nothing => false,
-        ObjectKind::ServiceExport => cluster.uses_service_exports(),
-        ObjectKind::ServiceImport => cluster.mcs,
-        ObjectKind::Service | ObjectKind::EndpointSlice | ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => true,
-    };
-    ObjectKind::ALL.into_iter().filter(wants).collect()
-}
 
 /// Returns the namespace in the cluster from which directives are read, or `None` for manifests, of which all
 /// namespaces are read.

@@ -9,7 +9,6 @@ use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, Quo
 
 use super::client::{ApiClient, ApiError};
 use super::resource::{Requirement, Resource};
-use crate::source::kinds;
 use crate::source::status::ErrorReason;
 
 /// Timeout for the response headers of a request.
@@ -77,7 +76,7 @@ pub async fn diagnose_cluster(cluster: &ClusterConfig) -> Vec<Finding> {
              apply config/rbac"
         )),
     });
-    for kind in kinds(cluster) {
+    for kind in cluster.kinds() {
         findings.push(check_list_permission(&api, cluster, kind).await);
     }
     findings

@@ -16,8 +16,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use super::{DirectoryContents, FileDigests, LocatedProblem};
+use crate::source::Feed;
 use crate::source::status::ErrorReason;
-use crate::source::{Feed, kinds};
 
 /// Time without events after which the directory is read. An editor causes 3 to 6 events within a few
 /// milliseconds, and a partly written file should not be read.
@@ -212,7 +212,7 @@ impl ManifestSource {
         let keep_of = |kind: ObjectKind| keep.iter().filter(|(k, _)| *k == kind).map(|(_, key)| key.clone()).collect();
         let digest = contents.digest;
         let mut objects = contents.by_kind();
-        for kind in kinds(&self.feed.config) {
+        for kind in self.feed.config.kinds() {
             let objects = objects.remove(&kind).unwrap_or_default();
             let update = Update::Reset { kind, objects, keep: keep_of(kind) };
             self.feed.updates.send((self.feed.cluster.clone(), update)).await.map_err(|_| ReceiverClosed)?;

@@ -8,6 +8,7 @@ mod ingress;
 mod location;
 mod location_warning;
 mod registered;
+mod scope;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -24,6 +25,7 @@ pub use self::ingress::{IngressRanges, Visibility};
 pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
+pub use self::scope::ClusterScope;
 use crate::health::ProbeThresholds;
 use crate::model::{
     AvailabilityZone, ClusterId, CookieSecrets, Label, ListenerPolicy, Network, Region, ServiceKey, View, ViewRule,
@@ -301,6 +303,16 @@ pub enum ClusterSource {
     InCluster,
     /// Credentials from a Secret. `None`: the cluster is known only from the snapshot of an earlier process.
     Registered(Option<Credentials>),
+}
+
+impl ClusterSource {
+    /// Reports whether the objects come from an API server, which sends regular events and has EndpointSlices.
+    pub fn is_api_server(&self) -> bool {
+        match self {
+            ClusterSource::Manifests { .. } => false,
+            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => true,
+        }
+    }
 }
 
 /// Rule that selects the Services of a cluster that are federated.

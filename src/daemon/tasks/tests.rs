@@ -1,6 +1,9 @@
 //! Tests of the supervision of tasks.
 
+use std::time::Duration;
+
 use super::*;
+use crate::metrics::Metrics;
 
 /// Time for which a running task is observed. A task that ends is noticed without this wait.
 const OBSERVATION_TIME: Duration = Duration::from_millis(300);

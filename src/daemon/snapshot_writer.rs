@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::app::federation::{Federation, FederationRequest, send_request};
+use crate::daemon::federation::{Federation, FederationRequest, send_request};
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
 /// Minimum time between two snapshots of one cluster.

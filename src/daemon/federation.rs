@@ -42,6 +42,7 @@ use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, Shedding, Sheddi
 use signpost_core::memory;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, Label, Moment, ServiceKey};
 use signpost_core::pacing::yield_if_due;
+use signpost_core::settings::ClusterScope;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, QuorumConfig};
 use signpost_core::table::{
     GeoMap, GeoMapPublisher, MAX_SURVIVING_SERVICES, Omission, OmissionKind, Publisher, Retired, RuntimeOverrides,
@@ -53,17 +54,16 @@ use tracing::{info, warn};
 use unresponsive::UnresponsiveClusters;
 use unsynced::UnsyncedSources;
 
-use crate::app::prober::{self, ProbeUpdate};
-use crate::app::snapshot_writer::DirtyClusters;
+use crate::daemon::prober::{self, ProbeUpdate};
+use crate::daemon::snapshot_writer::DirtyClusters;
 use crate::metrics::{
     ClusterSample, ClusterSecretsSample, DirectiveSample, FederationSamples, HealthSample, Histogram, LoadSample,
     OwnReportSample, SnapshotSample, VoterSample,
 };
 use crate::overview::{ChangeKind, ChangeLog};
-use crate::snapshot::SnapshotScope;
 use crate::source::registrations::{self, Registrations};
 use crate::source::status::{self, ErrorReason, SkipReason};
-use crate::source::{self, SharedClusterId, SourceMessage};
+use crate::source::{SharedClusterId, SourceMessage};
 
 /// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
 pub const MAX_QUEUED_UPDATES: usize = 1_024;
@@ -301,7 +301,7 @@ fn slice_policy(source: &ClusterSource) -> SlicePolicy {
 
 /// Returns the rules by which the index interprets the objects of a cluster.
 fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
-    let kinds = source::kinds(cluster);
+    let kinds = cluster.kinds();
     ClusterPolicy {
         slices: slice_policy(&cluster.source),
         has_services: cluster.export != ExportRule::Nothing,
@@ -344,7 +344,7 @@ pub fn is_same_source(old: &ClusterConfig, new: &ClusterConfig) -> bool {
 /// Reports whether `new` allows all objects that `old` allowed. The source may have changed, for example the
 /// address of the API server: the first list corrects the differences.
 fn allows_all_objects_of(new: &ClusterConfig, old: &ClusterConfig) -> bool {
-    SnapshotScope::new(old).is_within(&SnapshotScope::new(new))
+    ClusterScope::new(old).is_within(&ClusterScope::new(new))
 }
 
 pub fn new_index(config: &Config) -> Index {
@@ -489,7 +489,7 @@ impl Federation {
         self.loads = loads.renumbered(shedding_rules(&config), new_id);
         self.load_reports = std::mem::take(&mut self.load_reports).renumbered(new_id);
         // No later list would remove the directives of a cluster whose source reads none any more.
-        let reads = |id: &ClusterId, kind| source::kinds(config.cluster(*id)).contains(&kind);
+        let reads = |id: &ClusterId, kind| config.cluster(*id).kinds().contains(&kind);
         let reader = |old_id| new_id(old_id).filter(|id| reads(id, ObjectKind::Directive));
         self.directives = std::mem::take(&mut self.directives).renumbered(shedding_rules(&config).ttl, reader, now);
         let from_snapshot = std::mem::take(&mut self.from_snapshot).into_iter();

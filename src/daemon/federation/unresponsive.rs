@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use signpost_core::model::{ClusterId, Moment};
-use signpost_core::settings::{ClusterConfig, ClusterSource};
+use signpost_core::settings::ClusterConfig;
 use signpost_core::table::Publisher;
 use tracing::{info, warn};
 
 use super::Federation;
 use crate::overview::ChangeKind;
-use crate::source::{self, status::SourceStatus};
+use crate::source::status::SourceStatus;
 
 /// Time without an event or bookmark after which a cluster is unresponsive. API servers send a bookmark at
 /// least every 25 s, and a watch restarts after 35 s without one. The rest is sufficient for a second
@@ -48,23 +48,18 @@ impl UnresponsiveClusters {
     }
 }
 
-/// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.
-pub fn is_watched(cluster: &ClusterConfig) -> bool {
-    !matches!(cluster.source, ClusterSource::Manifests { .. }) && !source::kinds(cluster).is_empty()
-}
-
 /// Reports whether the API server has sent no event or bookmark for [`UNRESPONSIVE_AFTER`]. Before the first
 /// one, the time counts from the start of the process.
 fn is_unresponsive(cluster: &ClusterConfig, status: &SourceStatus, now: Moment) -> bool {
     // An event that arrives during this check can be later than `now`.
     let age = now.0.saturating_sub(status.last_contact().unwrap_or_default().0);
-    is_watched(cluster) && age >= UNRESPONSIVE_AFTER
+    cluster.is_watched() && age >= UNRESPONSIVE_AFTER
 }
 
 impl Federation {
     /// Returns the time of the next check, or `None` if no cluster is watched.
     pub(super) fn next_responsiveness_check(&self) -> Option<Moment> {
-        self.publisher.config().clusters.iter().any(is_watched).then_some(self.unresponsive.next_check)
+        self.publisher.config().clusters.iter().any(ClusterConfig::is_watched).then_some(self.unresponsive.next_check)
     }
 
     /// Returns the synced clusters that are unresponsive at `now`. For other clusters, there is no state to

@@ -29,7 +29,7 @@ impl Federation {
         });
         ClusterDirectives {
             clusters,
-            is_read: source::kinds(cluster).contains(&ObjectKind::Directive),
+            is_read: cluster.kinds().contains(&ObjectKind::Directive),
             namespace: source::directive_namespace(cluster).map(ToString::to_string),
             is_denied: self.handles[id.index()].status.is_missing(ObjectKind::Directive),
             service: service.filter(|_| self.index.is_synced(id)).map(|service| self.service_target(id, &service)),

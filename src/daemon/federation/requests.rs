@@ -13,9 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::Federation;
 use super::health_monitor::HealthMonitor;
 use super::obstacles::ClusterConditions;
-use super::unresponsive::is_watched;
-use crate::app::describe_view;
-use crate::app::snapshot_writer::SnapshotStart;
+use crate::daemon::describe_view;
+use crate::daemon::snapshot_writer::SnapshotStart;
 use crate::dump::ServiceCatalog;
 use crate::explain::{ClusterContact, DetailsLookup, DirectiveStatus, PublishedLoad, ServiceDetails, percent};
 use crate::metrics::{HealthSample, VoterSample};
@@ -277,7 +276,7 @@ impl Federation {
         let directives = self.directives.tracked(now).into_iter().filter(concerns);
         let directives = directives.map(|tracked| self.directive_status(&tracked)).collect();
         let config = self.publisher.config();
-        let watched = config.clusters_with_ids().filter(|(_, cluster)| is_watched(cluster));
+        let watched = config.clusters_with_ids().filter(|(_, cluster)| cluster.is_watched());
         let backends = self.index.service(service).map(|service| service.backends).unwrap_or_default();
         let unready_ports = |id: ClusterId| {
             let backend = backends.iter().find(|backend| backend.cluster == id);

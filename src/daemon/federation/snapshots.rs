@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 use signpost_core::index::{ObjectKind, Update};
 use signpost_core::model::{ClusterId, ServiceKey};
+use signpost_core::settings::ClusterScope;
 use signpost_core::settings::ExportRule;
 use tracing::info;
 
 use super::Federation;
-use crate::app::snapshot_writer::SnapshotStart;
-use crate::snapshot::{self, ClusterSnapshot, SnapshotHeader, SnapshotScope};
-use crate::source;
+use crate::daemon::snapshot_writer::SnapshotStart;
+use crate::snapshot::{self, ClusterSnapshot, SnapshotHeader};
 
 impl Federation {
     /// Returns the snapshot lines of these services.
@@ -43,13 +43,12 @@ impl Federation {
         let ClusterSnapshot { header, objects, overdue, directive_namespaces } = snapshot;
         let config = self.publisher.config().clone();
         let cluster_config = config.cluster(cluster);
-        if !header.scope.is_within(&SnapshotScope::new(cluster_config)) || cluster_config.export == ExportRule::Nothing
-        {
+        if !header.scope.is_within(&ClusterScope::new(cluster_config)) || cluster_config.export == ExportRule::Nothing {
             return false;
         }
         self.handles[cluster.index()].status.restore_sync_point(header.sync_point());
         self.dirty_clusters.set_last_written(&header);
-        let kinds = source::kinds(cluster_config).into_iter();
+        let kinds = cluster_config.kinds().into_iter();
         let unlisted: Vec<ObjectKind> = kinds.filter(|kind| !kind.is_load() && !kind.is_vote()).collect();
         // Directives are only used if the source will update them.
         let reads_directives = unlisted.contains(&ObjectKind::Directive);

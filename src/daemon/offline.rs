@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::federation::{ClusterHandle, Federation, FederationStatus, HostnameResolver, failing_resolver};
-use super::{AppError, LoadedConfig};
+use super::{DaemonError, LoadedConfig};
 use crate::source::{self, SourceMessage};
 
 /// Returns a lookup that fails for all hostnames of load balancers.
@@ -31,7 +31,7 @@ pub struct Offline {
 
 impl Offline {
     /// Reads the configuration at `path` and all files that it names. An invalid manifest is skipped.
-    pub fn read(path: &Path) -> Result<Offline, AppError> {
+    pub fn read(path: &Path) -> Result<Offline, DaemonError> {
         let LoadedConfig { mut config, zones, geo_map, .. } = LoadedConfig::load(path)?;
         let offline_config = Arc::make_mut(&mut config);
         if let Some(secrets) = &mut offline_config.cluster_secrets {
@@ -54,7 +54,8 @@ impl Offline {
         stop.cancel();
         let federation =
             Federation::new(started, publisher, handles, Arc::new(FederationStatus::default()), no_resolver(), 0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(AppError::Runtime)?;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(DaemonError::Runtime)?;
         let (mut federation, _) = runtime.block_on(federation.run(queue, stop));
         federation.settle_loads();
         Ok(Offline { config, zones, federation, reader })
@@ -74,7 +75,7 @@ fn read_lists(config: &Config, id: ClusterId, handle: &ClusterHandle) -> Vec<Sou
             Default::default()
         }
     };
-    let mut kinds: Vec<ObjectKind> = source::kinds(cluster).into_iter().filter(|kind| !kind.is_vote()).collect();
+    let mut kinds: Vec<ObjectKind> = cluster.kinds().into_iter().filter(|kind| !kind.is_vote()).collect();
     // EndpointSlices come first, because Services without them are held back.
     kinds.sort_by_key(|kind| *kind != ObjectKind::EndpointSlice);
     let list = |kind| {

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::vote_exchange::{ReportChange, ReporterHandle, apply_change, own_voter, propagate_panic, report_changes};
-use crate::app::prober::{self, ProbeCounters, ProbeUpdate, Prober, ProberCommand};
+use crate::daemon::prober::{self, ProbeCounters, ProbeUpdate, Prober, ProberCommand};
 use crate::explain::{EndpointHealth, VoteStatus};
 use crate::metrics::{HealthSample, OwnReportSample, VoterSample};
 

@@ -1,0 +1,57 @@
+//! Selection of the objects of a cluster.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterConfig, ClusterSource, ExportRule, Namespaces};
+use crate::index::ObjectKind;
+
+/// Settings that determine which objects of a cluster are used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterScope {
+    pub manifests: bool,
+    pub export: ExportRule,
+    pub namespaces: Namespaces,
+}
+
+impl ClusterScope {
+    pub fn new(cluster: &ClusterConfig) -> ClusterScope {
+        ClusterScope {
+            manifests: matches!(cluster.source, ClusterSource::Manifests { .. }),
+            export: cluster.export,
+            namespaces: cluster.namespaces.clone(),
+        }
+    }
+
+    /// Reports whether the `new` settings allow everything that these settings allow.
+    pub fn is_within(&self, new: &ClusterScope) -> bool {
+        let namespaces = match (&new.namespaces, &self.namespaces) {
+            (Namespaces::All, _) => true,
+            (Namespaces::Only(_), Namespaces::All) => false,
+            (new @ Namespaces::Only(_), Namespaces::Only(old)) => old.iter().all(|name| new.allows(name.as_str())),
+        };
+        let export = new.export == self.export || new.export == ExportRule::All;
+        export && namespaces && new.manifests == self.manifests
+    }
+}
+
+impl ClusterConfig {
+    /// Returns the kinds that the cluster's source reads.
+    pub fn kinds(&self) -> Vec<ObjectKind> {
+        let wants = |kind: &ObjectKind| match kind {
+            ObjectKind::Lease | ObjectKind::HealthReport => self.vote_namespace.is_some(),
+            // A cluster without exported Services can have the directive `release`.
+            ObjectKind::Directive => self.directive_namespace.is_some() || !self.source.is_api_server(),
+            _ if self.export == ExportRule::Nothing => false,
+            ObjectKind::ServiceExport => self.uses_service_exports(),
+            ObjectKind::ServiceImport => self.mcs,
+            ObjectKind::Service | ObjectKind::EndpointSlice | ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => true,
+        };
+        ObjectKind::ALL.into_iter().filter(wants).collect()
+    }
+
+    /// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.
+    pub fn is_watched(&self) -> bool {
+        self.source.is_api_server() && !self.kinds().is_empty()
+    }
+}

@@ -1,0 +1,287 @@
+//! Life of the server process: start, reload, replacement by a successor and shutdown.
+//!
+//! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
+//! its name.
+
+mod federation;
+mod loaded_config;
+mod location_files;
+mod offline;
+mod prober;
+mod registered_clusters;
+mod reload;
+mod signals;
+mod snapshot_writer;
+mod source_threads;
+mod sources;
+mod start;
+mod stop;
+mod successor;
+mod tasks;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub use federation::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES, hostname_resolver, new_index};
+pub use loaded_config::LoadedConfig;
+pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
+pub use offline::Offline;
+use sd_notify::NotifyState;
+use signals::Signals;
+use signpost_core::memory;
+use signpost_core::model::{View, ViewRule};
+use signpost_core::settings::{Config, Listener};
+use signpost_core::table::TableReader;
+use signpost_core::zonefile::{ZoneData, ZoneFileError};
+use snapshot_writer::SnapshotTask;
+use sources::Sources;
+use successor::{Predecessor, Program, Successor};
+use tasks::{ActiveListener, AdminTask, BackgroundTask, FederationTask, first_ended_task};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+use crate::admin::AdminState;
+use crate::config::ConfigErrors;
+use crate::net::connections::Connections;
+use crate::net::hand_over::InheritedSockets;
+use crate::net::{BindError, BoundListener};
+use crate::query_log::{QueryLog, QueryLogWriter};
+use crate::source::places::DiscoveredPlaces;
+use crate::source::registrations::Registrations;
+use crate::source::{self};
+
+/// Configuration key of the listeners, named in errors about their addresses.
+const LISTENERS: &str = "listeners";
+/// Pause after applying discovered changes, as a multiple of the time that it took. Rebuilding a table of a
+/// million services takes long.
+const DISCOVERY_PAUSE_FACTOR: u32 = 10;
+/// Maximum time for each group of tasks to stop. Docker and Kubernetes kill a process 10 s and 30 s after
+/// SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between a discovered change and its use, so that changes that follow soon are applied together.
+const DISCOVERY_DELAY: Duration = Duration::from_secs(1);
+
+/// Reason why the process cannot start or has to stop. Each text is one sentence that says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum DaemonError {
+    #[error("{0}")]
+    Config(ConfigErrors),
+    #[error("{0}")]
+    ZoneFile(ZoneFileError),
+    #[error("{0}")]
+    Delegation(String),
+    #[error("{0}")]
+    LocationFile(LocationFileError),
+    #[error("{0}")]
+    Source(source::kube::SourceError),
+    #[error("{0}")]
+    Bind(BindError),
+    #[error("cannot get random numbers from the operating system: {0}")]
+    Random(getrandom::Error),
+    #[error("cannot start a thread for the query log: {0}")]
+    QueryLog(std::io::Error),
+    #[error("cannot start the runtime: {0}")]
+    Runtime(std::io::Error),
+    #[error("cannot receive signals: {0}")]
+    Signals(std::io::Error),
+    #[error("cannot receive the sockets of the previous process from the standard input: {0}")]
+    TakeOver(std::io::Error),
+    #[error("{task} ended unexpectedly; the process stops so that its supervisor can restart it")]
+    TaskEnded { task: String },
+}
+
+/// Runs the server until SIGTERM or SIGINT, or until a successor has taken over (SIGUSR2). With `take_over`,
+/// this process is the successor of another one.
+pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
+    memory::coalesce_freed_memory();
+    crate::pacing::enable();
+    let program = Program::current().ok();
+    let predecessor = if take_over { Some(Predecessor::take_over().map_err(DaemonError::TakeOver)?) } else { None };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Runtime)?;
+    let result = runtime.block_on(async {
+        // Installed first, so that no SIGTERM during the start is lost.
+        let mut signals = Signals::new().map_err(DaemonError::Signals)?;
+        let mut daemon = tokio::select! {
+            daemon = Daemon::start(path, program, predecessor) => daemon?,
+            () = signals.shutdown.recv() => return Ok(()),
+        };
+        let result = daemon.run(&mut signals).await;
+        if result.is_ok() {
+            daemon.wait_lame_duck_period(&mut signals).await;
+        }
+        daemon.stop().await;
+        result
+    });
+    // The wait for blocking tasks has a time limit, because a credential plugin can hang.
+    runtime.shutdown_timeout(STOP_TIMEOUT);
+    source::kube::kill_plugins();
+    result
+}
+
+/// Running server with all its tasks.
+struct Daemon {
+    path: PathBuf,
+    started: Instant,
+    config: Arc<Config>,
+    reader: TableReader,
+    federation_status: Arc<FederationStatus>,
+    sources: Sources,
+    federation_task: FederationTask,
+    snapshot_task: SnapshotTask,
+    location_watcher: BackgroundTask,
+    /// Locations of clusters according to their nodes.
+    discovered: Arc<DiscoveredPlaces>,
+    registrations: Arc<Registrations>,
+    /// Time at which discovered locations and registrations are applied; `None` if nothing has changed.
+    apply_discovered_at: Option<Instant>,
+    /// Earliest time at which discovered changes are applied again. The pause limits the load if Secrets
+    /// change continuously.
+    discovery_pause_end: Instant,
+    /// Watch on the Secrets that register clusters.
+    secrets_watcher: Option<BackgroundTask>,
+    /// Zone files in the order of `config.zones`.
+    zones: Arc<Vec<ZoneData>>,
+    admin_state: AdminState,
+    query_log: Arc<QueryLog>,
+    /// Started when the query log is first enabled. It keeps running if a reload disables the log.
+    query_log_writer: Option<QueryLogWriter>,
+    connections: Connections,
+    listeners: HashMap<Listener, ActiveListener>,
+    admin: Option<AdminTask>,
+    /// Admin socket of the predecessor, which serves it until this process is ready.
+    pending_admin_socket: Option<std::net::TcpListener>,
+    /// Sockets of the predecessor for listeners that are not served yet.
+    inherited: InheritedSockets,
+    predecessor: Option<Predecessor>,
+    /// Command line for a successor; `None` if it is unknown and no successor can be started.
+    program: Option<Program>,
+    successor: Option<Successor>,
+    /// Process ID of the successor that has taken over.
+    replaced_by: Option<u32>,
+    /// End of the wait for clusters; `None` once queries are answered.
+    sync_deadline: Option<Instant>,
+}
+
+impl Daemon {
+    /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
+    async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
+        loop {
+            // Registered before the check, so that a cluster that syncs in between is not missed.
+            let status = self.federation_status.clone();
+            let synced = status.synced.notified();
+            if self.sync_deadline.is_some() {
+                let unsynced = self.unsynced();
+                if unsynced.is_empty() || self.sync_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                    self.start_listeners()?;
+                } else {
+                    let reasons = unsynced.iter().map(|name| format!("{name}: not synced")).collect();
+                    self.admin_state.readiness.set(reasons);
+                }
+            }
+            let sync_deadline = self.sync_deadline;
+            let is_replacing = self.successor.is_some();
+            let successor = async {
+                match &mut self.successor {
+                    Some(successor) => successor.wait_until_ready().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = signals.shutdown.recv() => return Ok(()),
+                _ = signals.replace.recv() => self.start_successor(),
+                result = successor => match result {
+                    Ok(()) => {
+                        self.replaced_by = self.successor.take().and_then(|successor| successor.id());
+                        return Ok(());
+                    }
+                    Err(reason) => {
+                        error!(reason, "the new process failed to start, this process continues");
+                        if let Some(mut successor) = self.successor.take() {
+                            successor.stop();
+                        }
+                    }
+                },
+                // A reload waits while a successor starts, which has the same sockets and reads the
+                // configuration itself.
+                _ = signals.hangup.recv(), if !is_replacing => {
+                    let prepared = tokio::select! {
+                        prepared = self.prepare_reload() => prepared,
+                        () = signals.shutdown.recv() => return Ok(()),
+                    };
+                    self.reload(prepared).await?;
+                }
+                () = wait_until(sync_deadline) => {}
+                () = self.discovered.changed.notified() => {
+                    self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
+                }
+                () = self.registrations.changed.notified() => {
+                    // Before the first answer, there are no queries that a change could delay.
+                    let delay = if sync_deadline.is_some() { Duration::ZERO } else { DISCOVERY_DELAY };
+                    let at = Instant::now() + delay;
+                    self.apply_discovered_at = Some(self.apply_discovered_at.map_or(at, |earlier| earlier.min(at)));
+                }
+                () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))) => {
+                    self.apply_discovered_at = None;
+                    let start = Instant::now();
+                    self.apply_discovered().await?;
+                    self.discovery_pause_end = Instant::now() + start.elapsed() * DISCOVERY_PAUSE_FACTOR;
+                }
+                () = synced, if sync_deadline.is_some() => {}
+                task = first_ended_task(
+                    &mut self.sources,
+                    &mut self.federation_task,
+                    [Some(&mut self.location_watcher), self.secrets_watcher.as_mut()],
+                    &mut self.listeners,
+                    &mut self.admin,
+                    self.query_log_writer.as_ref(),
+                ) => {
+                    return Err(DaemonError::TaskEnded { task });
+                }
+                () = self.snapshot_task.ended() => {
+                    return Err(DaemonError::TaskEnded { task: "the snapshot writer".to_owned() });
+                }
+            }
+        }
+    }
+
+    fn serve(&mut self, listener: Listener, bound: BoundListener) {
+        info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), "serving");
+        let stop = CancellationToken::new();
+        let bound = bound.with_query_log(self.query_log.clone());
+        let running =
+            bound.serve(self.reader.clone(), self.connections.clone(), self.admin_state.metrics.clone(), stop.clone());
+        self.listeners.insert(listener, ActiveListener { stop, running });
+    }
+
+    /// Returns the names of the unsynced clusters, and `clusterSecrets` until the Secrets are listed.
+    fn unsynced(&self) -> Vec<String> {
+        let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
+        let clusters = self.federation_status.unsynced_clusters().into_iter();
+        clusters.chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
+    }
+}
+
+/// Notifies systemd, or another supervisor that has set `NOTIFY_SOCKET`.
+fn notify_supervisor(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        warn!(error = error.to_string(), "supervisor cannot be notified through NOTIFY_SOCKET");
+    }
+}
+
+/// Waits until `time`, or forever if `time` is `None`.
+async fn wait_until(time: Option<Instant>) {
+    match time {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn describe_view(rule: ViewRule, config: &Config) -> String {
+    match rule {
+        ViewRule::Fixed(View::External) => "external".to_owned(),
+        ViewRule::Fixed(View::Internal(id)) => format!("internal to {}", config.cluster(id).name),
+        ViewRule::BySource => "by source address".to_owned(),
+    }
+}

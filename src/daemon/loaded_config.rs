@@ -1,0 +1,59 @@
+//! Configuration together with its zone files and location files.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use signpost_core::settings::Config;
+use signpost_core::table::GeoMap;
+use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
+use tracing::warn;
+
+use super::{DaemonError, LocationFilesReport, read_location_files};
+use crate::source::kube::credentials::digest_kubeconfigs;
+
+/// Configuration with the content of all files that it names.
+pub struct LoadedConfig {
+    pub config: Arc<Config>,
+    /// Zone files in the order of `config.zones`.
+    pub zones: Arc<Vec<ZoneData>>,
+    /// Client locations. An unusable location file does not prevent the start.
+    pub geo_map: GeoMap,
+    pub location_files: LocationFilesReport,
+}
+
+impl LoadedConfig {
+    pub fn load(path: &Path) -> Result<LoadedConfig, DaemonError> {
+        LoadedConfig::load_with(path, |_| {})
+    }
+
+    /// Loads the configuration. `complete` adds what the file does not contain: discovered locations and
+    /// registered clusters.
+    pub(super) fn load_with(path: &Path, complete: impl FnOnce(&mut Config)) -> Result<LoadedConfig, DaemonError> {
+        let mut config = crate::config::load(path).map_err(DaemonError::Config)?;
+        complete(&mut config);
+        let sources = config.clusters.iter().map(|cluster| &cluster.source);
+        let sources = sources.chain(config.cluster_secrets.iter().map(|secrets| &secrets.source));
+        config.kubeconfig_digests = digest_kubeconfigs(sources);
+        let zones: Result<Vec<ZoneData>, ZoneFileError> =
+            config.zones.iter().map(|zone| crate::config::load_zone(&zone.file, &zone.name)).collect();
+        let zones = zones.map_err(DaemonError::ZoneFile)?;
+        if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
+            return Err(DaemonError::Delegation(problem.to_string()));
+        }
+        let (geo_map, location_files) = read_location_files(&config);
+        Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files })
+    }
+
+    pub(super) fn log_warnings(&self) {
+        for warning in self.zones.iter().flat_map(|zone| &zone.warnings) {
+            warn!("{warning}");
+        }
+        for listener in &self.config.exposed_listeners {
+            warn!("{listener}");
+        }
+        for warning in self.config.location_warnings() {
+            warn!("{warning}");
+        }
+        self.location_files.log_errors();
+    }
+}

@@ -1,0 +1,299 @@
+//! Change of the configuration while the server runs: after SIGHUP, and after discovered changes.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sd_notify::NotifyState;
+use signpost_core::model::{ClusterId, Label, View, ViewRule};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Limits, Listener};
+use tracing::{error, info, warn};
+
+use super::federation::HostnameResolver;
+use super::loaded_config::LoadedConfig;
+use super::location_files::LocationFilesWatcher;
+use super::registered_clusters::store_registrations;
+use super::snapshot_writer::restore_snapshots;
+use super::sources::{PreparedSource, prepare_sources};
+use super::tasks::{ActiveListener, BackgroundTask, FederationTask, configure_query_log};
+use super::{Daemon, DaemonError, LISTENERS, federation, hostname_resolver, notify_supervisor, read_location_files};
+use crate::metrics::ReloadResult;
+use crate::net::{self, BoundListener};
+use crate::source::kube::secrets;
+use crate::source::places::DiscoveredPlaces;
+use crate::source::registration::SecretError;
+use crate::source::registrations::Registrations;
+
+/// Time until the next attempt after a discovered change could not be applied.
+const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Valid new configuration, with the sockets and tasks that were prepared for it.
+pub(super) struct PreparedReload {
+    loaded: LoadedConfig,
+    sources: Vec<(ClusterId, PreparedSource)>,
+    /// Secrets that register clusters, to be watched from now on; `None` if no new watch is needed.
+    secrets: Option<secrets::SecretSource>,
+    /// New listeners with their sockets, which are already bound.
+    bound: Vec<(Listener, BoundListener)>,
+    resolver: HostnameResolver,
+}
+
+impl Daemon {
+    /// Applies a prepared configuration. An invalid one changes nothing. Returns an error if a listener was
+    /// lost while its address changed, or if a task has ended.
+    pub(super) async fn reload(&mut self, prepared: Result<PreparedReload, DaemonError>) -> Result<(), DaemonError> {
+        // systemd expects both messages from units of type notify-reload and ignores them for type notify.
+        notify_supervisor(
+            &[NotifyState::Reloading].into_iter().chain(NotifyState::monotonic_usec_now()).collect::<Vec<_>>(),
+        );
+        match prepared {
+            Ok(prepared) => {
+                prepared.loaded.log_warnings();
+                self.apply(prepared).await?;
+                self.admin_state.metrics.count_config_reload(ReloadResult::Applied);
+                info!("configuration reloaded");
+            }
+            Err(error) => {
+                self.admin_state.metrics.count_config_reload(ReloadResult::Rejected);
+                // Unquoted, because configuration errors can have several lines.
+                error!(%error, "configuration not reloaded, keeping the previous one");
+            }
+        }
+        notify_supervisor(&[NotifyState::Ready]);
+        Ok(())
+    }
+
+    /// Applies changes of registered clusters and of locations that nodes report. Other clusters and the
+    /// listeners are not interrupted.
+    pub(super) async fn apply_discovered(&mut self) -> Result<(), DaemonError> {
+        let mut config = (*self.config).clone();
+        add_discovered(&mut config, &self.discovered, &self.registrations);
+        if config == *self.config {
+            return Ok(());
+        }
+        let sources = match prepare_sources(&config, |name| !self.keeps_source(&config, name)).await {
+            Ok(sources) => sources,
+            Err(error) => {
+                warn!(error = error.to_string(), "registered clusters not applied, retrying");
+                self.apply_discovered_at = Some(Instant::now() + DISCOVERY_RETRY_INTERVAL);
+                return Ok(());
+            }
+        };
+        let config = Arc::new(config);
+        let (geo_map, mut location_files) = {
+            let config = config.clone();
+            let read = tokio::task::spawn_blocking(move || read_location_files(&config));
+            read.await.map_err(|_| DaemonError::TaskEnded { task: "reading the location files".to_owned() })?
+        };
+        // The previous content of an unusable file is more useful than new locations of clusters.
+        if let Some(error) = location_files.take_unusable_file() {
+            warn!(error = error.to_string(), "discovered clusters and locations not applied, retrying");
+            self.apply_discovered_at = Some(Instant::now() + DISCOVERY_RETRY_INTERVAL);
+            return Ok(());
+        }
+        let known = self.config.location_warnings();
+        for warning in config.location_warnings().iter().filter(|warning| !known.contains(warning)) {
+            warn!("{warning}");
+        }
+        let resolver = hostname_resolver(&config);
+        let loaded = LoadedConfig { config, zones: self.zones.clone(), geo_map, location_files };
+        self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), resolver }).await
+    }
+
+    /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
+    pub(super) async fn prepare_reload(&self) -> Result<PreparedReload, DaemonError> {
+        let complete = |config: &mut Config| add_discovered(config, &self.discovered, &self.registrations);
+        let mut loaded = LoadedConfig::load_with(&self.path, complete)?;
+        // The previous content of an unusable file is better than none.
+        if let Some(error) = loaded.location_files.take_unusable_file() {
+            return Err(DaemonError::LocationFile(error));
+        }
+        let sources = prepare_sources(&loaded.config, |name| !self.keeps_source(&loaded.config, name)).await?;
+        let secrets = prepare_secrets(&loaded.config, Some(&self.config)).await?;
+        // Ports of the current listeners become free when these stop. For all others, only binding shows
+        // whether they are free.
+        let ports: Vec<u16> = self.listeners.keys().map(|listener| listener.address.port()).collect();
+        let mut bound = Vec::new();
+        for listener in loaded.config.listeners.iter().filter(|l| !ports.contains(&l.address.port())) {
+            let socket = net::bind(listener, &loaded.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+            if self.sync_deadline.is_none() {
+                bound.push((listener.clone(), socket));
+            }
+        }
+        let resolver = hostname_resolver(&loaded.config);
+        Ok(PreparedReload { loaded, sources, secrets, bound, resolver })
+    }
+
+    /// Reports whether the source of a cluster can keep running with the new configuration. The cluster's
+    /// number may change.
+    fn keeps_source(&self, config: &Config, name: &Label) -> bool {
+        let same_limits = source_limits(&config.limits) == source_limits(&self.config.limits);
+        let (old, new) = (self.config.find_cluster(name), config.find_cluster(name));
+        same_limits
+            && old.zip(new).is_some_and(|((_, old), (_, new))| {
+                federation::is_same_source(old, new) && has_same_kubeconfig(&self.config, config, &new.source)
+            })
+    }
+
+    /// Reports whether a listener can keep running: its address, limits, proxies and view are the same, and the
+    /// view's cluster has the same number.
+    fn keeps_listener(&self, config: &Config, listener: &Listener) -> bool {
+        let name = |config: &Config| match listener.policy.view {
+            ViewRule::Fixed(View::Internal(id)) => config.clusters.get(id.index()).map(|cluster| cluster.name.clone()),
+            ViewRule::Fixed(View::External) | ViewRule::BySource => None,
+        };
+        config.listeners.contains(listener)
+            && name(config) == name(&self.config)
+            && socket_limits(&config.limits) == socket_limits(&self.config.limits)
+    }
+
+    /// Switches to a prepared configuration.
+    async fn apply(&mut self, prepared: PreparedReload) -> Result<(), DaemonError> {
+        let PreparedReload { loaded, sources, secrets, bound, resolver } = prepared;
+        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
+        for key in keys_for_next_start(&self.config, &config) {
+            warn!(key, "changed key takes effect at the next start");
+        }
+        if config.limits.sync_wait != self.config.limits.sync_wait && self.sync_deadline.is_some() {
+            self.sync_deadline = Some(self.started + config.limits.sync_wait);
+        }
+        // Listeners stop before the table changes, because their views would refer to other clusters.
+        let removed: Vec<Listener> =
+            self.listeners.keys().filter(|listener| !self.keeps_listener(&config, listener)).cloned().collect();
+        let stopping = removed.iter().filter_map(|listener| self.listeners.remove(listener)).map(ActiveListener::stop);
+        futures::future::join_all(stopping).await;
+
+        let changed: Vec<Label> =
+            self.sources.names().filter(|name| !self.keeps_source(&config, name)).cloned().collect();
+        self.sources.stop(&changed).await?;
+        self.snapshot_task.abort().await;
+        let is_removed = |old: &&ClusterConfig| old.is_registered() && config.find_cluster(&old.name).is_none();
+        let removed = self.config.clusters.iter().filter(is_removed);
+        self.snapshot_task.delete_snapshots(&config, removed.map(|old| &old.name));
+        store_registrations(&config, &self.registrations);
+        let (mut federation, queue) = self.federation_task.stop().await?;
+        // A geo map belongs to the clusters of one configuration, so the watcher must not publish another
+        // one.
+        self.location_watcher.stop().await;
+        let geo_map_publisher = federation.reconfigure(config.clone(), &zones, geo_map, resolver);
+        let listed = |config: &Config| config.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
+        if listed(&config) && self.config.cluster_secrets.is_some() && !listed(&self.config) {
+            // The first list of Secrets may contain clusters that only an earlier process knew.
+            let is_new = |cluster: &ClusterConfig| self.config.find_cluster(&cluster.name).is_none();
+            restore_snapshots(&config, &mut federation, is_new).await;
+        }
+        self.admin_state.explainer.set_config(config.clone());
+        self.admin_state.control_plane.set_address(config.control_plane);
+        self.admin_state.hosts.set(config.admin_hosts.clone());
+        self.admin_state.dumper.set_config(config.clone(), zones.clone());
+        let metrics = self.admin_state.metrics.clone();
+        let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
+        self.location_watcher = BackgroundTask::start(|stop| location_watcher.run(stop));
+        self.sources.start(sources, &config, federation.handles());
+        self.federation_task = FederationTask::start(federation, queue);
+        self.snapshot_task.start(&config);
+        self.replace_secrets_watcher(secrets, &config).await;
+        self.config = config.clone();
+        self.zones = zones;
+        if let Err(error) = configure_query_log(&self.query_log, &mut self.query_log_writer, config.query_log) {
+            warn!(error = error.to_string(), "query log thread not started, keeping the previous settings");
+        }
+        for (listener, socket) in bound {
+            self.serve(listener, socket);
+        }
+        if self.sync_deadline.is_none() {
+            let missing = config.listeners.iter().filter(|listener| !self.listeners.contains_key(listener));
+            for listener in missing.cloned().collect::<Vec<_>>() {
+                let socket = net::bind(&listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+                self.serve(listener, socket);
+            }
+        }
+        Ok(())
+    }
+
+    /// Watches other Secrets if `secrets` contains them, or none if the configuration has none.
+    async fn replace_secrets_watcher(&mut self, secrets: Option<secrets::SecretSource>, config: &Config) {
+        if secrets.is_none() && config.cluster_secrets.is_some() {
+            return;
+        }
+        if let Some(mut watcher) = self.secrets_watcher.take() {
+            watcher.stop().await;
+        }
+        match secrets {
+            Some(secrets) => self.secrets_watcher = Some(watch_secrets(secrets, &self.registrations)),
+            None => self.registrations.clear(),
+        }
+    }
+}
+
+/// Returns the changed keys that a reload cannot apply.
+fn keys_for_next_start(old: &Config, new: &Config) -> Vec<&'static str> {
+    let Limits {
+        tcp_connections,
+        tcp_connections_per_client,
+        // All limits are listed, so that a new one needs a decision. A reload restarts listeners or sources if
+        // their limits change, and it replaces the index.
+        udp_workers: _,
+        udp_receive_buffer: _,
+        tcp_idle: _,
+        tcp_idle_internal: _,
+        manifest_size: _,
+        manifest_files: _,
+        objects_per_cluster: _,
+        endpoints_per_service: _,
+        // These are read when they are needed.
+        sync_wait: _,
+        lame_duck: _,
+    } = old.limits;
+    let keys = [
+        ("admin.address", old.admin != new.admin),
+        ("limits.tcpConnections", tcp_connections != new.limits.tcp_connections),
+        ("limits.tcpConnectionsPerClient", tcp_connections_per_client != new.limits.tcp_connections_per_client),
+    ];
+    keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key).collect()
+}
+
+/// Returns the limits that apply when a listener's sockets are created. Listeners restart if they change.
+fn socket_limits(limits: &Limits) -> (u16, u32, Duration, Duration) {
+    (limits.udp_workers, limits.udp_receive_buffer, limits.tcp_idle, limits.tcp_idle_internal)
+}
+
+/// Returns the limits of the objects that a source reads. Sources restart if they change, so that the next
+/// lists contain objects that the old limits excluded.
+fn source_limits(limits: &Limits) -> (u64, u32, u32, u32) {
+    (limits.manifest_size, limits.manifest_files, limits.objects_per_cluster, limits.endpoints_per_service)
+}
+
+/// Reports whether the kubeconfig of a source has the same content in both configurations.
+fn has_same_kubeconfig(old: &Config, new: &Config, source: &ClusterSource) -> bool {
+    old.kubeconfig_digests.get(source) == new.kubeconfig_digests.get(source)
+}
+
+/// Prepares the watch on Secrets that register clusters. Returns `None` if the configuration uses no such
+/// Secrets, or the same ones as `before` with the same credentials.
+pub(super) async fn prepare_secrets(
+    config: &Config,
+    before: Option<&Config>,
+) -> Result<Option<secrets::SecretSource>, DaemonError> {
+    let Some(secrets) = &config.cluster_secrets else { return Ok(None) };
+    let is_same = before.is_some_and(|before| {
+        before.cluster_secrets.as_ref().is_some_and(|old| old.has_same_source(secrets))
+            && has_same_kubeconfig(before, config, &secrets.source)
+    });
+    if is_same {
+        return Ok(None);
+    }
+    secrets::prepare(secrets).await.map(Some).map_err(DaemonError::Source)
+}
+
+pub(super) fn watch_secrets(secrets: secrets::SecretSource, registrations: &Arc<Registrations>) -> BackgroundTask {
+    BackgroundTask::start(|stop| secrets::run(secrets, registrations.clone(), stop))
+}
+
+/// Adds registered clusters and the locations that nodes report to a configuration.
+fn add_discovered(config: &mut Config, discovered: &DiscoveredPlaces, registrations: &Registrations) {
+    for (name, omission) in registrations.apply_to(config) {
+        let error = SecretError::from(omission);
+        warn!(secret = %name, reason = error.reason(), error = error.to_string(), "Secret is unusable, its cluster is not registered");
+    }
+    discovered.apply_to(&mut config.clusters);
+}
