@@ -91,7 +91,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("tower::", &["source/"]),
     ("prometheus::", &["metrics.rs", "metrics/"]),
     ("hickory_resolver", &["daemon/federation/hostnames", "cli/diagnose.rs"]),
-    ("hickory_proto", &["cli/diagnose", "explain.rs", "query_log.rs"]),
+    ("hickory_proto", &["cli/diagnose", "explain/", "query_log.rs"]),
     ("libc::", &["net/", "memory.rs", "atomic_file.rs"]),
     ("seize", &["table/map.rs"]),
     ("axum", &["admin.rs", "admin/"]),

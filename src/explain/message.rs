@@ -1,0 +1,107 @@
+//! Conversion of requests to DNS queries, and of DNS answers to text.
+
+use std::str::FromStr;
+
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query as Question};
+use hickory_proto::rr::rdata::opt::EdnsOption;
+use hickory_proto::rr::{Name as QueryName, RData, Record, RecordType};
+use hickory_proto::serialize::binary::BinDecodable;
+use signpost_core::answer::ResponseAction;
+use signpost_core::wire;
+
+use super::{AnswerText, ExplainError, ExplainRequest};
+
+pub(super) fn encode_query(request: &ExplainRequest) -> Result<Vec<u8>, ExplainError> {
+    // Some messages of hickory end with an empty value.
+    let name_error =
+        |error: String| ExplainError::Name(request.name.clone(), error.trim_end_matches([' ', ':']).to_owned());
+    let mut name = QueryName::from_ascii(&request.name).map_err(|error| name_error(error.to_string()))?;
+    name.set_fqdn(true);
+    let upper = request.rtype.to_ascii_uppercase();
+    let number = upper.strip_prefix("TYPE").and_then(|number| number.parse::<u16>().ok()).map(RecordType::from);
+    let rtype = number.or_else(|| RecordType::from_str(&upper).ok());
+    let rtype = rtype.ok_or_else(|| ExplainError::Type(request.rtype.clone()))?;
+    let mut message = Message::new(0, MessageType::Query, OpCode::Query);
+    message.add_query(Question::query(name, rtype));
+    let mut opt = Edns::new();
+    opt.set_max_payload(wire::MAX_UDP_PAYLOAD as u16);
+    if let Some(subnet) = request.subnet {
+        let text = subnet.trunc().to_string();
+        let subnet = text.parse().map_err(|_| name_error(format!("the client subnet {text} cannot be encoded")))?;
+        opt.options_mut().insert(EdnsOption::Subnet(subnet));
+    }
+    message.edns = Some(opt);
+    message.to_vec().map_err(|error| name_error(error.to_string()))
+}
+
+/// Decodes the answer that a responder has written to `buffer`.
+pub(super) fn decode_answer(action: ResponseAction, buffer: &[u8]) -> Result<Message, ExplainError> {
+    let ResponseAction::Send { length, .. } = action else {
+        return Err(ExplainError::Answer("the query gets no answer".to_owned()));
+    };
+    Message::from_vec(&buffer[..usize::from(length)]).map_err(|error| ExplainError::Answer(error.to_string()))
+}
+
+/// Formats a record as in zone files.
+pub(super) fn record_text(record: &Record) -> String {
+    match &record.data {
+        // Strings of a TXT record are joined, so their boundaries are lost.
+        RData::TXT(text) => {
+            format!("{} {} {} TXT \"{text}\"", record.name, record.ttl, record.dns_class)
+        }
+        _ => record.to_string(),
+    }
+}
+
+pub(super) fn answer_text(message: &Message) -> AnswerText {
+    let texts = |records: &[Record]| records.iter().map(record_text).collect();
+    AnswerText {
+        rcode: rcode(message),
+        authoritative: message.metadata.authoritative,
+        truncated: message.metadata.truncation,
+        answers: texts(&message.answers),
+        authority: texts(&message.authorities),
+        additional: texts(&message.additionals),
+    }
+}
+
+pub(super) fn rcode(message: &Message) -> String {
+    let code = message.metadata.response_code;
+    match u16::from(code) {
+        0 => "NOERROR".to_owned(),
+        1 => "FORMERR".to_owned(),
+        2 => "SERVFAIL".to_owned(),
+        3 => "NXDOMAIN".to_owned(),
+        5 => "REFUSED".to_owned(),
+        _ => code.to_string(),
+    }
+}
+
+/// Formats type and data of a record as in zone files. `rdata` is uncompressed. Returns `None` for types
+/// whose format is not the same in all name servers.
+pub fn rdata(rtype: u16, rdata: &[u8]) -> Option<String> {
+    let rtype = RecordType::from(rtype);
+    let known = [
+        RecordType::A,
+        RecordType::AAAA,
+        RecordType::NS,
+        RecordType::CNAME,
+        RecordType::PTR,
+        RecordType::SOA,
+        RecordType::MX,
+        RecordType::SRV,
+    ];
+    if !known.contains(&rtype) {
+        return None;
+    }
+    let length = u16::try_from(rdata.len()).ok()?;
+    // Owner name: the root.
+    let mut octets = vec![0];
+    octets.extend(u16::from(rtype).to_be_bytes());
+    // Class IN, TTL 0.
+    octets.extend([0, 1, 0, 0, 0, 0]);
+    octets.extend(length.to_be_bytes());
+    octets.extend(rdata);
+    let record = Record::from_bytes(&octets).ok()?;
+    Some(format!("{rtype} {}", record.data))
+}
