@@ -27,7 +27,8 @@ use std::time::{Duration, Instant};
 
 use queries::{CLUSTERS, Mix, SERVICES, ZONE};
 use signpost::metrics::Metrics;
-use signpost::net::udp::{self, AnswerHandler, Batch, Handler, WaitMode};
+use signpost::net::datagram::{AnswerHandler, DatagramBatch};
+use signpost::net::udp::{self, Batch, Handler, WaitMode};
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};

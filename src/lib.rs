@@ -50,7 +50,7 @@
 //!    process with an error that names the task or its parent. A connection's task can fail alone.
 //! 5. Every queue and cache that clients or clusters can fill has a named limit. The channels of the prober
 //!    and of the vote reporter have none, because they carry only changes between tasks of this process.
-//! 6. Only `net/udp.rs`, `table/map.rs`, `table/arena.rs` and `memory.rs` contain `unsafe`.
+//! 6. Only `net/udp/sys.rs`, `table/map.rs`, `table/arena.rs` and `memory.rs` contain `unsafe`.
 
 pub mod admin;
 pub mod atomic_file;

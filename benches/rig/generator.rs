@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, WaitMode};
 use signpost_core::table::Random;
 use socket2::SockAddr;

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use signpost::metrics::{Metrics, UdpCounters};
+use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
 use signpost_core::table::Random;
 use tempfile::TempDir;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, WaitMode};
 use socket2::SockAddr;
 

@@ -4,6 +4,7 @@
 //! [`RunningListener`] waits for their end.
 
 pub mod connections;
+pub mod datagram;
 pub mod hand_over;
 pub mod proxy_protocol;
 pub mod rate_limit;

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use signpost_core::wire::{ProxyHeader, ProxyHeaderError};
 
 use crate::metrics::{CloseReason, DatagramDrop, UdpCounters};
-use crate::net::udp::{BATCH, Batch};
+use crate::net::datagram::{BATCH, DatagramBatch};
 
 /// Addresses of the proxies. All their queries must have a header, and queries of other peers must not.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ impl DatagramProxies {
     /// Removes the headers from all datagrams of a batch, and sets the clients' addresses as their sources.
     /// Datagrams with invalid headers are counted and then ignored.
     #[inline(never)]
-    pub fn remove_headers(&mut self, batch: &mut Batch, counters: &mut UdpCounters) {
+    pub fn remove_headers(&mut self, batch: &mut impl DatagramBatch, counters: &mut UdpCounters) {
         for index in 0..batch.received() {
             let Some(datagram) = batch.datagram(index) else { continue };
             // Other datagrams are dropped and counted later, like those of listeners without proxies.
@@ -93,7 +93,7 @@ impl DatagramProxies {
     }
 
     /// Restores the source addresses, so that the answers are sent to the proxies.
-    pub fn restore_sources(&mut self, batch: &mut Batch) {
+    pub fn restore_sources(&mut self, batch: &mut impl DatagramBatch) {
         for (index, proxy) in self.replaced.drain(..) {
             batch.replace(index, proxy, 0);
         }

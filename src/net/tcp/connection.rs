@@ -1,0 +1,330 @@
+//! Task of one TCP connection.
+//!
+//! The task reads, answers all complete messages, writes, and reads again. It does not read while answers are unsent,
+//! so a peer that does not read its answers blocks only itself.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use signpost_core::answer::{Client, ResponseAction, Transport};
+use signpost_core::wire::MAX_TCP_MESSAGE;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::responders::PooledResponder;
+use super::{FINAL_READ_TIMEOUT, TcpService, client_key};
+use crate::metrics::CloseReason;
+use crate::net::connections::ConnectionPermit;
+use crate::net::proxy_protocol::Proxies;
+use crate::net::unix_time;
+
+/// Length of the field before each message that contains the message's length, in octets.
+const LENGTH_PREFIX: usize = 2;
+/// Maximum size of unsent answers in octets before a connection stops answering further messages. The last
+/// answer may exceed it.
+const MAX_UNSENT: usize = 64 * 1024;
+/// Size of the first read, which holds any ordinary query. Buffers of waiting connections shrink to this size.
+const SMALL_BUFFER: usize = 512;
+/// Maximum time for the peer to close the connection after this server's FIN: the longest usual round trip.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+pub(super) struct TcpConnection {
+    stream: TcpStream,
+    permit: ConnectionPermit,
+    client: Client,
+    service: Arc<TcpService>,
+    stop: CancellationToken,
+    /// Received octets, starting with a message's length. The buffer grows with the received data and not to
+    /// the announced length.
+    input: Vec<u8>,
+    output: Vec<u8>,
+    /// Address of the client for the query log.
+    peer: SocketAddr,
+    /// Number of answers in `output`.
+    answered: u64,
+    /// Time at which the first of these answers was started.
+    answering_since: Instant,
+}
+
+/// Data that a connection waits for, which determines the time-out.
+#[derive(Clone, Copy)]
+enum ReadPhase {
+    /// Waits for the first message. Ends when it is complete, or after `first_message`.
+    FirstMessage { opened: Instant },
+    /// Waits for the start of the next message. Ends with its first octet, or after `idle`.
+    Idle,
+    /// Waits for the rest of the second or a later message. Ends when it is complete, or after `message`.
+    Message { started: Instant },
+}
+
+/// Reason why a wait for data ended.
+enum WaitResult {
+    Read,
+    Stop,
+    Close(CloseReason),
+}
+
+impl TcpConnection {
+    pub fn new(
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: ConnectionPermit,
+        service: Arc<TcpService>,
+        stop: CancellationToken,
+    ) -> TcpConnection {
+        let keepalive = u16::try_from(service.timing.idle.as_millis() / 100).unwrap_or(u16::MAX);
+        TcpConnection {
+            stream,
+            permit,
+            client: Client { address: peer.ip(), policy: service.policy, transport: Transport::Tcp, keepalive },
+            service,
+            stop,
+            input: Vec::new(),
+            output: Vec::new(),
+            peer,
+            answered: 0,
+            answering_since: Instant::now(),
+        }
+    }
+
+    /// Answers queries until the connection ends.
+    pub async fn run(mut self) -> CloseReason {
+        let mut phase = ReadPhase::FirstMessage { opened: Instant::now() };
+        if let Some(proxies) = self.service.proxies.clone()
+            && let Err(closing) = self.read_proxy_header(&proxies, phase).await
+        {
+            return closing;
+        }
+        let mut stopping = false;
+        loop {
+            let answered = match self.answer_complete_messages() {
+                AnswerResult::Answered => true,
+                AnswerResult::NoMessage => false,
+                AnswerResult::NotAQuery => {
+                    // Answers to earlier messages are still sent.
+                    return self.finish(CloseReason::NotAQuery).await;
+                }
+            };
+            if answered {
+                if let Err(closing) = self.write().await {
+                    return closing;
+                }
+                self.permit.mark_active();
+                if self.has_complete_message() {
+                    continue;
+                }
+            }
+            if stopping {
+                return self.finish(CloseReason::Shutdown).await;
+            }
+            phase = match phase {
+                ReadPhase::FirstMessage { .. } | ReadPhase::Message { .. } if !answered => phase,
+                _ if self.input.is_empty() => ReadPhase::Idle,
+                _ => ReadPhase::Message { started: Instant::now() },
+            };
+            match self.wait(phase).await {
+                WaitResult::Read => {}
+                WaitResult::Stop => {
+                    stopping = true;
+                    self.read_available().await;
+                }
+                WaitResult::Close(closing) => return closing,
+            }
+        }
+    }
+
+    /// Reads the PROXY header if the peer is a proxy. From then on, the connection counts as one of the client.
+    async fn read_proxy_header(&mut self, proxies: &Proxies, phase: ReadPhase) -> Result<(), CloseReason> {
+        let mut stopping = false;
+        let header = loop {
+            match proxies.read_first_octets(self.peer.ip(), &self.input)? {
+                Some(header) => break header,
+                None if stopping => return Err(CloseReason::Shutdown),
+                None => {}
+            }
+            match self.wait(phase).await {
+                WaitResult::Read => {}
+                WaitResult::Stop => {
+                    stopping = true;
+                    self.read_available().await;
+                }
+                WaitResult::Close(closing) => return Err(closing),
+            }
+        };
+        self.input.drain(..header.length);
+        if let Some(client) = header.client {
+            if !self.permit.set_client(client_key(&self.service, client.ip())) {
+                return Err(CloseReason::ClientLimit);
+            }
+            self.client.address = client.ip();
+            self.peer = client;
+        }
+        Ok(())
+    }
+
+    fn has_complete_message(&self) -> bool {
+        first_message(&self.input).is_some()
+    }
+
+    /// Answers all complete messages of `input` into `output`, up to [`MAX_UNSENT`] octets. The function is
+    /// not async, because the table's snapshot must not be held across an await.
+    fn answer_complete_messages(&mut self) -> AnswerResult {
+        if !self.has_complete_message() {
+            return AnswerResult::NoMessage;
+        }
+        let (input, output, client) = (&self.input, &mut self.output, self.client);
+        let streams = self.service.metrics.tcp();
+        let peer = self.peer;
+        let (mut read, mut answered) = (0, 0);
+        self.answering_since = Instant::now();
+        let result = self.service.responders.with_responder(|pooled| {
+            pooled.responder.set_time(unix_time().as_secs() as u32);
+            while let Some(message) = first_message(&input[read..]) {
+                read += LENGTH_PREFIX + message.len();
+                pooled.buffer[..message.len()].copy_from_slice(message);
+                let PooledResponder { reader, responder, buffer, sampler } = &mut *pooled;
+                match reader.with(|table| responder.answer(table, client, &mut buffer[..], message.len())) {
+                    ResponseAction::Send { length, outcome } => {
+                        let (prefix, length) = (length.to_be_bytes(), usize::from(length));
+                        streams.count_answer(outcome, responder.zone_label(0));
+                        answered += 1;
+                        if let Some(sampler) = sampler.as_mut().filter(|sampler| sampler.is_enabled())
+                            && sampler.is_sampled()
+                        {
+                            sampler.record(peer, Transport::Tcp, outcome, &buffer[..length]);
+                        }
+                        output.extend_from_slice(&prefix);
+                        output.extend_from_slice(&buffer[..length]);
+                    }
+                    ResponseAction::Drop(cause) => {
+                        streams.count_drop(cause);
+                        return AnswerResult::NotAQuery;
+                    }
+                }
+                if output.len() >= MAX_UNSENT {
+                    break;
+                }
+            }
+            AnswerResult::Answered
+        });
+        self.input.drain(..read);
+        self.answered = answered;
+        result
+    }
+
+    /// Writes all of `output`, within the time-out.
+    async fn write(&mut self) -> Result<(), CloseReason> {
+        let timing = self.service.timing;
+        let deadline = sleep(timing.write);
+        let (evicted, _) = self.permit.signals();
+        let stopped = async {
+            self.stop.cancelled().await;
+            sleep(timing.stop).await;
+        };
+        tokio::select! {
+            biased;
+            () = evicted => return Err(CloseReason::Evicted),
+            written = self.stream.write_all(&self.output) => written.map_err(|_| CloseReason::ConnectionLost)?,
+            () = deadline => return Err(CloseReason::AnswersUnread),
+            () = stopped => return Err(CloseReason::Shutdown),
+        }
+        let answered = std::mem::take(&mut self.answered);
+        if answered > 0 {
+            self.service.metrics.tcp().record_duration(answered, self.answering_since.elapsed());
+        }
+        self.output.clear();
+        self.output.shrink_to(SMALL_BUFFER);
+        Ok(())
+    }
+
+    async fn wait(&mut self, phase: ReadPhase) -> WaitResult {
+        let timing = self.service.timing;
+        let since = Instant::now();
+        if self.input.is_empty() {
+            self.input.shrink_to(SMALL_BUFFER);
+        }
+        if self.input.len() == self.input.capacity() {
+            // The size doubles. A long message is copied only a few times, and the buffer of a slow sender only grows
+            // with the octets received.
+            self.input.reserve(self.input.len().max(SMALL_BUFFER));
+        }
+        loop {
+            let (start, normal, crowded, late) = match phase {
+                ReadPhase::FirstMessage { opened } => {
+                    (opened, timing.first_message, timing.message_crowded, CloseReason::FirstMessageTimeout)
+                }
+                ReadPhase::Idle => (since, timing.idle, timing.idle_crowded, CloseReason::IdleTimeout),
+                ReadPhase::Message { started } => {
+                    (started, timing.message, timing.message_crowded, CloseReason::MessageTimeout)
+                }
+            };
+            let deadline = start + self.permit.timeout(normal, crowded);
+            let (evicted, timeout_changed) = self.permit.signals();
+            tokio::select! {
+                biased;
+                () = evicted => return WaitResult::Close(CloseReason::Evicted),
+                // Precedes the read, so that a peer that sends without pause cannot delay the stop.
+                () = self.stop.cancelled() => return WaitResult::Stop,
+                read = self.stream.read_buf(&mut self.input) => return match read {
+                    Ok(0) if self.input.is_empty() => WaitResult::Close(CloseReason::PeerClosed),
+                    Ok(0) | Err(_) => WaitResult::Close(CloseReason::ConnectionLost),
+                    Ok(_) => WaitResult::Read,
+                },
+                () = timeout_changed => {}
+                () = sleep_until(deadline) => return WaitResult::Close(late),
+            }
+        }
+    }
+
+    /// Reads queries that arrived before the stop, up to one message of maximum length.
+    async fn read_available(&mut self) {
+        let readable = timeout(FINAL_READ_TIMEOUT, self.stream.readable()).await;
+        while readable.is_ok() && self.input.len() < LENGTH_PREFIX + MAX_TCP_MESSAGE {
+            self.input.reserve(SMALL_BUFFER);
+            match self.stream.try_read_buf(&mut self.input) {
+                Ok(0) | Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+    }
+
+    /// Sends the remaining answers and closes the connection.
+    async fn finish(mut self, closing: CloseReason) -> CloseReason {
+        if !self.output.is_empty()
+            && let Err(other) = self.write().await
+        {
+            return other;
+        }
+        // Closing a connection with unread data resets it, which can destroy answers in transit. After a
+        // FIN, the peer normally closes first.
+        if self.stream.shutdown().await.is_ok() {
+            let peer_close = async {
+                let mut rest = [0; SMALL_BUFFER];
+                while matches!(self.stream.read(&mut rest).await, Ok(1..)) {}
+            };
+            let (evicted, _) = self.permit.signals();
+            tokio::select! {
+                biased;
+                () = evicted => {}
+                _ = timeout(CLOSE_TIMEOUT, peer_close) => {}
+            }
+        }
+        closing
+    }
+}
+
+enum AnswerResult {
+    NoMessage,
+    Answered,
+    /// The peer sent a message that is not a query, so it does not speak DNS.
+    NotAQuery,
+}
+
+/// Returns the first message if it is complete.
+fn first_message(input: &[u8]) -> Option<&[u8]> {
+    let (prefix, rest) = input.split_first_chunk::<LENGTH_PREFIX>()?;
+    rest.get(..usize::from(u16::from_be_bytes(*prefix)))
+}
