@@ -10,22 +10,12 @@
 //! the 10th percentile, because other processes on the machine affect it least. Before each batch, the
 //! benchmark reads 2 MiB of unrelated memory, so that the batch starts with cold caches.
 
-#[path = "rig/client_networks.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod client_networks;
-#[path = "rig/queries.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod queries;
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::hint::black_box;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use queries::{CLUSTERS, Mix, SERVICES, ZONE};
 use signpost::metrics::Metrics;
 use signpost::net::datagram::{AnswerHandler, DatagramBatch};
 use signpost::net::udp::{self, Batch, Handler, WaitMode};
@@ -34,8 +24,10 @@ use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};
 use signpost_core::settings::AnswerMode;
 use signpost_core::table::{GeoMap, Random, RuntimeOverrides};
+use signpost_core::test_support::{TestServer, cluster, config, key, load_balancer, zone};
 use signpost_core::wire::MAX_UDP_PAYLOAD;
-use support::{TestServer, cluster, config, key, load_balancer, zone};
+use signpost_testkit::bench::client_networks;
+use signpost_testkit::bench::queries::{self, CLUSTERS, Mix, SERVICES, ZONE};
 
 /// Queries that a worker receives with one system call.
 const BATCH: usize = 32;

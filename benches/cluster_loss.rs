@@ -12,22 +12,6 @@
 //! percentile of the latency divided by that of the phase without updates. Two more phases update the load of
 //! many services.
 
-#[path = "support/addresses.rs"]
-mod addresses;
-#[path = "support/large_federation.rs"]
-mod large_federation;
-#[path = "support/options.rs"]
-mod options;
-#[path = "support/query_load.rs"]
-mod query_load;
-#[path = "../tests/support/mod.rs"]
-mod support;
-#[path = "support/udp_burst.rs"]
-mod udp_burst;
-#[path = "support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
-
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
@@ -36,8 +20,6 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use large_federation::LargeFederation;
-use query_load::{LoadResult, Plan, QuerySource};
 use signpost::daemon::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES};
 use signpost::metrics::Metrics;
 use signpost::net::connections::Connections;
@@ -50,12 +32,16 @@ use signpost_core::model::{ClusterId, Load, LoadReport, View, ViewRule};
 use signpost_core::pacing::yield_if_due;
 use signpost_core::settings::{ClusterSource, Listener};
 use signpost_core::table::{Publisher, Random, TableReader};
+use signpost_core::test_support::{self, ZONE, ZONE_FILE};
 use signpost_core::zonefile;
-use support::{ZONE, ZONE_FILE};
+use signpost_testkit::bench::addresses;
+use signpost_testkit::bench::large_federation::LargeFederation;
+use signpost_testkit::bench::options;
+use signpost_testkit::bench::query_load::{self, LoadResult, Plan, QuerySource};
+use signpost_testkit::bench::usage::{self, percentile};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use usage::percentile;
 
 /// Index of the lost cluster.
 const LOST_CLUSTER: u16 = 0;
@@ -263,10 +249,10 @@ impl TestDaemon {
     fn start(federation: LargeFederation) -> Result<TestDaemon, Box<dyn Error>> {
         let clusters = (0..federation.clusters).map(|i| {
             let source = ClusterSource::Kubeconfig { file: "kubeconfig".into(), context: None };
-            let cluster = support::cluster(&format!("cluster-{i}"), &format!("region-{i}"));
+            let cluster = test_support::cluster(&format!("cluster-{i}"), &format!("region-{i}"));
             signpost_core::settings::ClusterConfig { source, ..cluster }
         });
-        let mut config = support::config(clusters.collect());
+        let mut config = test_support::config(clusters.collect());
         config.listeners.truncate(1);
         // The shed fraction changes once per TTL. With a long TTL, only the updates change answers.
         config.zones[0].ttl = 86_400;

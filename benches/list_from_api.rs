@@ -8,17 +8,6 @@
 //! of 1.1 means that Signpost adds 10 % to the time of the API server. The memory is compared with that of
 //! CoreDNS.
 
-#[path = "support/bulk.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod bulk;
-#[path = "../tests/common/mod.rs"]
-mod common;
-#[path = "support/options.rs"]
-mod options;
-#[path = "support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
-
 use std::error::Error;
 use std::fs;
 use std::io;
@@ -28,10 +17,6 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::cluster::{self, Cluster, Controllers, User, testbed_directory};
-use common::process::{Process, ProcessOptions};
-use common::signpost::{MemberSource, Ports, Setup, Signpost, ZONE};
-use common::{free_port, loopback};
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use http_body_util::BodyExt;
@@ -42,6 +27,13 @@ use signpost::source::kube::Timing;
 use signpost::source::kube::encoding::Encoding;
 use signpost::source::protobuf::{self, FieldSpan, Fields, ProtobufError};
 use signpost_core::index::ObjectKind;
+use signpost_testkit::bench::options;
+use signpost_testkit::bench::usage;
+use signpost_testkit::bulk;
+use signpost_testkit::cluster::{self, Cluster, Controllers, User, testbed_directory};
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost, ZONE};
+use signpost_testkit::{free_port, loopback};
 use tempfile::TempDir;
 
 /// Default number of services.

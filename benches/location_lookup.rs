@@ -6,10 +6,6 @@
 //! table shows nanoseconds per lookup. A UDP worker has 32 lookups in progress at the same time, so the last
 //! two columns are relevant for queries.
 
-use signpost_core::location::mmdb_writer as mmdb;
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,11 +13,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use signpost_core::location::mmdb_writer as mmdb;
 use signpost_core::location::{GeoLocation, NetworkInfo, PrefixMap, read_database};
 use signpost_core::memory::prefetch;
 use signpost_core::model::View;
 use signpost_core::table::{ClientAddress, ClientContext, GeoMap, Random, TableReader};
-use support::TestServer;
+use signpost_core::test_support::{self, TestServer};
 
 const NETWORKS: usize = 500_000;
 const QUICK_NETWORKS: usize = 50_000;
@@ -71,9 +68,9 @@ fn main() -> ExitCode {
     };
     let read = start.elapsed();
     let found = places.len();
-    let clusters = REGIONS.iter().map(|region| support::cluster(region, region)).collect();
+    let clusters = REGIONS.iter().map(|region| test_support::cluster(region, region)).collect();
     let mut server =
-        TestServer::new(support::config(clusters), "@ SOA ns1 hostmaster 1 3600 600 86400 180\n@ NS ns1\n");
+        TestServer::new(test_support::config(clusters), "@ SOA ns1 hostmaster 1 3600 600 86400 180\n@ NS ns1\n");
     let start = Instant::now();
     let geo_map = GeoMap::new(&server.config, Vec::new(), vec![places]);
     let built = start.elapsed();

@@ -7,27 +7,6 @@
 //! replaced repeatedly. The column `÷ quiet` is the 99th percentile of the latency divided by that of the
 //! quiet phase.
 
-#[path = "rig/client_networks.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod client_networks;
-#[path = "../tests/common/mod.rs"]
-mod common;
-#[path = "support/options.rs"]
-mod options;
-#[path = "rig/queries.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod queries;
-#[path = "support/query_load.rs"]
-mod query_load;
-#[path = "rig/server_data.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod server_data;
-#[path = "support/udp_burst.rs"]
-mod udp_burst;
-#[path = "support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
-
 use std::error::Error;
 use std::fs;
 use std::net::SocketAddr;
@@ -37,13 +16,15 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::process::{Process, ProcessOptions};
-use common::{free_port, loopback, try_wait_for};
-use queries::{CLUSTERS, Mix, write_burst};
-use query_load::{LoadResult, Plan, QuerySource};
 use signpost::net::udp;
 use signpost_core::table::Random;
-use usage::percentile;
+use signpost_testkit::bench::options;
+use signpost_testkit::bench::queries::{CLUSTERS, Mix, write_burst};
+use signpost_testkit::bench::query_load::{self, LoadResult, Plan, QuerySource};
+use signpost_testkit::bench::server_data;
+use signpost_testkit::bench::usage::{self, percentile};
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::{free_port, loopback, try_wait_for};
 
 const NETWORKS: u32 = 500_000;
 /// Time between two replacements. The daemon reads a changed file when it has been unchanged for a second.

@@ -7,8 +7,6 @@
 //! The column `ratio` is the CPU time per answer divided by that of an echo server, which only needs the
 //! kernel and Signpost's worker loop. Compare ratios, because absolute times depend on the machine.
 
-#[path = "../tests/common/mod.rs"]
-mod common;
 mod rig;
 
 use rig::Mix;

@@ -6,12 +6,6 @@
 //!
 //! The first row shows a run without probes. In the last row, a third of the endpoints does not respond.
 
-#[path = "../tests/common/mod.rs"]
-mod common;
-#[path = "support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
-
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -20,10 +14,11 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::namespace::NetworkNamespace;
-use common::process::{Process, ProcessOptions};
-use common::signpost::{MemberSource, Ports, Setup, Signpost};
-use common::wait_for;
+use signpost_testkit::bench::usage;
+use signpost_testkit::namespace::NetworkNamespace;
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost};
+use signpost_testkit::wait_for;
 
 const ENDPOINTS: usize = 50_000;
 /// Endpoints with `--quick`.

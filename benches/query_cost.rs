@@ -7,8 +7,6 @@
 //! that parsing and answering add 5 % to the time for receiving and sending. Compare ratios, because absolute
 //! times depend on the machine.
 
-#[path = "../tests/common/mod.rs"]
-mod common;
 mod rig;
 
 fn main() -> std::process::ExitCode {

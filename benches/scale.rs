@@ -12,11 +12,6 @@
 
 #![allow(unsafe_code, reason = "calls the C library")]
 
-#[path = "support/large_federation.rs"]
-mod large_federation;
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -27,14 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use large_federation::LargeFederation;
 use signpost_core::answer::{AnswerOutcome, Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::index::{Index, IndexChanges, Object, ObjectKey, ObjectKind, SlicePolicy, Update};
 use signpost_core::memory;
 use signpost_core::model::{ClusterId, Moment, ServiceKey, View, ViewRule};
 use signpost_core::table::{Publisher, Random, TableReader};
+use signpost_core::test_support::{self, ZONE, ZONE_FILE};
 use signpost_core::zonefile;
-use support::{ZONE, ZONE_FILE};
+use signpost_testkit::bench::large_federation::LargeFederation;
 
 /// Default numbers of services.
 const QUICK: [u32; 2] = [10_000, 100_000];
@@ -213,11 +208,11 @@ struct Cpu(Duration);
 
 impl Cpu {
     fn now() -> Cpu {
-        Cpu(support::cpu_time())
+        Cpu(signpost_testkit::bench::usage::cpu_time())
     }
 
     fn elapsed(&self) -> Duration {
-        support::cpu_time() - self.0
+        signpost_testkit::bench::usage::cpu_time() - self.0
     }
 }
 
@@ -258,8 +253,8 @@ impl Memory {
 impl Bench {
     fn new(federation: LargeFederation) -> Result<Bench, Box<dyn Error>> {
         let clusters =
-            (0..federation.clusters).map(|i| support::cluster(&format!("cluster-{i}"), &format!("region-{i}")));
-        let config = Arc::new(support::config(clusters.collect()));
+            (0..federation.clusters).map(|i| test_support::cluster(&format!("cluster-{i}"), &format!("region-{i}")));
+        let config = Arc::new(test_support::config(clusters.collect()));
         let zone = zonefile::parse(ZONE_FILE, &config.zones[0].name, "scale.zone".as_ref())
             .map_err(|problem| problem.to_string())?;
         let (publisher, reader) = Publisher::new(config, &[zone], 1);

@@ -6,19 +6,15 @@
 //! all services. The others are the size of the file, the time to write and to restore it, and the time to
 //! put the same objects from memory into an empty index.
 
-#[path = "support/large_federation.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod large_federation;
-
 use std::env;
 use std::error::Error;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use large_federation::LargeFederation;
 use signpost::snapshot::{self, ClusterSnapshot, SnapshotDraft};
 use signpost_core::index::{Index, ObjectKind, SlicePolicy};
 use signpost_core::model::{ClusterId, Moment};
+use signpost_testkit::bench::large_federation::LargeFederation;
 
 const QUICK: [u32; 2] = [1_000, 20_000];
 const FULL: [u32; 3] = [1_000, 20_000, 200_000];

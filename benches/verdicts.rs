@@ -4,30 +4,21 @@
 //!
 //! The first row has no verdicts. `relative` is the CPU time per answer divided by that of the first row.
 
-#[path = "support/query_load.rs"]
-mod query_load;
-#[path = "../tests/support/mod.rs"]
-mod support;
-#[path = "support/udp_burst.rs"]
-mod udp_burst;
-#[path = "support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
-
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use query_load::{Plan, QuerySource};
 use signpost::metrics::Metrics;
 use signpost::net::udp;
 use signpost_core::health::Health;
 use signpost_core::model::{ClusterBackend, FederatedService, View, ViewRule};
 use signpost_core::table::{Publisher, Random, RuntimeOverrides};
-use support::test_query::TestQuery;
-use support::{ZONE_FILE, cluster, config, cpu_time, key, load_balancer};
+use signpost_core::test_support::test_query::TestQuery;
+use signpost_core::test_support::{self, ZONE_FILE, cluster, config, key, load_balancer};
+use signpost_testkit::bench::query_load::{self, Plan, QuerySource};
+use signpost_testkit::bench::usage::{self, cpu_time};
 
 const SERVICES: u32 = 10_000;
 /// Clusters that have each service.
@@ -73,7 +64,7 @@ struct RandomQueries(Random);
 
 impl QuerySource for RandomQueries {
     fn write(&mut self, id: u16, burst: &mut Vec<u8>) {
-        let name = format!("{}.ns.{}", name(self.0.below(SERVICES)), support::ZONE.trim_end_matches('.'));
+        let name = format!("{}.ns.{}", name(self.0.below(SERVICES)), test_support::ZONE.trim_end_matches('.'));
         let mut query = TestQuery::new(&name, 1).to_vec();
         query[..2].copy_from_slice(&id.to_be_bytes());
         burst.extend_from_slice(&query);
@@ -103,7 +94,7 @@ fn bench(rounds: usize, time: Duration) -> Result<(), Box<dyn std::error::Error>
         usage::machine()
     );
     let clusters = (0..CLUSTERS).map(|n| cluster(&format!("c{n}"), "r")).collect();
-    let mut server = support::TestServer::new(config(clusters), ZONE_FILE);
+    let mut server = test_support::TestServer::new(config(clusters), ZONE_FILE);
     let services: Vec<FederatedService> = (0..SERVICES).map(service).collect();
     for service in &services {
         server.publisher.publish(&service.key, Some(service));

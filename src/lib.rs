@@ -37,7 +37,7 @@
 //!
 //! # Invariants
 //!
-//! `tests/tidy.rs` enforces them as far as the sources show them.
+//! `tests/library/tidy.rs` enforces them as far as the sources show them.
 //!
 //! 1. Only `source` uses `kube` and `k8s_openapi`, and only `metrics` uses `prometheus`.
 //! 2. `model`, `names`, `wire`, `index`, `load`, `health`, `location`, `routing`, `table` and `answer` are

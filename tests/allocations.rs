@@ -2,8 +2,6 @@
 
 #![allow(unsafe_code, reason = "replaces the allocator")]
 
-mod support;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -22,10 +20,10 @@ use signpost_core::load::Shedding;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
 use signpost_core::settings::{PlaceList, RateLimitConfig};
 use signpost_core::table::{RuntimeOverrides, TableReader};
+use signpost_core::test_support::small_federation::{headless, parse_query};
+use signpost_core::test_support::test_query::TestQuery;
+use signpost_core::test_support::*;
 use signpost_core::wire::LOCAL_PROXY_HEADER;
-use support::small_federation::{headless, parse_query};
-use support::test_query::TestQuery;
-use support::*;
 
 /// Minimum number of publications during the test with a concurrent writer.
 const MIN_PUBLICATIONS: u32 = 500;

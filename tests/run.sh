@@ -6,17 +6,17 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cargo=${CARGO:-cargo}
-background=(voting real_clusters registered_clusters mcs_conformance federation)
+background=(clusters)
 
 "$cargo" test --locked --workspace --no-run || exit
 
 # The tests of the other packages.
-foreground=(--test api)
+foreground=(--test api --test answer)
 for file in tests/*.rs tests/*/main.rs; do
     name=${file#tests/}
     name=${name%/main.rs}
     name=${name%.rs}
-    # static_program is not a test. tests/image.rs builds it.
+    # static_program is not a test. tests/deployment/image.rs builds it.
     [[ " ${background[*]} static_program " == *" $name "* ]] || foreground+=(--test "$name")
 done
 

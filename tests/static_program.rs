@@ -1,4 +1,4 @@
-//! Copy of `src/main.rs` that `tests/image.rs` links statically:
+//! Copy of `src/main.rs` that `tests/deployment/image.rs` links statically:
 //! `cargo rustc --test static_program -- -C target-feature=+crt-static`.
 
 use std::process::ExitCode;

@@ -7,34 +7,21 @@
 //! send queries. API server, etcd, clients and Signpost share the cores, so the second part also shows the
 //! achieved rate and the CPU time of each process.
 
-#[path = "../support/addresses.rs"]
-mod addresses;
-#[path = "../support/bulk.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod bulk;
-#[path = "../../tests/common/mod.rs"]
-mod common;
-#[path = "../support/options.rs"]
-mod options;
-#[path = "../support/query_load.rs"]
-mod query_load;
 mod resolver;
 mod sequential_changes;
 mod sustained_changes;
-#[path = "../support/udp_burst.rs"]
-mod udp_burst;
-#[path = "../support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
 mod watch_events;
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use common::cluster::{self, Cluster, User};
 use kube::Client;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
+use signpost_testkit::bench::options;
+use signpost_testkit::bench::usage;
+use signpost_testkit::bulk;
+use signpost_testkit::cluster::{self, Cluster, User};
 
 const HELP: &str = "\
   --quick        20 sequential changes, then 2 s per kind of sustained changes; 1000 services

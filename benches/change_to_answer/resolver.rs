@@ -5,9 +5,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::addresses;
-use crate::bulk;
-use crate::common::signpost::ZONE;
+use signpost_testkit::bench::addresses;
+use signpost_testkit::bulk;
+use signpost_testkit::signpost::ZONE;
 
 /// Time after which a query without an answer is repeated.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(20);

@@ -6,11 +6,12 @@ use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::bulk;
-use crate::common::cluster::{Cluster, Controllers};
-use crate::common::signpost::{MemberSource, Setup, Signpost};
+use signpost_testkit::bench::usage::percentile;
+use signpost_testkit::bulk;
+use signpost_testkit::cluster::{Cluster, Controllers};
+use signpost_testkit::signpost::{MemberSource, Setup, Signpost};
+
 use crate::resolver::Resolver;
-use crate::usage::percentile;
 use crate::{connect, patch};
 
 /// Pause between two changes. It is no multiple of a second or of a timer tick, so that the changes are not

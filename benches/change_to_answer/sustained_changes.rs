@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 
 use kube::Client;
 use signpost_core::table::Random;
+use signpost_testkit::bench::query_load::{self, LoadResult, Plan, QuerySource};
+use signpost_testkit::bench::usage::{self, percentile};
+use signpost_testkit::bulk::{self, Etcd};
+use signpost_testkit::cluster::{Cluster, Controllers, Environment};
+use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE};
 use tokio::task::JoinSet;
 
-use crate::bulk::{self, Etcd};
-use crate::common::cluster::{Cluster, Controllers, Environment};
-use crate::common::signpost::{MemberSource, Setup, Signpost, ZONE};
-use crate::query_load::{self, LoadResult, Plan, QuerySource};
 use crate::resolver::{ANSWER_TIMEOUT, Resolver};
-use crate::usage::{self, percentile};
 use crate::watch_events;
 use crate::{Options, connect, patch};
 

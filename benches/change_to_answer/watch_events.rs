@@ -13,8 +13,8 @@ use kube::client::Body;
 use signpost::source::kube::encoding::{EncodedObject, Encoding, WatchDecoder};
 use signpost::source::protobuf;
 use signpost_core::index::ObjectKind;
+use signpost_testkit::cluster::Cluster;
 
-use crate::common::cluster::Cluster;
 use crate::connect;
 
 /// Time without events after which the watch ends, once all changes are made.

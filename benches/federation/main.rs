@@ -8,27 +8,20 @@
 //! a client that lists the same objects. With few Services, this ratio mostly shows the fixed time of a start. All
 //! programs share the cores.
 
-#[path = "../support/bulk.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod bulk;
-#[path = "../../tests/common/mod.rs"]
-mod common;
-#[path = "../support/options.rs"]
-mod options;
 mod propagation;
 mod restart;
-#[path = "../support/usage.rs"]
-#[allow(dead_code, reason = "each benchmark uses its own part of this")]
-mod usage;
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::thread;
 
-use common::cluster::{self, Cluster, Controllers, User};
-use common::federate::Federate;
 use kube::Client;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
+use signpost_testkit::bench::options;
+use signpost_testkit::bench::usage;
+use signpost_testkit::bulk;
+use signpost_testkit::cluster::{self, Cluster, Controllers, User};
+use signpost_testkit::federate::Federate;
 
 const MEMBERS: [&str; 3] = ["cluster-1", "cluster-2", "cluster-3"];
 /// Default number of Services for [`propagation`].

@@ -11,12 +11,12 @@ use k8s_openapi::api::core::v1::Service;
 use kube::api::{Api, Patch, PatchParams, WatchEvent, WatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
+use signpost_testkit::bench::usage::percentile;
+use signpost_testkit::wait_for;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
 use crate::Federation;
-use crate::common::wait_for;
-use crate::usage::percentile;
 
 /// Namespace whose Services `signpost federate` copies.
 pub const FEDERATED: &str = "federated";

@@ -9,14 +9,15 @@ use kube::Client;
 use serde_json::{Value, json};
 use signpost_federation::model::{FEDERATION_LABEL, Kind, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION};
 use signpost_federation::template::Template;
+use signpost_testkit::bench::usage;
+use signpost_testkit::bulk::{self, Entry};
+use signpost_testkit::cluster::Cluster;
+use signpost_testkit::federate::Federate;
+use signpost_testkit::{check_equal, wait_for};
 use tokio::runtime::Runtime;
 
-use crate::bulk::{self, Entry};
-use crate::common::cluster::Cluster;
-use crate::common::federate::Federate;
-use crate::common::{check_equal, wait_for};
 use crate::propagation::{FEDERATED, FIRST_SERVICE};
-use crate::{Federation, Options, usage};
+use crate::{Federation, Options};
 
 /// Objects per response, as in the lists of `signpost federate`.
 const PAGE_SIZE: u32 = 500;

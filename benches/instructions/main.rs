@@ -13,9 +13,6 @@
 //! 20 instructions, which the kernel makes in the server. Two runs of different length are subtracted, so that
 //! the start does not count.
 
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -30,9 +27,9 @@ use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, Region, View, ViewRule};
 use signpost_core::settings::{AnswerMode, RateLimitConfig};
 use signpost_core::table::{GeoMap, RuntimeOverrides};
-use support::small_federation::parse_query;
-use support::test_query::TestQuery;
-use support::{TestServer, cluster, config, key, load_balancer};
+use signpost_core::test_support::small_federation::parse_query;
+use signpost_core::test_support::test_query::TestQuery;
+use signpost_core::test_support::{self, TestServer, cluster, config, key, load_balancer};
 
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/instructions/budget.txt");
 /// Largest accepted ratio to the budget.
@@ -103,7 +100,7 @@ fn start_server(with_location: bool) -> TestServer {
     if with_location {
         config.zones[0].external_mode = AnswerMode::Ordered;
     }
-    let mut server = TestServer::new(config, support::ZONE_FILE).synced();
+    let mut server = TestServer::new(config, test_support::ZONE_FILE).synced();
     if with_location {
         // Neighbouring networks are in different regions.
         let location =

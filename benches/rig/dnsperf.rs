@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use signpost_core::table::Random;
+use signpost_testkit::bench::queries::{Mix, dnsperf_input};
 
-use super::queries::{Mix, dnsperf_input};
 use super::servers::Server;
 
 /// Number of queries in the input file. dnsperf starts again at the end of the file.

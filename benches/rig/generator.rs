@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, WaitMode};
 use signpost_core::table::Random;
+use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, TAG_MASK, check_answer, write_burst};
+use signpost_testkit::bench::udp_burst;
 use socket2::SockAddr;
-
-use super::queries::{ExpectedAddresses, Mix, TAG_MASK, check_answer, write_burst};
-use super::udp_burst;
 
 /// Queries that one system call sends. The server receives the same number with one call.
 const BURST_SIZE: usize = 32;

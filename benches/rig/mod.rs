@@ -6,17 +6,12 @@
 //! not.
 
 mod buffers;
-mod client_networks;
 mod dnsperf;
 mod generator;
 mod options;
 mod peers;
-mod queries;
 mod report;
-mod server_data;
 mod servers;
-#[path = "../support/udp_burst.rs"]
-mod udp_burst;
 mod workers;
 
 use std::env;
@@ -30,10 +25,11 @@ use std::time::Duration;
 use dnsperf::DnsperfResult;
 use generator::{ExpectedReply, Generator, INTERRUPTED, LoadPattern, Tally, interrupted};
 use options::{HELP, Options, QUICK};
-pub use queries::Mix;
 use report::{Section, Table};
 use servers::{ECHO, SIGNPOST, Server};
 use signpost::net::udp;
+pub use signpost_testkit::bench::queries::Mix;
+use signpost_testkit::bench::server_data;
 
 /// Number of clients. Each has one burst in progress, which is 256 queries in total.
 const CLIENTS: usize = 8;

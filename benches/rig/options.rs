@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::queries::Mix;
-use super::{client_networks, servers};
+use signpost_testkit::bench::client_networks;
+use signpost_testkit::bench::queries::Mix;
+
+use super::servers;
 
 /// Default number of rounds. Fewer rounds do not show the spread.
 const ROUNDS: usize = 5;

@@ -10,11 +10,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::client_networks::{ClientNetwork, client_networks};
-use super::queries::{CLUSTERS, ExpectedAddresses, SERVICES, ZONE, ingress, service_name};
-use super::server_data::{self, RECEIVE_BUFFER};
+use signpost_testkit::bench::client_networks::{ClientNetwork, client_networks};
+use signpost_testkit::bench::queries::{CLUSTERS, ExpectedAddresses, SERVICES, ZONE, ingress, service_name};
+use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};
+use signpost_testkit::cluster;
+
 use super::servers::{Server, ServerCommand, version};
-use crate::common::cluster;
 
 /// Environment variable with the directory of the programs from `make testbed`. The default is
 /// target/testbed.

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::process::Command;
 
-use super::queries::{CLUSTERS, SERVICES};
+use signpost_testkit::bench::queries::{CLUSTERS, SERVICES};
+
 use super::servers::Server;
 
 /// Table whose first columns contain text and whose other columns contain numbers.

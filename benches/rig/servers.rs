@@ -13,15 +13,15 @@ use signpost::metrics::{Metrics, UdpCounters};
 use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
 use signpost_core::table::Random;
+use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
+use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::{free_port, loopback, try_wait_for};
 use tempfile::TempDir;
 
 use super::buffers;
 use super::generator::interrupted;
 use super::peers;
-use super::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
-use super::server_data::{self, RECEIVE_BUFFER};
-use crate::common::process::{Process, ProcessOptions};
-use crate::common::{free_port, loopback, try_wait_for};
 
 /// Longest time from the start to the first answer on a busy machine. gdnsd needs 10 s of CPU time for 10,000
 /// resources.

@@ -9,9 +9,10 @@
 use std::io;
 use std::time::Duration;
 
+use signpost_testkit::bench::queries::{ExpectedAddresses, Mix};
+
 use super::generator::{ExpectedReply, Generator, LoadPattern};
 use super::options::{Options, QUICK};
-use super::queries::{ExpectedAddresses, Mix};
 use super::report::{Section, Table, list};
 use super::servers::Server;
 use super::{WARM_UP, median};

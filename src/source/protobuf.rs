@@ -312,13 +312,10 @@ fn decode_endpoint_port(value: &[u8]) -> Result<EndpointPort, ProtobufError> {
 }
 
 #[cfg(test)]
-pub mod writing;
-
-#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use signpost_testkit::protobuf::{message, number_field, text_field};
 
-    use super::writing::{message, number_field, text_field};
     use super::*;
 
     fn label(number: u64, key: &str, value: &str) -> Vec<u8> {

@@ -4,10 +4,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use hickory_proto::rr::RecordType;
+use signpost_testkit::dig::{Dig, Reply};
+use signpost_testkit::{check_equal, loopback, wait_for};
 
 use super::server::{DEADLINE, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, addresses, send_query, service};
-use crate::common::dig::{Dig, Reply};
-use crate::common::{check_equal, loopback, wait_for};
 
 /// Maximum for the median time between the change of a manifest and the changed answer.
 const MAX_MEDIAN_DELAY: Duration = Duration::from_secs(1);

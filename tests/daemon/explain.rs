@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use signpost_testkit::{check_equal, wait_for};
+
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, service};
 use super::startup::run;
-use crate::common::{check_equal, wait_for};
 
 /// Returns the exit code, the standard output and the standard error.
 fn explain(server: &DemoServer, arguments: &[&str]) -> (Option<i32>, String, String) {

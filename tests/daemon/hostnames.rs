@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use rustix::process::Signal;
+use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::{loopback, wait_for};
 
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
-use crate::common::dig::sorted_addresses;
-use crate::common::{loopback, wait_for};
 
 const ZONE: &str = "\
 $TTL 7

@@ -3,9 +3,10 @@
 
 use std::fs;
 
+use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::{check_equal, wait_for};
+
 use super::server::{DEADLINE, DemoServer, EXTERNAL, SERVICE, ZONE, service};
-use crate::common::dig::sorted_addresses;
-use crate::common::{check_equal, wait_for};
 
 pub struct InvalidManifest {
     pub description: &'static str,

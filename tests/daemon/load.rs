@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::wait_for;
+
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE};
-use crate::common::dig::sorted_addresses;
-use crate::common::wait_for;
 
 /// Number of queries for one check. At first, 10 % of the answers are shed: the probability of seeing none is
 /// below one in a billion.

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use rustix::process::Signal;
+use signpost_core::location::mmdb_writer as mmdb;
+use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::wait_for;
 
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
 use super::startup::run;
-use crate::common::dig::sorted_addresses;
-use crate::common::wait_for;
-use crate::mmdb;
 
 /// Clients in Iowa, near the first two clusters, and in Belgium, near the third one.
 const IOWA: &str = "192.0.2.0/24";

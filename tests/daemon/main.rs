@@ -1,13 +1,12 @@
-//! Tests of the program with the demo configuration: answers, changes while it runs, signals and start
-//! errors.
-
-#[path = "../common/mod.rs"]
-mod common;
-use signpost_core::location::mmdb_writer as mmdb;
+//! Tests of the running program and its commands. The clusters are manifests or scripted API servers.
 
 mod check;
 mod demo;
+mod diagnose;
+mod directives;
+mod dump;
 mod explain;
+mod health;
 mod hostnames;
 mod invalid_manifests;
 mod load;
@@ -15,8 +14,19 @@ mod location_files;
 mod mcs;
 mod metrics;
 mod not_ready;
+mod reload;
+mod resolvers;
 mod server;
 mod signals;
+mod snapshots;
 mod startup;
+mod status_page;
+mod successor;
 mod system_calls;
 mod views;
+
+#[test]
+#[ignore = "helper process of the other tests"]
+fn backend() {
+    signpost_testkit::helper_process::run_backend();
+}

@@ -3,9 +3,10 @@
 use std::fs;
 use std::process::Command;
 
+use signpost_testkit::dig::Dig;
+use signpost_testkit::{check_equal, wait_for};
+
 use super::server::{DEADLINE, Demo, DemoServer};
-use crate::common::dig::Dig;
-use crate::common::{check_equal, wait_for};
 
 const CART: &str = "cart.shop.svc.clusterset.local";
 

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use signpost_testkit::dig::{Reply, sorted_addresses};
+use signpost_testkit::{check_equal, free_port, loopback, wait_for};
 
 use super::server::{self, DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE, ZONE, send_query_within};
 use super::signals::{APPLIED, reload};
-use crate::common::dig::{Reply, sorted_addresses};
-use crate::common::{check_equal, free_port, loopback, wait_for};
 
 /// Default of `limits.syncWait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
+use signpost_testkit::dig::Dig;
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::repository;
+use signpost_testkit::signpost::http_get;
+use signpost_testkit::{free_port, loopback, try_wait_for, wait_for};
 use tempfile::TempDir;
-
-use crate::common::dig::Dig;
-use crate::common::process::{Process, ProcessOptions};
-use crate::common::signpost::http_get;
-use crate::common::{free_port, loopback, try_wait_for, wait_for};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_signpost");
 pub const ZONE: &str = "my-federation.my-domain.com";
@@ -46,7 +46,7 @@ impl Demo {
 
     fn of(config: &'static str, manifests: &[&str]) -> Demo {
         let directory = tempfile::tempdir().expect("a temporary directory can be created");
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let root = repository();
         for subdirectory in ["config", "zones"].iter().chain(manifests) {
             fs::create_dir_all(directory.path().join(subdirectory)).expect("the test directory is writable");
             for entry in fs::read_dir(root.join(subdirectory)).expect("the repository has the demo") {

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use hickory_proto::rr::RecordType;
 use rustix::process::Signal;
+use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::{assert_holds, check_equal, free_port, loopback, wait_for};
 
 use super::server::{DEADLINE, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, encode_query, send_query};
-use crate::common::dig::{Dig, sorted_addresses};
-use crate::common::{assert_holds, check_equal, free_port, loopback, wait_for};
 
 /// Number of unanswered queries when the signal arrives. They easily fit into a socket's buffer.
 const IN_FLIGHT: u16 = 100;

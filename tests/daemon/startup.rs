@@ -5,8 +5,9 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::Output;
 
+use signpost_testkit::process::command_in;
+
 use super::server::{Demo, DemoPorts, PROGRAM};
-use crate::common::process::command_in;
 
 /// Runs the program with `before` as the start of its command line. A server that starts without an error is
 /// ended after 20 s, with another exit code.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message};
 use hickory_proto::rr::RecordType;
+use signpost_testkit::loopback;
+use signpost_testkit::process::command_in;
 
 use super::server::{DEADLINE, Demo, DemoServer, SERVICE, ZONE, encode_query};
-use crate::common::loopback;
-use crate::common::process::command_in;
 
 /// Number of queries in a round. It is smaller than a worker's batch, so that no query is lost.
 const QUERIES_PER_ROUND: u16 = 16;

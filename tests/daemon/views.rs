@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
+use signpost_testkit::{loopback, wait_for};
 
 use super::server::{DEADLINE, Demo, DemoServer, SERVICE, addresses, encode_query};
 use super::signals::{APPLIED, reload};
-use crate::common::{loopback, wait_for};
 
 const RELOADS: usize = 20;
 /// Number of unanswered queries to each listener, so that each reload happens during some answers.

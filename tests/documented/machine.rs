@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use signpost_testkit::namespace::NetworkNamespace;
+use signpost_testkit::process::{Process, ProcessOptions, command_in};
+use signpost_testkit::{try_wait_for, wait_for};
 use tempfile::TempDir;
-
-use crate::common::namespace::NetworkNamespace;
-use crate::common::process::{Process, ProcessOptions, command_in};
-use crate::common::{try_wait_for, wait_for};
 
 /// Deadline for systemd to start or stop, on a loaded host.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,7 +39,7 @@ impl Machine {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let logs = tempfile::tempdir().expect("a temporary directory");
         let control_group = format!("signpost-documented-{}", std::process::id());
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/documented/machine.sh");
+        let script = repository.join("tests/documented/machine.sh");
         let signpost = Path::new(env!("CARGO_BIN_EXE_signpost"));
         let fixed = [
             Path::new("--mount"),

@@ -7,9 +7,6 @@
 //! `pages.rs`, for example with values for its placeholders. A new example always needs an entry there.
 //! Commands that take too long, such as `make test`, belong in `other_tests.rs`.
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod machine;
 mod markdown;
 mod other_tests;
@@ -22,13 +19,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use markdown::Item;
+use signpost_testkit::repository;
 
 /// List of all pages below `docs/`, in the order of this test.
 const INDEX: &str = "docs/README.md";
-
-fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
 
 fn read(file: &str) -> String {
     fs::read_to_string(repository().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
@@ -110,5 +104,5 @@ fn every_command_works_as_written() {
 #[test]
 #[ignore = "helper process of the other tests"]
 fn relay() {
-    common::tunnel::run_relay();
+    signpost_testkit::tunnel::run_relay();
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::repository;
+use signpost_testkit::repository;
 
 /// Command, and evidence that a test or script runs it.
 struct Entry {
@@ -52,26 +52,26 @@ const ENTRIES: &[Entry] = &[
         evidence: &["\nimage: static ", "\n\t$(BUILDER) build --target ready --tag $(IMAGE) .\n"],
     },
     // Helm needs a cluster in which `kubectl apply -k` has not created the same objects.
-    Entry { command: "kubectl create namespace signpost", file: "tests/chart.rs", evidence: HELM },
+    Entry { command: "kubectl create namespace signpost", file: "tests/deployment/chart.rs", evidence: HELM },
     Entry {
         command: "kubectl label namespace signpost pod-security.kubernetes.io/enforce=restricted",
-        file: "tests/chart.rs",
+        file: "tests/deployment/chart.rs",
         evidence: HELM,
     },
     Entry {
         command: "helm install signpost config/helm/signpost --namespace signpost --values config/helm/example.yaml",
-        file: "tests/chart.rs",
+        file: "tests/deployment/chart.rs",
         evidence: HELM,
     },
     // The following pages need the objects that these commands delete.
     Entry {
         command: "kubectl delete -k config/deploy/stub/instances",
-        file: "tests/deployment.rs",
+        file: "tests/deployment/manifests.rs",
         evidence: &["\"delete\", \"-k\", &instances(\"stub\")"],
     },
     Entry {
         command: "kubectl delete --ignore-not-found -k config/rbac",
-        file: "tests/deployment.rs",
+        file: "tests/deployment/manifests.rs",
         evidence: &["\"-k\", root().join(\"config/rbac\")"],
     },
     // `make test` runs shorter versions of the following two.
@@ -81,99 +81,99 @@ const ENTRIES: &[Entry] = &[
         evidence: &["fn ten_thousand_cluster_years_cause_no_violation"],
     },
     Entry {
-        command: "PAGE_PICTURES=/tmp cargo test --test page",
-        file: "tests/page.rs",
+        command: "PAGE_PICTURES=/tmp cargo test --test daemon status_page",
+        file: "tests/daemon/status_page.rs",
         evidence: &["\"PAGE_PICTURES\"", "\nfn the_status_page_works_in_a_browser"],
     },
     // These commands need a federation. The tests read them from the page.
     Entry {
         command: "config/federation/try.sh cluster-1 cluster-2 cluster-3",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "kubectl --context=federation-1 create namespace my-namespace",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "kubectl --context=federation-1 create -f config/federation/example/my-service.yaml",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "kubectl --context=federation-1 create -f config/federation/example/my-replication-controller.yaml",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "kubectl --context=cluster-1 --namespace my-namespace get replicationcontroller my-service",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "kubectl --context=federation-1 --namespace my-namespace get service my-service",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "dig +noall +answer -p 8442 @127.0.0.1 my-service.my-namespace.my-federation.my-domain.com",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: TRIAL,
     },
     Entry {
         command: "config/federation/make-credentials.sh cluster-1 federation.my-domain.com federation-1.kubeconfig",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --context cluster-1 apply -k config/federation/api",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --kubeconfig federation-1.kubeconfig apply -f config/federation/initial-objects.yaml",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "helm install federation config/helm/federation --namespace signpost-federation --set config.zone=my-federation.my-domain.com",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --context cluster-2 apply -k config/rbac",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --context cluster-2 apply -k config/rbac/federation",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "config/make-kubeconfig.sh --permanent cluster-2 cluster-2.kubeconfig signpost-federate",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --kubeconfig federation-1.kubeconfig --namespace signpost-clusters create secret generic cluster-2 --from-file=kubeconfig=cluster-2.kubeconfig",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --kubeconfig federation-1.kubeconfig --namespace signpost-clusters label secret cluster-2 signpost.dev/cluster=",
-        file: "tests/federation_install.rs",
+        file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },
     Entry {
         command: "kubectl --context cluster-1 --namespace signpost-federation exec deployment/signpost-federate -- /signpost federate plan --config /etc/signpost/federate.yaml",
-        file: "tests/common/federate.rs",
+        file: "crates/testkit/src/federate.rs",
         evidence: &["[\"federate\", \"plan\", \"--config\"]"],
     },
     Entry {
         command: "kubectl --kubeconfig federation-1.kubeconfig annotate namespace signpost --overwrite signpost.dev/confirmed-restore=NUMBER",
-        file: "tests/federation.rs",
+        file: "tests/clusters/federation.rs",
         evidence: &["fn a_lost_or_restored_federation_api_changes_no_member"],
     },
 ];
@@ -222,8 +222,12 @@ fn verify_benchmark(arguments: &str) -> Result<(), String> {
     if !read("Cargo.toml")?.contains(&format!("[[bench]]\nname = \"{name}\"\n")) {
         return Err(format!("Cargo.toml has no benchmark {name:?}"));
     }
-    let sources =
-        [format!("benches/{name}.rs"), format!("benches/{name}"), "benches/rig".into(), "benches/support".into()];
+    let sources = [
+        format!("benches/{name}.rs"),
+        format!("benches/{name}"),
+        "benches/rig".into(),
+        "crates/testkit/src/bench".into(),
+    ];
     let text: String = sources.iter().flat_map(|path| source_texts(&repository().join(path))).collect();
     let mut options = words.filter(|word| word.len() > 2 && word.starts_with("--"));
     match options.find(|option| !text.contains(&format!("\"{option}\""))) {

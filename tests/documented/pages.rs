@@ -4,9 +4,10 @@
 
 use std::net::SocketAddr;
 
-use crate::common::check_equal;
-use crate::common::dig::Dig;
-use crate::common::resolvers::{Delegation, DnsServer, DnsServerConfig};
+use signpost_testkit::check_equal;
+use signpost_testkit::dig::Dig;
+use signpost_testkit::resolvers::{Delegation, DnsServer, DnsServerConfig};
+
 use crate::setup::INGRESS;
 use crate::walkthrough::{CONFIG, Outcome, Walkthrough, check_answer, contains};
 
@@ -335,10 +336,10 @@ fn use_delegation(w: &mut Walkthrough, records: &str) -> Outcome {
     check_answer(&resolver, &format!("oregon.{CART}"), &INGRESS[1..])
 }
 
-/// Checks that `tests/resolvers.rs` uses the first example below this heading and after the text `after`.
+/// Checks that `tests/daemon/resolvers.rs` uses the first example below this heading and after the text `after`.
 fn is_used_by_resolvers_test(page: &str, heading: &str, after: &str) -> Outcome {
     let call = format!("documented_block(\"{page}\", \"{heading}\", \"{after}\")");
-    contains(include_str!("../resolvers.rs"), &call)
+    contains(include_str!("../daemon/resolvers.rs"), &call)
 }
 
 /// Returns the load of `cart` that Berlin publishes.

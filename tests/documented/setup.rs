@@ -6,13 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use signpost_testkit::cluster::{Cluster, testbed_directory, workload};
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::repository;
+use signpost_testkit::tunnel::Tunnel;
 use tempfile::TempDir;
 
-use crate::common::cluster::{Cluster, testbed_directory, workload};
-use crate::common::process::{Process, ProcessOptions};
-use crate::common::tunnel::Tunnel;
 use crate::machine::Machine;
-use crate::repository;
 
 /// Load balancer addresses of `cart` in Berlin and in Oregon.
 pub const INGRESS: [&str; 2] = ["104.16.1.1", "104.16.2.1"];

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::process::Process;
+use signpost_testkit::resolvers::DnsServer;
+use signpost_testkit::{check_equal, try_wait_for};
 
-use crate::common::dig::{Dig, sorted_addresses};
-use crate::common::process::Process;
-use crate::common::resolvers::DnsServer;
-use crate::common::{check_equal, try_wait_for};
 use crate::machine::Machine;
 use crate::markdown::{Content, Item};
 use crate::pages::{PAGES, RETRIED, Step};

@@ -1,6 +1,6 @@
 // Tests the status page in a real browser. The first failed check ends the test with a message.
 //
-// tests/page.rs starts the server with its clusters, and runs this script with one argument in JSON:
+// tests/daemon/status_page.rs starts the server with its clusters, and runs this script with one argument in JSON:
 //
 //   url        address of the page
 //   modules    directory where `npm ci` was run
@@ -25,7 +25,7 @@ const AXE = readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
 /** Time limit for each step in milliseconds, long enough for a busy machine. */
 const DEADLINE = 120_000;
 /** Limit for the page's CPU time until the first list, and for a search, in milliseconds. The elapsed time depends on the machine and is
- * only printed (`cargo test --test page -- --nocapture`). */
+ * only printed (`cargo test --test daemon status_page -- --nocapture`). */
 const MAX_CPU_TIME = 2_000;
 const MARKUP = '<img src=x onerror="document.title=\'broken\'"><b>bold</b>';
 const WINDOWS = [
@@ -160,7 +160,7 @@ class Tab {
 }
 
 const times = { list: [], search: [] };
-/** Services in tests/page.rs that are not named service-N. */
+/** Services in tests/daemon/status_page.rs that are not named service-N. */
 const SPECIAL_SERVICES = 4;
 
 /** Tests one window. `isFirst` and `isFull` add checks that do not depend on size and colours. */

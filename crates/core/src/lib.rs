@@ -17,3 +17,6 @@ pub mod settings;
 pub mod table;
 pub mod wire;
 pub mod zonefile;
+
+#[cfg(any(test, feature = "test-support"))]
+pub mod test_support;

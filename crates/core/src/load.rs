@@ -10,7 +10,7 @@
 //! the answers, but behind all candidates that are not overloaded. This ends when the shed fraction
 //! decreases, or immediately when the load falls to [`RECOVERED_AT`].
 //!
-//! `tests/load_simulation.rs` simulates the resulting behaviour.
+//! `crates/core/tests/answer/load_simulation.rs` simulates the resulting behaviour.
 //!
 //! This module reads no clock: all functions receive the time.
 

@@ -1,12 +1,7 @@
 //! Requests to a real API server, and the failures that it reports.
 
-#[path = "../../../tests/common/mod.rs"]
-mod common;
-
 use std::net::TcpListener;
 
-use common::cluster::{Cluster, Controllers, User};
-use common::shared::{FixtureGuard, SharedFixture};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde_json::{Value, json};
@@ -15,6 +10,8 @@ use signpost_federation::request::{
     Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Request, Response,
 };
 use signpost_federation::runtime::api::ApiServer;
+use signpost_testkit::cluster::{Cluster, Controllers, User};
+use signpost_testkit::shared::{FixtureGuard, SharedFixture};
 
 /// API server without controllers: deleted namespaces keep terminating, and only the tests change objects.
 static CLUSTER: SharedFixture<Cluster> = SharedFixture::new(|| Cluster::start_with("member", Controllers::None));
@@ -415,7 +412,7 @@ async fn connection_errors_have_clear_messages() {
     let wrong_token = cluster.kubeconfig_text(User::Admin).replace("admin-token", "wrong");
     assert_unreachable(execute(client(&wrong_token).await).await, "does not accept the credentials");
 
-    let closed = format!("http://127.0.0.1:{}", common::free_port());
+    let closed = format!("http://127.0.0.1:{}", signpost_testkit::free_port());
     let refused = client_with(Config::new(closed.parse().unwrap()));
     assert_unreachable(execute(refused).await, "Connection refused");
 }

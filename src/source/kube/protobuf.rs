@@ -253,8 +253,9 @@ fn decode_event(event: &[u8]) -> Result<(EventKind, &[u8]), EventError> {
 
 #[cfg(test)]
 mod tests {
+    use signpost_testkit::protobuf::{message, number_field, text_field};
+
     use super::*;
-    use crate::source::protobuf::writing::{message, number_field, text_field};
 
     /// Encodes a list of three objects like an API server. The second object is empty, and the envelope ends
     /// with two empty strings.

@@ -1,5 +1,5 @@
 {{- if .Values.rbac.create }}
-# These objects match config/rbac/rbac.yaml, which explains them. `tests/chart.rs` compares them.
+# These objects match config/rbac/rbac.yaml, which explains them. `tests/deployment/chart.rs` compares them.
 ---
 apiVersion: v1
 kind: ServiceAccount

@@ -1,0 +1,14 @@
+//! Tests of the path from published services to answers, without sockets.
+
+mod basics;
+mod concurrency;
+mod federations;
+mod load;
+mod load_simulation;
+mod location;
+mod packets;
+mod properties;
+mod service_records;
+mod session_affinity;
+mod static_data;
+mod unhealthy_addresses;

@@ -1,0 +1,622 @@
+//! Properties of answers for random federations, views and queries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::{RData, Record, RecordType};
+use proptest::prelude::*;
+use proptest::test_runner::Config as Cases;
+use signpost_core::answer::Transport;
+use signpost_core::model::{
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, ServiceImport, ServiceKey, View,
+};
+use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode, Schema, ZoneConfig};
+use signpost_core::table::Publisher;
+use signpost_core::test_support::test_query::{TestQuery, format_message, format_record};
+use signpost_core::test_support::*;
+use signpost_core::zonefile;
+
+use crate::federations::*;
+
+/// Queried types: A, AAAA, SRV, TXT, NS, DS, HTTPS, ANY, and the reserved type 0.
+const QTYPES: [u16; 9] = [1, 28, 33, 16, 2, 43, 65, 255, 0];
+
+fn start_server(federation: &RandomFederation) -> TestServer {
+    let mut server = TestServer::new(federation.config(), &federation.zone_file()).synced();
+    for (key, backends) in &federation.services {
+        server.publish(key.clone(), backends.clone());
+    }
+    server
+}
+
+/// Returns a query whose form depends on `n`: with or without EDNS, over UDP or TCP, in mixed case.
+fn query_variant(name: &str, qtype: u16, n: u64) -> TestQuery {
+    let query = TestQuery::new(&format!("{name}.{ZONE}"), qtype).mixed_case(n.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    match n % 8 {
+        0 => query,
+        1 => query.edns(1232).option(3, &[]),
+        2 => query.edns((n % 1500) as u16),
+        3 => query.edns(u16::MAX),
+        4 => query.tcp(),
+        5 => query.edns(1232).option(10, &[n as u8; 8]),
+        6 => query.edns((n % 1500) as u16).option(8, &[0, 1, 24, 0, 198, 51, n as u8]).option(10, &[n as u8; 24]),
+        _ => query.edns(0).tcp(),
+    }
+}
+
+fn address(record: &Record) -> Option<IpAddr> {
+    match &record.data {
+        RData::A(a) => Some(IpAddr::V4(a.0)),
+        RData::AAAA(a) => Some(IpAddr::V6(a.0)),
+        _ => None,
+    }
+}
+
+/// Checks that answers contain internal addresses of a cluster only for clients that may see them.
+fn check_visibility(message: &Message, view: View, clusters: &[ClusterConfig]) -> Result<(), TestCaseError> {
+    let sections = [&message.answers, &message.authorities, &message.additionals];
+    for record in sections.into_iter().flatten() {
+        if let Some(address) = address(record) {
+            prop_assert!(may_see(view, address, clusters), "{view:?} receives {}", format_record(record));
+        }
+    }
+    Ok(())
+}
+
+/// Compares an answer with the expected records of its name. `below` is true if a name below it exists.
+fn check_answer(
+    message: &Message,
+    query: &TestQuery,
+    exists: Option<&ExpectedName>,
+    below: bool,
+    all: &BTreeMap<String, ExpectedName>,
+) -> Result<(), TestCaseError> {
+    let actual = format_message(message);
+    let soa_ttl = message.authorities.first().map(|soa| soa.ttl);
+    let Some(expected) = exists.cloned().or(below.then(ExpectedName::default)) else {
+        prop_assert_eq!(message.metadata.response_code, ResponseCode::NXDomain, "{}", actual);
+        prop_assert_eq!((message.answers.len(), soa_ttl), (0, Some(5)), "{}", actual);
+        return Ok(());
+    };
+    prop_assert_eq!(message.metadata.response_code, ResponseCode::NoError, "{}", actual);
+    prop_assert!(message.metadata.authoritative, "{}", actual);
+    let rtypes: BTreeSet<u16> = message.answers.iter().map(|r| u16::from(r.record_type())).collect();
+    let rtype = match (query.qtype, rtypes.first()) {
+        (255, Some(&rtype)) => rtype,
+        (qtype, _) => qtype,
+    };
+    let Some(set) = expected.sets.get(&rtype) else {
+        prop_assert!(query.qtype != 255 || expected.sets.is_empty(), "ANY returns an existing set: {actual}");
+        let ttl = if expected.pending { 5 } else { 30 };
+        prop_assert_eq!((message.answers.len(), soa_ttl), (0, Some(ttl)), "{}", actual);
+        return Ok(());
+    };
+    let list: Vec<String> = message.answers.iter().map(|r| r.data.to_string()).collect();
+    let distinct: BTreeSet<&String> = list.iter().collect();
+    prop_assert_eq!(distinct.len(), list.len(), "the records are distinct: {}", actual);
+    prop_assert_eq!(&rtypes, &BTreeSet::from([rtype]), "{}", actual);
+    let limit = expected.limits.get(&rtype).copied().unwrap_or(usize::MAX);
+    // Truncated answers contain the records that fit. Clients that accept only 512 octets get a part of the records
+    // instead of a truncated answer.
+    let is_part = message.metadata.truncation || query.accepts_subset();
+    prop_assert!(!message.metadata.truncation || query.transport == Transport::Udp, "{actual}");
+    prop_assert!(!message.metadata.truncation || !query.accepts_subset(), "{actual}");
+    let limit = if is_part { limit.min(list.len().max(1)) } else { limit };
+    prop_assert_eq!(list.len(), set.len().min(limit), "{} of {:?}", actual, set);
+    prop_assert!(message.authorities.is_empty(), "{actual}");
+    prop_assert!(
+        expected.ttl == 0 || message.answers.iter().all(|r| r.ttl == expected.ttl),
+        "the TTL is not {}: {actual}",
+        expected.ttl
+    );
+    // The bands are in order, and no omitted record is in a better band than an included one.
+    let mut bands = Vec::new();
+    for data in &list {
+        prop_assert!(set.contains_key(data), "{data} is not in {set:?}");
+        bands.push(set[data]);
+    }
+    let mut best: Vec<usize> = set.values().copied().collect();
+    best.sort();
+    best.truncate(limit);
+    prop_assert_eq!(bands, best, "{} of {:?}", actual, set);
+    // Additional records are addresses of the targets.
+    for record in &message.additionals {
+        let owner = record.name.to_string().to_ascii_lowercase();
+        let relative = owner.strip_suffix(&format!(".{ZONE}.")).expect("the target is in the zone");
+        let own = all.get(relative).and_then(|e| e.sets.get(&u16::from(record.record_type())));
+        prop_assert!(own.is_some_and(|set| set.contains_key(&record.data.to_string())), "{actual}");
+        prop_assert!(list.iter().any(|srv| srv.ends_with(&format!(" {owner}"))), "{actual}");
+    }
+    if query.transport != Transport::Udp && rtype == 33 {
+        for target in list.iter().filter_map(|srv| srv.rsplit(' ').next()) {
+            let has_address = message.additionals.iter().any(|r| r.name.to_string().eq_ignore_ascii_case(target));
+            prop_assert!(has_address, "no address for {target}: {actual}");
+        }
+    }
+    Ok(())
+}
+
+/// Compares the answers for every name, type and view with the reference model.
+fn check_all_answers(federation: &RandomFederation, salt: u32) -> Result<(), TestCaseError> {
+    let mut server = start_server(federation);
+    let mut n = u64::from(salt);
+    for view in federation.views() {
+        let all = expected_names(federation, view);
+        for name in names_to_query(federation.clusters.len()) {
+            let suffix = format!(".{name}");
+            // A name exists if a name below it exists (RFC 8020).
+            let below = all.keys().any(|other| other.ends_with(&suffix));
+            for qtype in QTYPES {
+                n += 1;
+                let query = query_variant(&name, qtype, n);
+                let message = query.send(&mut server, view);
+                check_visibility(&message, view, &federation.clusters)?;
+                check_answer(&message, &query, all.get(&name), below, &all)?;
+                if message.metadata.truncation {
+                    let query = query.tcp();
+                    let message = query.send(&mut server, view);
+                    check_visibility(&message, view, &federation.clusters)?;
+                    check_answer(&message, &query, all.get(&name), below, &all)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(Cases { cases: 48, max_shrink_time: 15_000, ..Cases::default() })]
+
+    #[test]
+    fn answers_match_the_reference_model(federation in federations(), salt in any::<u32>()) {
+        check_all_answers(&federation, salt)?;
+    }
+}
+
+proptest! {
+    // Only few cases, because each federation is large.
+    #![proptest_config(Cases { cases: 12, max_shrink_time: 15_000, ..Cases::default() })]
+
+    /// Uses services that the fast path can answer, and some that differ slightly.
+    #[test]
+    fn answers_of_plain_services_match_the_reference_model(federation in plain_federations(), salt in any::<u32>()) {
+        check_all_answers(&federation, salt)?;
+    }
+}
+
+/// Reports whether the backend can be a CNAME for this view. Headless backends are excluded, because their
+/// answers can contain pods.
+fn is_alias(backend: &ClusterBackend, view: View) -> bool {
+    let has_pods = backend.cluster_address == ClusterAddress::Headless;
+    !backend.hostnames.is_empty() && View::Internal(backend.cluster) != view && !has_pods
+}
+
+proptest! {
+    #![proptest_config(Cases { cases: 256, max_shrink_time: 15_000, ..Cases::default() })]
+
+    /// Checks answers with load balancer names as CNAMEs. They contain either one CNAME and nothing else,
+    /// or addresses of one cluster. A cluster's own clients never receive a CNAME instead of the clusterIP.
+    #[test]
+    fn a_cname_is_the_only_record_of_its_answer(mut federation in federations(), named in prop::collection::vec(any::<bool>(), 5)) {
+        (federation.statics, federation.mode) = (false, AnswerMode::Ordered);
+        federation.service_configs.clear();
+        for backend in federation.services.values_mut().flatten() {
+            if named[backend.cluster.index()] && backend.exposure == Exposure::LoadBalancer {
+                backend.hostnames = vec![format!("h{}.cloud.test", backend.cluster.0).as_str().into()];
+                // A CNAME whose addresses must not be published would be omitted.
+                backend.ingress.clear();
+            }
+        }
+        let mut config = federation.config();
+        config.zones[0].hostnames = HostnameMode::Cname;
+        let mut server = TestServer::new(config, &federation.zone_file()).synced();
+        for (key, backends) in &federation.services {
+            server.publish(key.clone(), backends.clone());
+        }
+        for view in federation.views() {
+            // Expected records without any load balancer names.
+            let all = expected_names(&federation, view);
+            for ((key, backends), qtype) in federation.services.iter().flat_map(|s| [1, 28, 16, 255].map(|t| (s, t))) {
+                let name = format!("{}.{}", key.name, key.namespace);
+                let message = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp().send(&mut server, view);
+                check_visibility(&message, view, &federation.clusters)?;
+                let records: Vec<String> = message.answers.iter().map(|r| r.data.to_string()).collect();
+                let aliases = message.answers.iter().filter(|r| r.record_type() == RecordType::CNAME).count();
+                let own = backends.iter().find(|backend| View::Internal(backend.cluster) == view);
+                if aliases > 0 {
+                    prop_assert_eq!((aliases, records.len()), (1, 1), "{}", format_message(&message));
+                    let has_name = |backend: &&ClusterBackend| backend.hostnames.iter().any(|n| format!("{n}.") == records[0]);
+                    let backend = backends.iter().find(has_name);
+                    prop_assert!(backend.is_some_and(|backend| View::Internal(backend.cluster) != view), "{}", records[0]);
+                    let has_own = own.is_some_and(|own| {
+                        let inside = matches!(&own.cluster_address, ClusterAddress::Virtual(list) if !list.is_empty());
+                        inside && own.ready && backend_weight(own, &federation.clusters[own.cluster.index()]) > 0
+                    });
+                    prop_assert!(!has_own, "{view:?} receives {} instead of its clusterIP", records[0]);
+                } else if backends.iter().any(|backend| is_alias(backend, view)) {
+                    let sets = backends.iter().filter_map(|backend| {
+                        let cluster = federation.clusters[backend.cluster.index()].name.as_str();
+                        all.get(&format!("{cluster}.{name}"))
+                    });
+                    let rtype = message.answers.first().map_or(0, |r| u16::from(r.record_type()));
+                    let holds = |e: &ExpectedName| e.sets.get(&rtype).is_some_and(|s| records.iter().all(|r| s.contains_key(r)));
+                    prop_assert!(records.is_empty() || rtype == 33 || sets.into_iter().any(holds), "{}", format_message(&message));
+                }
+                if qtype == 255 && message.metadata.response_code == ResponseCode::NoError {
+                    let has = all.get(&name).is_some_and(|e| e.sets.contains_key(&1) || e.sets.contains_key(&28));
+                    prop_assert!(!has || !records.is_empty(), "{name} has no records for {view:?}");
+                }
+            }
+        }
+    }
+}
+
+/// Checks that a candidate comes first in proportion to its weight within the band.
+#[test]
+fn the_first_candidate_of_a_band_is_chosen_by_weight() {
+    const QUERIES: u32 = 100_000;
+    let weights = [50u16, 100, 150, 0, 700];
+    for plain in [true, false] {
+        let clusters = (0..).zip(weights).map(|(n, weight)| ClusterConfig { weight, ..cluster(&format!("c{n}"), "r") });
+        let mut server = TestServer::new(config(clusters.collect()), ZONE_FILE).synced();
+        let backend = |n: usize| {
+            let first = format!("104.0.0.{n}");
+            // A second address makes the service unsuitable for the fast path.
+            let ingress: &[&str] = if plain { &[&first] } else { &[&first, &format!("104.0.1.{n}")] };
+            load_balancer(n as u16, "10.0.0.1", ingress)
+        };
+        server.publish(key("ns", "svc"), (0..weights.len()).map(backend).collect());
+        let query = TestQuery::new(&format!("svc.ns.{ZONE}"), 1).edns(1232).to_vec();
+        let mut first = [0u32; 5];
+        for _ in 0..QUERIES {
+            let (answer, _) = server.exchange(View::External, Transport::Udp, &query).expect("an answer");
+            // The last octet of the first address, whose record follows the question.
+            first[usize::from(answer[query.len() - 11 + 15])] += 1;
+        }
+        assert_eq!(first[3], 0, "a drained cluster never comes first");
+        let total: f64 = weights.iter().copied().map(f64::from).sum();
+        let chi = |(actual, weight): (&u32, &u16)| {
+            let expected = f64::from(QUERIES) * f64::from(*weight) / total;
+            if *weight == 0 { 0.0 } else { (f64::from(*actual) - expected).powi(2) / expected }
+        };
+        let chi_squared: f64 = first.iter().zip(&weights).map(chi).sum();
+        // Three degrees of freedom: the probability of a value above 30.7 is one in a million.
+        assert!(chi_squared < 30.7, "{first:?} for weights {weights:?}: {chi_squared}");
+    }
+}
+
+/// Returns an answer as text with sorted records, which does not depend on random choices.
+fn answer_text(server: &mut TestServer, view: View, name: &str, qtype: u16) -> String {
+    let message = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp().send(server, view);
+    let mut lines: Vec<String> = format_message(&message).lines().map(str::to_owned).collect();
+    lines[1..].sort();
+    lines.join("\n")
+}
+
+/// Change of the answer table.
+#[derive(Debug, Clone)]
+enum TableChange {
+    Publish(usize, Vec<ClusterBackend>),
+    Withdraw(usize),
+    Replace,
+}
+
+fn changes(clusters: usize) -> impl Strategy<Value = Vec<TableChange>> {
+    let service = 0..SERVICES.len();
+    let publish = service
+        .clone()
+        .prop_flat_map(move |s| backends(s, clusters).prop_map(move |list| TableChange::Publish(s, list)));
+    prop::collection::vec(
+        prop_oneof![6 => publish, 3 => service.prop_map(TableChange::Withdraw), 1 => Just(TableChange::Replace)],
+        1..14,
+    )
+}
+
+proptest! {
+    #![proptest_config(Cases { cases: 64, max_shrink_time: 15_000, ..Cases::default() })]
+
+    /// Compares the answers after a mass loss, which are filtered by the cluster's surviving services, with
+    /// those of a table that contains only these services.
+    #[test]
+    fn surviving_services_filter_answers_like_a_new_table(
+        mut federation in prop_oneof![federations(), plain_federations()],
+        lost in any::<prop::sample::Index>(),
+        survives in prop::collection::vec(any::<bool>(), SERVICES.len()),
+        restored in any::<prop::sample::Index>(),
+    ) {
+        // Answers contain all records, so that random choices do not matter.
+        federation.max_answers = 255;
+        federation.mode = AnswerMode::Ordered;
+        for service_config in federation.service_configs.values_mut() {
+            service_config.max_answers = 255;
+            (service_config.external_mode, service_config.internal_mode) = (AnswerMode::Ordered, AnswerMode::Ordered);
+        }
+        // The filter affects neither the existence of namespaces nor TTLs, so both tables must have the same.
+        federation.statics = false;
+        // A port without a ready endpoint is omitted if another cluster has one. If this cluster is lost, the port only
+        // returns when the entry is rewritten, usually within a second.
+        for backend in federation.services.values_mut().flatten() {
+            backend.overrides.ttl = None;
+            backend.unready_ports.clear();
+        }
+        let lost = ClusterId(lost.index(federation.clusters.len()) as u16);
+        let mut reduced = federation.clone();
+        for (backends, _) in reduced.services.values_mut().zip(&survives).filter(|(_, survives)| !**survives) {
+            backends.retain(|backend| backend.cluster != lost);
+        }
+        let services_of_lost = |federation: &RandomFederation| {
+            let has = |(key, backends): (&ServiceKey, &Vec<ClusterBackend>)| {
+                backends.iter().any(|backend| backend.cluster == lost).then(|| key.clone())
+            };
+            federation.services.iter().filter_map(has).collect::<Vec<_>>()
+        };
+        let mut server = start_server(&federation);
+        server.publisher.set_surviving_services(lost, Some(services_of_lost(&reduced)));
+        let check_answers = |server: &mut TestServer, reduced: &RandomFederation| {
+            let mut new_server = start_server(reduced);
+            for view in federation.views() {
+                for (namespace, name) in SERVICES {
+                    for prefix in ["", "_client._tcp.", &format!("c{}.", lost.0), &format!("pod-a.c{}.", lost.0)] {
+                        let name = format!("{prefix}{name}.{namespace}");
+                        for qtype in [1, 28, 33] {
+                            let [filtered, expected] = [&mut *server, &mut new_server].map(|server| answer_text(server, view, &name, qtype));
+                            prop_assert_eq!(filtered, expected, "{:?} {} {}", view, name, qtype);
+                        }
+                    }
+                }
+            }
+            Ok(())
+        };
+        check_answers(&mut server, &reduced)?;
+        // A service that is published again appears immediately.
+        let key = restored.get(&federation.services.keys().cloned().collect::<Vec<_>>()).clone();
+        let backends = federation.services[&key].clone();
+        reduced.services.insert(key.clone(), backends.clone());
+        server.publish(key, backends);
+        check_answers(&mut server, &reduced)?;
+        // Without the filter, all records count again.
+        server.publisher.set_surviving_services(lost, None);
+        check_answers(&mut server, &federation)?;
+    }
+}
+
+proptest! {
+    #![proptest_config(Cases { cases: 32, max_shrink_time: 15_000, ..Cases::default() })]
+
+    /// Compares a table after a sequence of changes with a new table that contains the final services.
+    #[test]
+    fn incremental_changes_lead_to_the_same_table_as_a_new_one(
+        (mut federation, changes) in federations().prop_flat_map(|f| (Just(f.clone()), changes(f.clusters.len())))
+    ) {
+        // Answers contain all records, so that random choices do not matter.
+        federation.max_answers = 255;
+        federation.mode = AnswerMode::Ordered;
+        let mut server = start_server(&federation);
+        let mut state: BTreeMap<ServiceKey, Vec<ClusterBackend>> = federation.services.clone();
+        let file = zonefile::parse(&federation.zone_file(), &server.config.zones[0].name, "z".as_ref()).expect("the zone file is valid");
+        for change in changes {
+            match change {
+                TableChange::Publish(s, list) => {
+                    state.insert(service_key(s), list.clone());
+                    server.publish(service_key(s), list);
+                }
+                TableChange::Withdraw(s) => {
+                    state.remove(&service_key(s));
+                    server.publisher.publish(&service_key(s), None);
+                }
+                TableChange::Replace => {
+                    let config = server.config.clone();
+                    let fill = |table: &mut Publisher| {
+                        for (key, backends) in &state {
+                            let service = FederatedService { key: key.clone(), backends: backends.clone(), imports: vec![] };
+                            table.publish(key, Some(&service));
+                        }
+                    };
+                    drop(server.publisher.replace(config, std::slice::from_ref(&file), fill, |_| true));
+                }
+            }
+        }
+        let fresh = RandomFederation { services: state.clone(), ..federation.clone() };
+        let mut fresh_server = start_server(&fresh);
+        prop_assert_eq!(server.publisher.name_count(), fresh_server.publisher.name_count());
+        for view in federation.views() {
+            for name in names_to_query(federation.clusters.len()) {
+                for qtype in [1, 28, 33, 255] {
+                    let (changed, expected) =
+                        (answer_text(&mut server, view, &name, qtype), answer_text(&mut fresh_server, view, &name, qtype));
+                    prop_assert_eq!(changed, expected, "{:?} {} {}", view, name, qtype);
+                }
+            }
+        }
+        // Without services, the table is empty.
+        for key in state.into_keys() {
+            server.publisher.publish(&key, None);
+        }
+        prop_assert_eq!(server.publisher.name_count(), 0);
+    }
+
+    /// Readiness selects candidates, but does not decide whether an answer is empty.
+    #[test]
+    fn readiness_does_not_decide_whether_an_answer_is_empty(mut federation in federations(), ready in any::<u64>()) {
+        // With the rule `common`, unready clusters do not affect the address families.
+        federation.families = FamilyRule::Any;
+        let mut other = federation.clone();
+        for (i, backend) in other.services.values_mut().flatten().enumerate() {
+            backend.ready = ready >> (i % 64) & 1 == 1;
+        }
+        let (mut one, mut two) = (start_server(&federation), start_server(&other));
+        for view in federation.views() {
+            for name in names_to_query(federation.clusters.len()) {
+                for qtype in [1, 28, 33] {
+                    let [a, b] = [&mut one, &mut two].map(|server| {
+                        let message = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp().send(server, view);
+                        let soa = message.authorities.first().map(format_record);
+                        (message.metadata.response_code, message.answers.is_empty(), soa)
+                    });
+                    prop_assert_eq!(a, b, "{:?} {} {}", view, name, qtype);
+                }
+            }
+        }
+    }
+}
+
+/// Returns Pearson's statistic for counts that should be equal.
+fn chi_squared(counts: &[u32]) -> f64 {
+    let expected = f64::from(counts.iter().sum::<u32>()) / counts.len() as f64;
+    counts.iter().map(|&count| (f64::from(count) - expected).powi(2) / expected).sum()
+}
+
+/// Checks that equal candidates come in every order equally often, and that each is omitted equally often.
+#[test]
+fn equal_candidates_are_ordered_uniformly_at_random() {
+    const DRAWS: u32 = 24_000;
+    let names: Vec<String> = (0..12).map(|i| format!("c{i}")).collect();
+    let mut server = TestServer::new(config(names.iter().map(|n| cluster(n, "r")).collect()), ZONE_FILE).synced();
+    let backend = |c: u16| load_balancer(c, "10.0.0.1", &[&format!("104.0.0.{c}")]);
+    server.publish(key("ns", "three"), (0..3).map(backend).collect());
+    server.publish(key("ns", "twelve"), (0..12).map(backend).collect());
+    // Each record of these answers has 16 octets, and its last octet is the number of the cluster.
+    let mut draw = |service: &str| -> Vec<u8> {
+        let query = TestQuery::new(&format!("{service}.ns.{ZONE}"), 1).to_vec();
+        let (answer, _) = server.exchange(View::External, Transport::Udp, &query).expect("an answer");
+        answer[query.len()..].chunks_exact(16).map(|record| record[15]).collect()
+    };
+    let mut orders: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
+    let (mut first, mut last, mut within) = ([0u32; 12], [0u32; 12], [0u32; 12]);
+    for _ in 0..DRAWS {
+        *orders.entry(draw("three")).or_default() += 1;
+        let list = draw("twelve");
+        assert_eq!(list.len(), 8);
+        first[usize::from(list[0])] += 1;
+        last[usize::from(list[7])] += 1;
+        for cluster in list {
+            within[usize::from(cluster)] += 1;
+        }
+    }
+    let orders: Vec<u32> = orders.into_values().collect();
+    assert_eq!(orders.len(), 6);
+    // The seed is fixed, so the result never changes. The limits correspond to p = 0.0001.
+    assert!(chi_squared(&orders) < 25.7, "5 degrees of freedom: {orders:?}");
+    for counts in [first, last, within] {
+        assert!(chi_squared(&counts) < 37.4, "11 degrees of freedom: {counts:?}");
+    }
+}
+
+/// Choices for each service and each of up to five clusters: whether the configuration exports the backend,
+/// when its ServiceExport was created, and whether there is a ServiceImport.
+type ExportChoices = Vec<Vec<(bool, Option<u64>, bool)>>;
+
+fn export_choices() -> impl Strategy<Value = ExportChoices> {
+    let choice = (any::<bool>(), prop::option::of(1u64..4), prop::bool::weighted(0.2));
+    prop::collection::vec(prop::collection::vec(choice, 5), SERVICES.len())
+}
+
+/// Returns a ServiceImport. The second number of its address is the cluster whose clients may receive it.
+fn import_of(s: usize, c: usize, key: &ServiceKey) -> ServiceImport {
+    let address = std::net::Ipv6Addr::new(0xfd10, c as u16, 0, 0, 0, 0, s as u16, 0x100);
+    ServiceImport { key: key.clone(), addresses: vec![address.into()], ports: vec![port("import", 7)] }
+}
+
+fn check_exports(federation: &RandomFederation, choices: &ExportChoices) -> Result<(), TestCaseError> {
+    let mut config = federation.config();
+    config.zones.push(ZoneConfig { schema: Schema::Mcs, families: FamilyRule::Any, ..zone("clusterset.local") });
+    let mut server = TestServer::new(config, &federation.zone_file()).synced();
+    // Server without ServiceExports and the MCS zone. Its answers for the other zone must be the same.
+    let mut plain = TestServer::new(federation.config(), &federation.zone_file()).synced();
+    let mut services = Vec::new();
+    for (s, of_service) in choices.iter().enumerate() {
+        let key = service_key(s);
+        let backends = federation.services.get(&key).cloned().unwrap_or_default();
+        let with_choice = |backend: ClusterBackend| {
+            let (exported, export_created_at, _) = of_service[backend.cluster.index()];
+            ClusterBackend { exported, export_created_at, ..backend }
+        };
+        let backends: Vec<ClusterBackend> = backends.into_iter().map(with_choice).collect();
+        let clusters = 0..federation.clusters.len();
+        let imports = clusters.filter(|&c| of_service[c].2);
+        let imports = imports.map(|c| (ClusterId(c as u16), Arc::new(import_of(s, c, &key)))).collect();
+        let exported: Vec<ClusterBackend> = backends.iter().filter(|backend| backend.exported).cloned().collect();
+        if !exported.is_empty() {
+            plain.publish(key.clone(), exported);
+        }
+        let service = FederatedService { key: key.clone(), backends, imports };
+        server.publisher.publish(&key, Some(&service));
+        services.push(service);
+    }
+    // Both servers receive the same queries from the start, so that they make the same random choices.
+    for view in federation.views() {
+        for name in names_to_query(federation.clusters.len()) {
+            for qtype in [1, 28, 33] {
+                let query = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp();
+                let [actual, expected] = [&mut server, &mut plain].map(|server| query.send(server, view));
+                let sets = |message: &Message| {
+                    let all = message.answers.iter().chain(&message.authorities).chain(&message.additionals);
+                    (message.metadata.response_code, all.map(format_record).collect::<BTreeSet<_>>())
+                };
+                prop_assert_eq!(sets(&actual), sets(&expected), "{} {}", name, qtype);
+            }
+        }
+    }
+    for view in federation.views() {
+        for (s, service) in services.iter().enumerate() {
+            let own = |c: usize| view == View::Internal(ClusterId(c as u16));
+            let name = format!("{}.{}.svc.clusterset.local", service.key.name, service.key.namespace);
+            let labels: Vec<&str> = PORTS.iter().copied().filter(|port| !port.is_empty()).collect();
+            let ports = labels.iter().flat_map(|port| ["_tcp", "_udp"].map(|p| (format!("_{port}.{p}.{name}"), 33)));
+            let clusters = federation.clusters.iter().map(|c| (format!("{}.{name}", c.name), 1));
+            let hosts = federation.clusters.iter().map(|c| (format!("{}.{}.{name}", HOSTS[0], c.name), 1));
+            let queries =
+                [(name.clone(), 1), (name.clone(), 28), (name.clone(), 33), (format!("_import._tcp.{name}"), 33)];
+            for (queried, qtype) in queries.into_iter().chain(ports).chain(clusters.clone()).chain(hosts) {
+                let message = TestQuery::new(&queried, qtype).tcp().send(&mut server, view);
+                check_visibility(&message, view, &federation.clusters)?;
+                let actual = format_message(&message);
+                if view == View::External {
+                    prop_assert_eq!(message.metadata.response_code, ResponseCode::Refused, "{}", actual);
+                    prop_assert!(message.answers.is_empty() && message.authorities.is_empty(), "{}", actual);
+                    continue;
+                }
+                let import = service.imports.iter().find(|(c, _)| own(c.index()));
+                if let (Some((_, import)), true) = (import, queried == name) {
+                    let addresses: Vec<IpAddr> = message.answers.iter().filter_map(address).collect();
+                    prop_assert_eq!(&addresses, if qtype == 28 { &import.addresses[..] } else { &[] }, "{}", actual);
+                }
+                if qtype != 33 && import.is_none() {
+                    // The addresses belong to backends with a ServiceExport.
+                    for address in message.answers.iter().filter_map(address) {
+                        let mut with_export =
+                            service.backends.iter().filter(|backend| backend.export_created_at.is_some());
+                        let has_address = |backend: &ClusterBackend| {
+                            let inner = match &backend.cluster_address {
+                                ClusterAddress::Virtual(list) => list.contains(&address),
+                                ClusterAddress::Headless => false,
+                            };
+                            let pods = backend.pods.iter().any(|pod| pod.addresses.contains(&address));
+                            inner || pods || backend.ingress.contains(&address)
+                        };
+                        prop_assert!(with_export.any(has_address), "{address} of {s}: {actual}");
+                    }
+                }
+                if clusters.clone().any(|(cluster, _)| cluster == queried) {
+                    prop_assert!(message.answers.is_empty(), "{}", actual);
+                }
+                for srv in message.answers.iter().filter(|_| qtype == 33) {
+                    let target = srv.data.to_string().rsplit(' ').next().unwrap_or_default().to_ascii_lowercase();
+                    prop_assert!(target.ends_with(&format!("{name}.")), "{}", actual);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(Cases { cases: 24, max_shrink_time: 15_000, ..Cases::default() })]
+
+    #[test]
+    fn each_schema_contains_the_services_that_its_exports_select(federation in federations(), choices in export_choices()) {
+        check_exports(&federation, &choices)?;
+    }
+}

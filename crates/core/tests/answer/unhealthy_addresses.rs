@@ -1,0 +1,169 @@
+//! Answers for services with down and suspect addresses: no answer becomes empty because of a verdict, and
+//! suspect addresses are not removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use hickory_proto::op::Message;
+use hickory_proto::rr::{RData, RecordType};
+use proptest::prelude::*;
+use proptest::test_runner::Config as Cases;
+use signpost_core::answer::Transport;
+use signpost_core::health::Health;
+use signpost_core::model::{ClusterBackend, FederatedService, View};
+use signpost_core::settings::{AnswerMode, HostnameMode};
+use signpost_core::table::RuntimeOverrides;
+use signpost_core::test_support::small_federation::C0;
+use signpost_core::test_support::*;
+
+type Verdicts = BTreeMap<IpAddr, Health>;
+
+fn address(cluster: usize, n: usize, v4: bool) -> IpAddr {
+    let text = if v4 { format!("104.0.{cluster}.{n}") } else { format!("2600::{cluster}:{n}") };
+    text.parse().expect("an address")
+}
+
+/// Starts a server with a service in three clusters of one region and one cluster of another. `counts`
+/// contains the number of addresses per family of each cluster.
+fn start_server(mode: AnswerMode, counts: &[usize; 4], verdicts: &Verdicts) -> TestServer {
+    let clusters = [("c0", "r0"), ("c1", "r0"), ("c2", "r0"), ("c3", "r1")];
+    let mut config = config(clusters.map(|(name, region)| cluster(name, region)).into());
+    config.zones[0].external_mode = mode;
+    config.zones[0].internal_mode = mode;
+    config.zones[0].max_answers = 255;
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let backend = |(n, count): (usize, &usize)| {
+        let families = [true, false];
+        let ingress = families.iter().flat_map(|v4| (0..*count).map(move |address| self::address(n, address, *v4)));
+        ClusterBackend { ingress: ingress.collect(), ..load_balancer(n as u16, &format!("10.{n}.0.1"), &[]) }
+    };
+    let service = FederatedService {
+        key: key("ns", "svc"),
+        backends: counts.iter().enumerate().map(backend).collect(),
+        imports: vec![],
+    };
+    let health = |_: &ClusterBackend, address| verdicts.get(&address).copied().unwrap_or_default();
+    server.publisher.publish_with(
+        &service.key,
+        Some(&service),
+        &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+    );
+    server
+}
+
+struct AddressAnswer {
+    /// Addresses in the order of the answer, with their TTLs.
+    addresses: Vec<(IpAddr, u32)>,
+}
+
+impl AddressAnswer {
+    fn set(&self) -> BTreeSet<IpAddr> {
+        self.addresses.iter().map(|(address, _)| *address).collect()
+    }
+}
+
+fn query_addresses(server: &mut TestServer, view: View, v4: bool) -> AddressAnswer {
+    let rtype = if v4 { RecordType::A } else { RecordType::AAAA };
+    let message = server.query(view, &format!("svc.ns.{ZONE}"), rtype);
+    let address = |data: &RData| data.ip_addr().expect("an address");
+    AddressAnswer { addresses: message.answers.iter().map(|record| (address(&record.data), record.ttl)).collect() }
+}
+
+/// Returns random verdicts, none of them worse than `worst`.
+fn verdicts(worst: Health) -> impl Strategy<Value = Verdicts> {
+    let one = prop_oneof![Just(Health::Fine), Just(Health::Suspect), Just(worst), Just(worst)];
+    let pairs = (0..4usize).flat_map(|c| (0..3usize).flat_map(move |n| [true, false].map(|v4| address(c, n, v4))));
+    let all: Vec<IpAddr> = pairs.collect();
+    prop::collection::vec(one, all.len()).prop_map(move |list| all.iter().copied().zip(list).collect())
+}
+
+fn modes() -> impl Strategy<Value = AnswerMode> {
+    prop_oneof![
+        Just(AnswerMode::Ordered),
+        (0..3u8).prop_map(|spare| AnswerMode::Nearest { spare }),
+        Just(AnswerMode::Single)
+    ]
+}
+
+fn counts() -> impl Strategy<Value = [usize; 4]> {
+    prop::array::uniform4(0..=3usize)
+}
+
+proptest! {
+    #![proptest_config(Cases { failure_persistence: None, ..Cases::with_cases(300) })]
+
+    #[test]
+    fn an_answer_is_empty_only_if_it_is_empty_without_verdicts(mode in modes(), counts in counts(), verdicts in verdicts(Health::Down)) {
+        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(mode, &counts, &Verdicts::new()));
+        for view in [View::External, C0] {
+            for v4 in [true, false] {
+                let (checked, healthy) = (query_addresses(&mut checked, view, v4), query_addresses(&mut healthy, view, v4));
+                prop_assert_eq!(checked.addresses.is_empty(), healthy.addresses.is_empty());
+                let is_down = |address: &IpAddr| verdicts.get(address) == Some(&Health::Down);
+                if checked.set().iter().any(is_down) {
+                    prop_assert!(view == View::External || !v4, "the client's own clusterIP has no verdict");
+                    let all = (0..4).flat_map(|c| (0..counts[c]).map(move |n| address(c, n, v4)));
+                    // Clients inside a cluster do not receive its external addresses.
+                    let mut visible = all.filter(|a| view == View::External || !(0..3).any(|n| *a == address(0, n, v4)));
+                    prop_assert!(visible.all(|a| is_down(&a)), "{:?}", checked.set());
+                    prop_assert!(checked.addresses.iter().all(|(_, ttl)| *ttl == 5));
+                } else {
+                    prop_assert!(checked.addresses.iter().all(|(_, ttl)| *ttl == 30));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_suspect_address_is_last_but_not_removed(mode in modes(), counts in counts(), verdicts in verdicts(Health::Suspect)) {
+        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(mode, &counts, &Verdicts::new()));
+        for v4 in [true, false] {
+            let (checked, healthy) =
+                (query_addresses(&mut checked, View::External, v4), query_addresses(&mut healthy, View::External, v4));
+            match mode {
+                AnswerMode::Ordered => prop_assert_eq!(checked.set(), healthy.set()),
+                // All addresses are in one band, and the answer contains a random part of it.
+                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert_eq!(checked.addresses.len(), healthy.addresses.len()),
+            }
+            let suspects: Vec<bool> =
+                checked.addresses.iter().map(|(a, _)| verdicts.get(a) == Some(&Health::Suspect)).collect();
+            prop_assert!(suspects.is_sorted(), "{:?}", checked.addresses);
+            let internal = query_addresses(&mut start_server(mode, &counts, &verdicts), C0, v4).set();
+            let healthy = query_addresses(&mut start_server(mode, &counts, &Verdicts::new()), C0, v4).set();
+            match mode {
+                AnswerMode::Ordered | AnswerMode::Nearest { spare: 0 } => prop_assert!(internal.is_superset(&healthy)),
+                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert!(internal.len() >= healthy.len()),
+            }
+        }
+    }
+}
+
+/// Uses a service with a CNAME, so that each answer contains only one cluster.
+#[test]
+fn an_answer_with_one_cluster_fails_open() {
+    let mut config = config(vec![cluster("c0", "r0"), cluster("c1", "r0")]);
+    config.zones[0].hostnames = HostnameMode::Cname;
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let with_hostname =
+        ClusterBackend { hostnames: vec!["lb.cloud.test".into()], ..load_balancer(0, "10.0.0.1", &["104.0.0.1"]) };
+    let backends = vec![with_hostname, load_balancer(1, "10.1.0.1", &["104.0.1.1"])];
+    let service = FederatedService { key: key("ns", "svc"), backends, imports: vec![] };
+    for (health, ttl, open) in [(Health::Fine, 30, false), (Health::Suspect, 30, false), (Health::Down, 5, true)] {
+        let health = |_: &ClusterBackend, _| health;
+        server.publisher.publish_with(
+            &service.key,
+            Some(&service),
+            &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+        );
+        let mut types = BTreeSet::new();
+        for _ in 0..100 {
+            let query = encode_query(&format!("svc.ns.{ZONE}"), RecordType::A, true);
+            let (answer, outcome) = server.exchange(View::External, Transport::Udp, &query).expect("an answer");
+            let message = Message::from_vec(&answer).expect("an answer that parses");
+            let [record] = &message.answers[..] else { panic!("{message}") };
+            assert_eq!((record.ttl, outcome.fails_open), (ttl, open), "{record}");
+            types.insert(record.record_type().to_string());
+        }
+        assert_eq!(types, ["A", "CNAME"].map(str::to_owned).into());
+    }
+}

@@ -1,0 +1,728 @@
+//! Kubernetes clusters without containers: etcd, kube-apiserver, kube-controller-manager, and kwok, which
+//! simulates nodes and Pods.
+
+use std::env;
+use std::fs;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::process::{Process, ProcessOptions, command_in};
+use crate::{free_port, loopback, try_wait_for, wait_for};
+
+/// Longest start of an API server. It takes 4 s on an idle machine.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Attempts to start, each with other ports.
+const ATTEMPTS: usize = 5;
+/// Port of a node's kubelet if the node's status contains none.
+const KUBELET_PORT: u16 = 10250;
+/// Name of the only node. Pod templates must contain it, because there is no scheduler.
+pub const NODE: &str = "node-0";
+
+/// User of a kubeconfig.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum User {
+    Admin,
+    /// User with the permissions that Signpost needs. The ClusterRoleBinding `reader` grants them, and tests
+    /// can delete it.
+    Reader,
+    /// User with the permissions that an instance needs to read this cluster and to write votes to it.
+    Voter,
+    /// Authenticated user without permissions.
+    Unprivileged,
+}
+
+impl User {
+    const ALL: [User; 4] = [User::Admin, User::Reader, User::Voter, User::Unprivileged];
+
+    fn name(self) -> &'static str {
+        match self {
+            User::Admin => "admin",
+            User::Reader => "reader",
+            User::Voter => "voter",
+            User::Unprivileged => "unprivileged",
+        }
+    }
+
+    fn group(self) -> &'static str {
+        match self {
+            User::Admin => "system:masters",
+            User::Reader | User::Voter | User::Unprivileged => "members",
+        }
+    }
+}
+
+/// Controllers that run next to etcd and the API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Controllers {
+    /// Absence of controllers: only the test changes objects.
+    None,
+    /// Only the controller for namespaces, and no node, as in the API of a federation.
+    Namespaces,
+    /// Controllers for Deployments, StatefulSets, ReplicationControllers, EndpointSlices, namespaces, garbage
+    /// collection and service account tokens. Pods become ready.
+    All,
+}
+
+/// Environment variables of etcd and the API server in the form `NAME=value`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Environment {
+    pub etcd: &'static [&'static str],
+    pub api: &'static [&'static str],
+}
+
+/// Running cluster. Dropping it stops the processes in the order of the fields.
+pub struct Cluster {
+    pub name: String,
+    controllers: Mutex<Vec<Process>>,
+    api: Mutex<Process>,
+    etcd: Mutex<Process>,
+    controller_types: Controllers,
+    programs: Programs,
+    pub address: SocketAddr,
+    etcd_port: u16,
+    /// Set if the API server was paused or killed since the controllers started.
+    api_interrupted: AtomicBool,
+    directory: TempDir,
+}
+
+impl Cluster {
+    pub fn start(name: &str) -> Cluster {
+        Cluster::start_with(name, Controllers::All)
+    }
+
+    pub fn start_with(name: &str, controllers: Controllers) -> Cluster {
+        Cluster::start_with_environment(name, controllers, Environment::default())
+    }
+
+    pub fn start_with_environment(name: &str, controllers: Controllers, environment: Environment) -> Cluster {
+        let programs = Programs::find().unwrap_or_else(|error| panic!("{error}"));
+        let programs = Programs { environment, ..programs };
+        let mut last = String::new();
+        for _ in 0..ATTEMPTS {
+            match Cluster::try_start(name, controllers, programs.clone()) {
+                Ok(cluster) => return cluster,
+                Err(error) => last = error,
+            }
+        }
+        panic!("cluster {name} did not start in {ATTEMPTS} attempts; last error: {last}");
+    }
+
+    /// Starts several clusters in parallel.
+    pub fn start_all(names: &[&str]) -> Vec<Cluster> {
+        thread::scope(|scope| {
+            let starts: Vec<_> = names.iter().map(|name| scope.spawn(move || Cluster::start(name))).collect();
+            starts.into_iter().map(|s| s.join().expect("the cause is in the panic above")).collect()
+        })
+    }
+
+    fn try_start(name: &str, controllers: Controllers, programs: Programs) -> Result<Cluster, String> {
+        let directory = tempfile::tempdir().expect("the temporary directory is writable");
+        let (etcd_port, api_port) = (free_port(), free_port());
+        write_credentials(directory.path(), name, api_port);
+        let etcd = start_etcd(&programs, directory.path(), etcd_port);
+        let api = start_api(&programs, directory.path(), etcd_port, api_port, controllers != Controllers::Namespaces);
+        let cluster = Cluster {
+            name: name.to_string(),
+            controllers: Mutex::default(),
+            api: Mutex::new(api),
+            etcd: Mutex::new(etcd),
+            controller_types: controllers,
+            programs,
+            address: loopback(api_port),
+            etcd_port,
+            api_interrupted: AtomicBool::new(false),
+            directory,
+        };
+        try_wait_for(START_TIMEOUT, || cluster.check_ready())??;
+        cluster.apply(PERMISSIONS);
+        if controllers == Controllers::All {
+            cluster.apply(&node_manifest());
+        }
+        if controllers != Controllers::None {
+            cluster.start_controllers();
+        }
+        Ok(cluster)
+    }
+
+    /// Returns an outer error while the cluster is starting. The inner error is final: a process has ended.
+    fn check_ready(&self) -> Result<Result<(), String>, String> {
+        if let Err(ended) = self.check_running() {
+            return Ok(Err(ended));
+        }
+        TcpStream::connect(self.address).map_err(|e| e.to_string())?;
+        self.try_kubectl(&["get", "--raw=/readyz"]).map(|_| Ok(()))
+    }
+
+    fn check_running(&self) -> Result<(), String> {
+        self.etcd().check_running()?;
+        self.api().check_running()
+    }
+
+    /// Returns the address of etcd, for gRPC and JSON.
+    pub fn etcd_address(&self) -> SocketAddr {
+        loopback(self.etcd_port)
+    }
+
+    /// Returns the process IDs of the API server and etcd.
+    pub fn process_ids(&self) -> [u32; 2] {
+        [self.api().id(), self.etcd().id()]
+    }
+
+    /// Returns the path of the kubeconfig for Signpost.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.kubeconfig_for(User::Reader)
+    }
+
+    pub fn kubeconfig_for(&self, user: User) -> PathBuf {
+        kubeconfig_path(self.directory.path(), user)
+    }
+
+    /// Returns the content of a kubeconfig that refers to no other files.
+    pub fn kubeconfig_text(&self, user: User) -> String {
+        let authority = fs::read(self.directory.path().join("certificates/apiserver.crt"))
+            .expect("the API server has written its certificate");
+        let authority = BASE64_STANDARD.encode(authority);
+        let text = serde_json::json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "c", "cluster": {
+                "server": format!("https://{}", self.address), "certificate-authority-data": authority,
+            }}],
+            "users": [{"name": "u", "user": {"token": token(user)}}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        text.to_string()
+    }
+
+    /// Returns the path of a kubeconfig for Signpost with another address, such as that of a proxy.
+    pub fn kubeconfig_through(&self, address: SocketAddr) -> PathBuf {
+        self.kubeconfig_through_as(address, User::Reader)
+    }
+
+    pub fn kubeconfig_through_as(&self, address: SocketAddr, user: User) -> PathBuf {
+        let path = self.directory.path().join(format!("{}-through-{}.kubeconfig", user.name(), address.port()));
+        write_kubeconfig(&path, self.directory.path(), &self.name, address, user);
+        path
+    }
+
+    /// Runs kubectl as administrator and returns its output.
+    pub fn kubectl(&self, arguments: &[&str]) -> String {
+        self.try_kubectl(arguments).unwrap_or_else(|e| panic!("cluster {}: {e}", self.name))
+    }
+
+    pub fn try_kubectl(&self, arguments: &[&str]) -> Result<String, String> {
+        self.kubectl_as(User::Admin, arguments)
+    }
+
+    pub fn kubectl_as(&self, user: User, arguments: &[&str]) -> Result<String, String> {
+        self.kubectl_with(user, arguments, "")
+    }
+
+    /// Applies any number of YAML documents.
+    pub fn apply(&self, manifests: &str) {
+        self.try_apply(manifests).unwrap_or_else(|e| panic!("cluster {}: {e}\n{manifests}", self.name));
+    }
+
+    pub fn try_apply(&self, manifests: &str) -> Result<(), String> {
+        self.kubectl_with(User::Admin, &["apply", "--filename=-"], manifests).map(drop)
+    }
+
+    fn kubectl_with(&self, user: User, arguments: &[&str], input: &str) -> Result<String, String> {
+        let directory = self.directory.path();
+        let mut command: Command = command_in(None, &self.programs.kubectl, arguments);
+        command.arg("--kubeconfig").arg(self.kubeconfig_for(user));
+        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=30s");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(|e| format!("cannot run kubectl: {e}"))?;
+        let mut stdin = child.stdin.take().expect("the standard input is piped");
+        // kubectl reads its whole input before it prints. If it does not read the input, its exit status
+        // shows the error.
+        let _ = stdin.write_all(input.as_bytes());
+        drop(stdin);
+        let output = child.wait_with_output().map_err(|e| e.to_string())?;
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!("kubectl {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
+        }
+    }
+
+    /// Runs a script of this repository as administrator and returns its output. This cluster is the current
+    /// context.
+    pub fn run_script(&self, script: &str, arguments: &[&str]) -> Result<String, String> {
+        let path = crate::repository().join(script);
+        // The path of kubectl has no directory if it is the program in PATH.
+        let directory = self.programs.kubectl.parent().filter(|d| !d.as_os_str().is_empty()).map(Path::to_path_buf);
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let search =
+            env::join_paths(directory.into_iter().chain(env::split_paths(&inherited))).map_err(|e| e.to_string())?;
+        let output = command_in(None, &path, arguments)
+            .env("KUBECONFIG", self.kubeconfig_for(User::Admin))
+            .env("PATH", search)
+            .output()
+            .map_err(|e| format!("cannot run {script}: {e}"))?;
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!("{script}: {}", String::from_utf8_lossy(&output.stderr).trim()))
+        }
+    }
+
+    /// Sets the load balancer addresses of a Service, like a cloud provider.
+    pub fn set_ingress(&self, namespace: &str, service: &str, addresses: &[&str]) {
+        let ingress: Vec<String> = addresses.iter().map(|a| format!(r#"{{"ip":"{a}"}}"#)).collect();
+        let patch = format!(r#"{{"status":{{"loadBalancer":{{"ingress":[{}]}}}}}}"#, ingress.join(","));
+        self.kubectl(&[
+            "-n",
+            namespace,
+            "patch",
+            "service",
+            service,
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            &patch,
+        ]);
+    }
+
+    /// Restores all permissions of the test users.
+    pub fn restore_permissions(&self) {
+        self.apply(PERMISSIONS);
+    }
+
+    pub fn scale(&self, namespace: &str, deployment: &str, replicas: u32) {
+        let replicas = format!("--replicas={replicas}");
+        self.kubectl(&["-n", namespace, "scale", "deployment", deployment, &replicas]);
+    }
+
+    /// Returns the addresses of the ready endpoints in the EndpointSlices of a Service.
+    pub fn ready_endpoints(&self, namespace: &str, service: &str) -> Result<Vec<String>, String> {
+        let label = format!("kubernetes.io/service-name={service}");
+        let printed = self.try_kubectl(&["-n", namespace, "get", "endpointslices", "-l", &label, "-o", "json"])?;
+        let list: serde_json::Value = serde_json::from_str(&printed).map_err(|e| e.to_string())?;
+        // A slice without endpoints has `endpoints: null`.
+        let items = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
+        let endpoints = items(&list["items"]).into_iter().flat_map(|slice| items(&slice["endpoints"]));
+        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] == true);
+        Ok(ready.flat_map(|e| items(&e["addresses"])).filter_map(|a| Some(a.as_str()?.to_string())).collect())
+    }
+
+    /// Sends SIGSTOP to the API server: connections stay open, but there are no responses.
+    pub fn pause(&self) {
+        self.api_interrupted.store(true, Ordering::Relaxed);
+        self.api().signal(Signal::STOP);
+    }
+
+    pub fn resume(&self) {
+        self.api().signal(Signal::CONT);
+    }
+
+    /// Kills the API server. The objects remain in etcd.
+    pub fn kill(&self) {
+        self.api_interrupted.store(true, Ordering::Relaxed);
+        self.api().kill();
+    }
+
+    /// Restarts the API server on the same address and waits until it is ready.
+    pub fn restart(&self) {
+        self.kill();
+        wait_for(&format!("the restarted API server of cluster {}", self.name), START_TIMEOUT, || {
+            // The start fails while another program uses the port, so it is repeated.
+            if self.api().exit_status().is_some() {
+                *self.api() = start_api(
+                    &self.programs,
+                    self.directory.path(),
+                    self.etcd_port,
+                    self.address.port(),
+                    self.controller_types != Controllers::Namespaces,
+                );
+            }
+            self.check_ready().and_then(|outcome| outcome)
+        });
+    }
+
+    /// Stops etcd, lets `change` replace the files in its data directory, and starts etcd and the API server again.
+    pub fn replace_data(&self, change: impl FnOnce(&Path)) {
+        self.kill();
+        let mut etcd = self.etcd();
+        etcd.signal(Signal::TERM);
+        wait_for("the end of etcd", START_TIMEOUT, || etcd.exit_status().ok_or_else(|| "still running".to_string()));
+        change(&self.directory.path().join("etcd"));
+        *etcd = start_etcd(&self.programs, self.directory.path(), self.etcd_port);
+        drop(etcd);
+        self.restart();
+        self.start_controllers();
+    }
+
+    /// Restores the processes after another test: continues or restarts the API server, and restarts the
+    /// controllers. After an interruption, the controllers would wait up to a minute before they reconnect.
+    pub fn repair(&self) {
+        if self.api().exit_status().is_some() {
+            self.restart();
+        } else {
+            self.resume();
+        }
+        if self.api_interrupted.swap(false, Ordering::Relaxed) {
+            self.start_controllers();
+        }
+    }
+
+    /// Restarts the controllers, because they can end if the API server is unavailable.
+    pub fn start_controllers(&self) {
+        let mut controllers = self.controllers.lock().unwrap_or_else(PoisonError::into_inner);
+        // The old controllers must end first, because two of the same type would conflict.
+        controllers.clear();
+        *controllers = start_controllers(&self.programs, self.directory.path(), self.controller_types);
+    }
+
+    /// Starts a kubelet API that runs the commands of `kubectl exec` on this machine. They find programs in
+    /// `directory` first. `address` is a loopback address that no other cluster uses.
+    pub fn start_exec_server(&self, address: &str, directory: &Path) -> Process {
+        let search = env::var("PATH").expect("PATH is set");
+        let search = format!("{}:{search}", directory.display());
+        let commands = serde_json::json!({
+            "apiVersion": "kwok.x-k8s.io/v1alpha1",
+            "kind": "ClusterExec",
+            "metadata": {"name": "commands"},
+            "spec": {"execs": [{"local": {"envs": [{"name": "PATH", "value": search}]}}]},
+        });
+        let file = self.directory.path().join("commands.json");
+        fs::write(&file, commands.to_string()).expect("the directory is writable");
+        let server = SocketAddr::new(address.parse().expect("a valid address"), KUBELET_PORT);
+        let mut arguments = vec![
+            format!("--kubeconfig={}", self.kubeconfig_for(User::Admin).display()),
+            // The other kwok process manages the nodes.
+            "--manage-single-node=none".to_string(),
+            format!("--server-address={server}"),
+            format!("--config={}", file.display()),
+        ];
+        // kwok does not start without stages.
+        arguments.extend(self.programs.stages().iter().map(|stage| format!("--config={}", stage.display())));
+        let process = Process::start(ProcessOptions {
+            name: "exec-server",
+            program: &self.programs.kwok,
+            arguments,
+            directory: self.directory.path(),
+            namespace: None,
+        });
+        self.apply(EXEC_WITHOUT_TERMINAL);
+        let status = format!(r#"{{"status":{{"addresses":[{{"type":"InternalIP","address":"{address}"}}]}}}}"#);
+        self.kubectl(&["patch", "node", NODE, "--subresource=status", "--type=merge", "-p", &status]);
+        wait_for("the exec server", START_TIMEOUT, || {
+            process.check_running().unwrap_or_else(|ended| panic!("{ended}"));
+            TcpStream::connect(server).map_err(|e| e.to_string())
+        });
+        process
+    }
+
+    fn etcd(&self) -> MutexGuard<'_, Process> {
+        self.etcd.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn api(&self) -> MutexGuard<'_, Process> {
+        self.api.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn start_etcd(programs: &Programs, directory: &Path, port: u16) -> Process {
+    let url = format!("http://{}", loopback(port));
+    let arguments = vec![
+        "--data-dir=etcd".to_string(),
+        format!("--listen-client-urls={url}"),
+        format!("--advertise-client-urls={url}"),
+        // Port 0 selects any free port. No peer needs the address.
+        "--listen-peer-urls=http://127.0.0.1:0".to_string(),
+        // The data need not survive a crash of the machine.
+        "--unsafe-no-fsync".to_string(),
+        "--log-level=warn".to_string(),
+    ];
+    start_go("etcd", &programs.etcd, programs.environment.etcd, arguments, directory)
+}
+
+fn start_api(programs: &Programs, directory: &Path, etcd_port: u16, port: u16, has_nodes: bool) -> Process {
+    let arguments = vec![
+        format!("--etcd-servers=http://{}", loopback(etcd_port)),
+        format!("--secure-port={port}"),
+        "--bind-address=127.0.0.1".to_string(),
+        "--cert-dir=certificates".to_string(),
+        "--service-account-issuer=https://kubernetes.default.svc".to_string(),
+        "--service-account-key-file=service-accounts.pem".to_string(),
+        "--service-account-signing-key-file=service-accounts.pem".to_string(),
+        "--token-auth-file=tokens.csv".to_string(),
+        "--authorization-mode=RBAC".to_string(),
+        "--service-cluster-ip-range=10.96.0.0/12".to_string(),
+        // In the API of a federation, each port of all Services takes a node port.
+        format!("--service-node-port-range={}", if has_nodes { "30000-32767" } else { "1024-65535" }),
+        // This plugin would refuse all Pods, because no controller creates the default service accounts.
+        "--disable-admission-plugins=ServiceAccount".to_string(),
+        "--shutdown-delay-duration=0".to_string(),
+    ];
+    start_go("kube-apiserver", &programs.api, programs.environment.api, arguments, directory)
+}
+
+fn start_go(name: &str, program: &Path, environment: &[&str], arguments: Vec<String>, directory: &Path) -> Process {
+    let mut words: Vec<String> = environment.iter().map(|&setting| setting.to_owned()).collect();
+    words.push(program.display().to_string());
+    words.extend(arguments);
+    Process::start(ProcessOptions { name, program: Path::new("env"), arguments: words, directory, namespace: None })
+}
+
+fn start_controllers(programs: &Programs, directory: &Path, controllers: Controllers) -> Vec<Process> {
+    let kubeconfig = format!("--kubeconfig={}", kubeconfig_path(directory, User::Admin).display());
+    let manager = vec![
+        kubeconfig.clone(),
+        "--leader-elect=false".to_string(),
+        // Disables the HTTPS server.
+        "--secure-port=0".to_string(),
+        format!(
+            "--controllers={}",
+            match controllers {
+                Controllers::None | Controllers::Namespaces => "namespace-controller",
+                Controllers::All => {
+                    "endpointslice-controller,deployment-controller,replicaset-controller,statefulset-controller,\
+                     replicationcontroller-controller,namespace-controller,garbage-collector-controller,\
+                     serviceaccount-token-controller"
+                }
+            }
+        ),
+        "--service-account-private-key-file=service-accounts.pem".to_string(),
+        // Value of `ca.crt` in the Secrets of service account tokens.
+        "--root-ca-file=certificates/apiserver.crt".to_string(),
+    ];
+    let mut kwok = vec![kubeconfig, "--manage-all-nodes=true".to_string()];
+    kwok.extend(programs.stages().iter().map(|stage| format!("--config={}", stage.display())));
+    let start = |name, program, arguments| {
+        Process::start(ProcessOptions { name, program, arguments, directory, namespace: None })
+    };
+    let manager = start("kube-controller-manager", &programs.manager, manager);
+    match controllers {
+        Controllers::None | Controllers::Namespaces => vec![manager],
+        Controllers::All => vec![manager, start("kwok", &programs.kwok, kwok)],
+    }
+}
+
+fn kubeconfig_path(directory: &Path, user: User) -> PathBuf {
+    directory.join(format!("{}.kubeconfig", user.name()))
+}
+
+fn token(user: User) -> String {
+    format!("{}-token", user.name())
+}
+
+fn write_credentials(directory: &Path, name: &str, port: u16) {
+    let key = directory.join("service-accounts.pem");
+    let output =
+        Command::new("openssl").args(["ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out"]).arg(key).output();
+    assert!(output.is_ok_and(|o| o.status.success()), "openssl (package openssl) failed to create a key");
+    let tokens: Vec<String> =
+        User::ALL.iter().map(|&u| format!("{},{1},{1},{2}\n", token(u), u.name(), u.group())).collect();
+    fs::write(directory.join("tokens.csv"), tokens.concat()).expect("the directory is writable");
+    for user in User::ALL {
+        write_kubeconfig(&kubeconfig_path(directory, user), directory, name, loopback(port), user);
+    }
+}
+
+fn write_kubeconfig(path: &Path, directory: &Path, name: &str, address: SocketAddr, user: User) {
+    // The API server creates this file at its first start. It also contains the certificate authority.
+    let authority = directory.join("certificates/apiserver.crt");
+    let text = format!(
+        "apiVersion: v1
+kind: Config
+clusters: [{{name: {name}, cluster: {{server: 'https://{address}', certificate-authority: '{}'}}}}]
+users: [{{name: {user}, user: {{token: {}}}}}]
+contexts: [{{name: {name}, context: {{cluster: {name}, user: {user}}}}}]
+current-context: {name}
+",
+        authority.display(),
+        token(user),
+        user = user.name(),
+    );
+    fs::write(path, text).expect("the directory is writable");
+}
+
+/// Permissions of [`User::Reader`] and [`User::Voter`].
+const PERMISSIONS: &str = "
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: reader}
+rules:
+- {apiGroups: [''], resources: [services], verbs: [get, list, watch]}
+- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}
+- {apiGroups: [''], resources: [nodes], verbs: [list]}
+- {apiGroups: [multicluster.x-k8s.io], resources: [serviceexports, serviceimports], verbs: [list, watch]}
+- {apiGroups: [signpost.dev], resources: [serviceloads, clusterloads], verbs: [list, watch]}
+- {apiGroups: [''], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: reader}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: reader}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: reader}
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: voter}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: signpost}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: signpost-votes, namespace: signpost}
+rules:
+- {apiGroups: [''], resources: [configmaps], verbs: [list, watch]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: signpost-votes, namespace: signpost}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: signpost-votes}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: reader}
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: voter}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: signpost-voter, namespace: signpost}
+rules:
+- {apiGroups: [''], resources: [configmaps], verbs: [create, patch]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: signpost-voter, namespace: signpost}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: signpost-voter}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: voter}]
+";
+
+/// Policy that removes the terminal from commands in Pods. kwok 0.8 crashes if a command has a terminal but no
+/// standard input.
+const EXEC_WITHOUT_TERMINAL: &str = "
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: exec-without-terminal}
+spec:
+  failurePolicy: Fail
+  reinvocationPolicy: Never
+  matchConstraints:
+    resourceRules: [{apiGroups: [''], apiVersions: [v1], operations: [CONNECT], resources: [pods/exec]}]
+  mutations:
+  - patchType: JSONPatch
+    jsonPatch: {expression: '[JSONPatch{op: \"add\", path: \"/tty\", value: false}]'}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: exec-without-terminal}
+spec: {policyName: exec-without-terminal}
+";
+
+fn node_manifest() -> String {
+    format!("apiVersion: v1\nkind: Node\nmetadata: {{name: {NODE}}}\n")
+}
+
+/// Returns manifests of a namespace, a Deployment, and its Service of type LoadBalancer with the ports
+/// `client` and `peer`.
+pub fn workload(namespace: &str, name: &str, replicas: u32) -> String {
+    format!(
+        "
+apiVersion: v1
+kind: Namespace
+metadata: {{name: {namespace}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {{name: {name}, namespace: {namespace}}}
+spec:
+  type: LoadBalancer
+  allocateLoadBalancerNodePorts: false
+  selector: {{app: {name}}}
+  ports: [{{name: client, port: 2379}}, {{name: peer, port: 2380}}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: {name}, namespace: {namespace}}}
+spec:
+  replicas: {replicas}
+  selector: {{matchLabels: {{app: {name}}}}}
+  template:
+    metadata: {{labels: {{app: {name}}}}}
+    spec:
+      nodeName: {NODE}
+      containers: [{{name: server, image: none}}]
+"
+    )
+}
+
+#[derive(Clone)]
+struct Programs {
+    etcd: PathBuf,
+    api: PathBuf,
+    manager: PathBuf,
+    kwok: PathBuf,
+    kubectl: PathBuf,
+    environment: Environment,
+}
+
+impl Programs {
+    /// Looks for each program in the directory `KUBEBUILDER_ASSETS`, like envtest, and then in
+    /// `target/testbed`.
+    fn find() -> Result<Programs, String> {
+        let assets = env::var_os("KUBEBUILDER_ASSETS").map(PathBuf::from);
+        let find = |program: &str| {
+            let directories = assets.iter().cloned().chain([testbed_directory()]);
+            directories.map(|directory| directory.join(program)).find(|path| path.is_file())
+        };
+        let need = |program: &str| {
+            find(program).ok_or_else(|| {
+                format!(
+                    "target/testbed does not contain {program}: run `make testbed`, or set KUBEBUILDER_ASSETS to its directory"
+                )
+            })
+        };
+        Ok(Programs {
+            etcd: need("etcd")?,
+            api: need("kube-apiserver")?,
+            manager: need("kube-controller-manager")?,
+            kwok: need("kwok")?,
+            // `make testbed` builds kubectl only if the machine has none.
+            kubectl: find("kubectl").unwrap_or_else(|| PathBuf::from("kubectl")),
+            environment: Environment::default(),
+        })
+    }
+
+    /// Returns the files that define how kwok changes nodes and Pods.
+    fn stages(&self) -> Vec<PathBuf> {
+        let directory = testbed_directory().join("kwok-stages");
+        let entries = fs::read_dir(&directory).unwrap_or_else(|e| {
+            panic!("cannot read {} ({e}): run `make testbed`", directory.display());
+        });
+        entries.map(|entry| entry.expect("the directory is readable").path()).collect()
+    }
+}
+
+/// Reports whether the benchmark `name` can start clusters. Missing programs are an error, or with `quick` a
+/// reason to skip the benchmark.
+pub fn can_start(name: &str, quick: bool) -> Result<bool, String> {
+    match Programs::find() {
+        Err(missing) if quick => {
+            println!("{name}: skipped: {missing}");
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    }
+}
+
+/// Returns the directory with the programs from `make testbed`.
+pub fn testbed_directory() -> PathBuf {
+    crate::repository().join("target/testbed")
+}

@@ -1,0 +1,106 @@
+//! Code that tests and benchmarks share: Kubernetes clusters, DNS servers, resolvers, proxies, `dig` and load.
+//!
+//! Each program has its own ports and directory, and a deadline for its start. It ends with the test, even if
+//! the test panics.
+//!
+//! This crate runs Signpost only as a process, so a change of the root package does not rebuild it. The server
+//! without sockets is in `signpost_core::test_support`.
+
+pub mod bench;
+pub mod bulk;
+pub mod cluster;
+pub mod dig;
+pub mod federate;
+pub mod helper_process;
+pub mod namespace;
+pub mod process;
+pub mod protobuf;
+pub mod proxy;
+pub mod resolvers;
+pub mod scripted_api;
+pub mod shared;
+pub mod signpost;
+pub mod tunnel;
+
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Interval between two checks of a condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Repeats `check` until it returns a value. Panics with its last error after `timeout`. `expected` completes
+/// the sentence "timeout while waiting for ...".
+pub fn wait_for<T>(expected: &str, timeout: Duration, check: impl FnMut() -> Result<T, String>) -> T {
+    try_wait_for(timeout, check)
+        .unwrap_or_else(|error| panic!("timeout after {timeout:?} while waiting for {expected}; last error: {error}"))
+}
+
+/// Repeats `check` until it returns a value. Returns its last error after `timeout`.
+pub fn try_wait_for<T>(timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let end = Instant::now() + timeout;
+    loop {
+        match check() {
+            Ok(value) => return Ok(value),
+            Err(error) if Instant::now() >= end => return Err(error),
+            Err(_) => thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+/// Repeats `check` for `duration` and panics if it returns an error.
+pub fn assert_holds(expected: &str, duration: Duration, mut check: impl FnMut() -> Result<(), String>) {
+    let start = Instant::now();
+    while start.elapsed() < duration {
+        if let Err(error) = check() {
+            panic!("expected for {duration:?}: {expected}; failed after {:?}: {error}", start.elapsed());
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns an error with both values if they differ. Intended for [`wait_for`] and [`assert_holds`].
+pub fn check_equal<T: PartialEq + std::fmt::Debug>(actual: T, expected: T) -> Result<(), String> {
+    if actual == expected { Ok(()) } else { Err(format!("got {actual:?}, expected {expected:?}")) }
+}
+
+/// Returns a port of 127.0.0.1 that is free for UDP and TCP. Each call in this process returns a different
+/// port.
+///
+/// Linux gives the ports from 32768 to sockets without a fixed port. This function returns lower ports, so that no
+/// client takes the port before the caller uses it. Another process can still take it. Callers therefore repeat a
+/// failed start with another port.
+pub fn free_port() -> u16 {
+    first_free_port(1)
+}
+
+/// Returns the first of `count` consecutive ports for which the description of [`free_port`] holds.
+pub fn first_free_port(count: u16) -> u16 {
+    const PORTS: Range<u16> = 12_000..32_000;
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    // Test programs that run at the same time start at different ports.
+    let start = std::process::id().wrapping_mul(997);
+    let is_free =
+        |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok();
+    PORTS
+        .map(|_| {
+            let call = CALLS.fetch_add(u32::from(count), Ordering::Relaxed);
+            let offset = start.wrapping_add(call) % u32::from(PORTS.end - PORTS.start);
+            PORTS.start + u16::try_from(offset).expect("less than the number of ports")
+        })
+        .find(|first| first + count <= PORTS.end && (*first..first + count).all(is_free))
+        .expect("ports are free for both UDP and TCP")
+}
+
+/// Returns the address 127.0.0.1 with this port.
+pub fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
+}
+
+/// Returns the root directory of the repository.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is in crates/testkit")
+}

@@ -1,0 +1,681 @@
+//! Tests with three real clusters: changes must show in the answers, and failures must not.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
+use std::thread;
+use std::time::Duration;
+
+use signpost_testkit::cluster::{Cluster, User, testbed_directory, workload};
+use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::proxy::PausableProxy;
+use signpost_testkit::shared::{FixtureGuard, SharedFixture};
+use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, metric};
+use signpost_testkit::{assert_holds, check_equal, try_wait_for, wait_for};
+
+/// Deadline for a change in a healthy cluster to show in the answers. Kubernetes may need most of it for pods
+/// and slices.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// Deadline for changes during an outage to show after the cluster's return.
+const RECOVERY_DEADLINE: Duration = Duration::from_secs(60);
+/// Duration of an outage. It exceeds both the 35 s after which an idle watch is restarted, and the 60 s after
+/// which a cluster is unresponsive.
+const UNRESPONSIVE_TIME: Duration = Duration::from_secs(65);
+
+/// Load balancer addresses of the clusters. They are globally routable, because special-purpose addresses
+/// (RFC 6890) need `ingressCidrs`.
+const INGRESS: [&str; 3] = ["104.197.117.10", "104.197.74.77", "104.197.38.157"];
+
+static FEDERATION: SharedFixture<Vec<Cluster>> =
+    SharedFixture::new(|| Cluster::start_all(&["cluster-1", "cluster-2", "cluster-3"]));
+
+/// Deadline for objects of a kind to show after the kind was installed.
+const NEW_KIND_DEADLINE: Duration = Duration::from_secs(90);
+
+/// Returns the clusters after repairing them. Each test uses its own namespace. Custom resource definitions have
+/// none, so those of earlier tests are deleted.
+fn federation() -> FixtureGuard<Vec<Cluster>> {
+    let clusters = FEDERATION.lock();
+    for cluster in clusters.iter() {
+        cluster.repair();
+        cluster.kubectl(&["delete", "customresourcedefinitions", "--all"]);
+    }
+    clusters
+}
+
+fn direct(cluster: &Cluster) -> MemberSource {
+    MemberSource::Kubeconfig(cluster.kubeconfig())
+}
+
+/// Creates a service with one ready pod and a load balancer address.
+fn publish(cluster: &Cluster, namespace: &str, service: &str, ingress: &str) {
+    cluster.apply(&workload(namespace, service, 1));
+    cluster.set_ingress(namespace, service, &[ingress]);
+    // The endpoint depends on the controllers of Kubernetes, which sometimes need a restart.
+    let ready = || check_equal(cluster.ready_endpoints(namespace, service)?.len(), 1);
+    if try_wait_for(DEADLINE, ready).is_err() {
+        cluster.start_controllers();
+        wait_for("a ready endpoint", 3 * DEADLINE, ready);
+    }
+}
+
+/// Waits until the answer contains exactly these addresses.
+fn wait_for_answer(dig: &Dig<'_>, name: &str, expected: &[&str], deadline: Duration) {
+    wait_for(name, deadline, || check_answer(dig, name, expected));
+}
+
+/// Checks that the answer contains exactly these addresses, in any order. The error contains the answer.
+fn check_answer(dig: &Dig<'_>, name: &str, expected: &[&str]) -> Result<(), String> {
+    let reply = dig.query(name, "A")?;
+    let mut actual = reply.addresses();
+    actual.sort_unstable();
+    if reply.status == "NOERROR" && actual == sorted_addresses(expected) {
+        Ok(())
+    } else {
+        Err(format!("expected {expected:?}, got {reply:?}"))
+    }
+}
+
+fn status(dig: &Dig<'_>, name: &str) -> Result<(String, Vec<u16>), String> {
+    dig.query(name, "A").map(|reply| (reply.status, reply.extended_errors))
+}
+
+fn code(status: &str, extended_errors: &[u16]) -> (String, Vec<u16>) {
+    (status.to_string(), extended_errors.to_vec())
+}
+
+/// Deadline for a directive to take effect at all instances. The actual times are printed.
+const DIRECTIVE_DEADLINE: Duration = Duration::from_secs(20);
+
+#[test]
+fn directives_apply_at_all_instances() {
+    let clusters = federation();
+    for (cluster, ingress) in clusters.iter().zip(INGRESS) {
+        publish(cluster, "steered", "cart", ingress);
+    }
+    let setup = || Setup {
+        sections: "directives: {namespace: signpost}\n".to_owned(),
+        ..Setup::new(clusters.iter().map(direct).collect())
+    };
+    let mut instances = [Signpost::start(&setup()), Signpost::start(&setup()), Signpost::start(&setup())];
+    let name = format!("cart.steered.{ZONE}");
+    let expect_everywhere = |instances: &[Signpost], what: &str, expected: &[&str]| {
+        let begun = std::time::Instant::now();
+        for instance in instances {
+            wait_for_answer(&Dig::at(instance.ports.external), &name, expected, DIRECTIVE_DEADLINE);
+        }
+        println!("{what}: after {:?} at all instances", begun.elapsed());
+    };
+    expect_everywhere(&instances, "without directives", &INGRESS);
+    // The operator only has the role from config/rbac/rbac.yaml.
+    let binding =
+        ["-n", "signpost", "create", "rolebinding", "operators", "--role=signpost-operator", "--user=unprivileged"];
+    for cluster in clusters.iter() {
+        cluster.apply(include_str!("../../config/rbac/rbac.yaml"));
+        cluster.kubectl(&binding);
+    }
+    let run = |instances: &[Signpost], words: &[&str]| {
+        let number =
+            words[1].strip_prefix("cluster-").and_then(|rest| rest[..1].parse::<usize>().ok()).expect("a cluster");
+        let kubeconfig = clusters[number - 1].kubeconfig_for(User::Unprivileged).display().to_string();
+        let words = [words, &["--kubeconfig", &kubeconfig]].concat();
+        instances[0].run_command(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    };
+    let output = run(&instances, &["drain", "cluster-2/steered/cart", "--until", "1h", "--reason", "a new rack"]);
+    assert!(output.contains("drain from 2") && output.contains("signpost undrain cluster-2/steered/cart"), "{output}");
+    expect_everywhere(&instances, "drained", &[INGRESS[0], INGRESS[2]]);
+    // Directives survive the restart of an instance.
+    let old = std::mem::replace(&mut instances[1], Signpost::start(&setup()));
+    old.stop();
+    expect_everywhere(&instances, "after a restart", &[INGRESS[0], INGRESS[2]]);
+    run(&instances, &["force-up", "cluster-2/steered/cart"]);
+    expect_everywhere(&instances, "forced up instead", &INGRESS);
+    run(&instances, &["force-down", "cluster-1"]);
+    expect_everywhere(&instances, "forced down", &INGRESS[1..]);
+    run(&instances, &["undrain", "cluster-1"]);
+    run(&instances, &["undrain", "cluster-2/steered/cart"]);
+    expect_everywhere(&instances, "without directives again", &INGRESS);
+    // A directive ends at its time.
+    run(&instances, &["drain", "cluster-3", "--until", "8s"]);
+    expect_everywhere(&instances, "drained for 8 s", &INGRESS[..2]);
+    expect_everywhere(&instances, "after its end", &INGRESS);
+    // With a duration, the drain shifts the answers gradually.
+    let begun = std::time::Instant::now();
+    run(&instances, &["drain", "cluster-3/steered/cart", "--over", "10s"]);
+    expect_everywhere(&instances, "shifted", &INGRESS[..2]);
+    assert!(begun.elapsed() > Duration::from_secs(9), "the shift was too fast: {:?}", begun.elapsed());
+    run(&instances, &["undrain", "cluster-3/steered/cart"]);
+    // `release` affects the circuit breakers in this cluster only. All instances show the directive. They have no
+    // probes, so the command must not check whether the directive has an effect.
+    run(&instances, &["release", "cluster-1", "--until", "1h", "--no-wait"]);
+    let released = "signpost_directives{action=\"release\",cluster=\"cluster-1\",phase=\"active\"}";
+    for instance in &instances {
+        wait_for("the directive's metric", DIRECTIVE_DEADLINE, || {
+            let metrics = http_get(instance.ports.admin, "/metrics").map_err(|error| error.to_string())?;
+            check_equal(metric(&metrics, released), Some(1.0))
+        });
+    }
+    run(&instances, &["undrain", "cluster-1", "--release"]);
+    expect_everywhere(&instances, "without directives again", &INGRESS);
+    let stranger = clusters[0].kubeconfig_for(User::Unprivileged).display().to_string();
+    let refused = instances[0]
+        .run_command(&["undrain", "cluster-1", "--kubeconfig", &stranger])
+        .expect_err("no directive is left");
+    assert!(refused.contains("no directive to delete"), "{refused}");
+    for cluster in clusters.iter() {
+        cluster.kubectl(&["-n", "signpost", "delete", "rolebinding", "operators"]);
+    }
+    // The credentials in the configuration only permit reading.
+    let refused = instances[0].run_command(&["drain", "cluster-1"]).expect_err("the role is missing");
+    assert!(refused.contains("403") && refused.contains("signpost-operator"), "{refused}");
+    // A misspelt directive is reported and has no effect.
+    let misspelt = "apiVersion: v1
+kind: ConfigMap
+metadata: {name: directive, namespace: signpost, labels: {signpost.dev/directive: ''}}
+data: {action: drian}
+";
+    clusters[0].apply(misspelt);
+    wait_for("a warning", DEADLINE, || match instances[0].log() {
+        log if log.contains(r#"data.action: \"drian\" is not drain, force-up, force-down or release"#) => Ok(()),
+        log => Err(log),
+    });
+    expect_everywhere(&instances, "despite the misspelt directive", &INGRESS);
+    clusters[0].kubectl(&["-n", "signpost", "delete", "configmap", "directive"]);
+}
+
+#[test]
+fn changes_in_a_cluster_show_in_the_answers() {
+    let clusters = federation();
+    let signpost = Signpost::start(&Setup::new(clusters.iter().map(direct).collect()));
+    let (external, internal) = (Dig::at(signpost.ports.external), Dig::at(signpost.ports.internal));
+    let name = format!("cart.changes.{ZONE}");
+    assert_eq!(status(&external, &name), Ok(code("NXDOMAIN", &[])));
+
+    clusters[0].apply(&workload("changes", "cart", 1));
+    wait_for("an empty answer while the load balancer has no address", DEADLINE, || {
+        check_equal(status(&external, &name)?, code("NOERROR", &[]))
+    });
+    clusters[0].set_ingress("changes", "cart", &[INGRESS[0]]);
+    wait_for_answer(&external, &name, &INGRESS[..1], DEADLINE);
+    publish(&clusters[1], "changes", "cart", INGRESS[1]);
+    wait_for_answer(&external, &name, &INGRESS[..2], DEADLINE);
+    publish(&clusters[2], "changes", "cart", INGRESS[2]);
+    wait_for_answer(&external, &name, &INGRESS, DEADLINE);
+
+    let own = clusters[0].kubectl(&["-n", "changes", "get", "service", "cart", "-o", "jsonpath={.spec.clusterIP}"]);
+    let ordered: Vec<IpAddr> = [&own, INGRESS[1], INGRESS[2]].map(|a| a.parse().unwrap()).to_vec();
+    wait_for("the own clusterIP first, then by distance", DEADLINE, || {
+        check_equal(internal.addresses(&name, "A")?, ordered.clone())
+    });
+
+    clusters[1].scale("changes", "cart", 0);
+    wait_for_answer(&external, &name, &[INGRESS[0], INGRESS[2]], DEADLINE);
+    clusters[0].scale("changes", "cart", 0);
+    wait_for_answer(&external, &name, &[INGRESS[2]], DEADLINE);
+    wait_for_answer(&internal, &name, &[INGRESS[2]], DEADLINE);
+    clusters[1].scale("changes", "cart", 2);
+    wait_for_answer(&external, &name, &INGRESS[1..], DEADLINE);
+    clusters[0].scale("changes", "cart", 1);
+    wait_for_answer(&external, &name, &INGRESS, DEADLINE);
+    wait_for("the original order", DEADLINE, || check_equal(internal.addresses(&name, "A")?, ordered.clone()));
+
+    clusters[2].set_ingress("changes", "cart", &["104.197.38.158"]);
+    wait_for_answer(&external, &name, &[INGRESS[0], INGRESS[1], "104.197.38.158"], DEADLINE);
+    clusters[2].kubectl(&["-n", "changes", "delete", "service", "cart"]);
+    wait_for_answer(&external, &name, &INGRESS[..2], DEADLINE);
+    for cluster in &clusters[..2] {
+        cluster.kubectl(&["-n", "changes", "delete", "service", "cart"]);
+    }
+    wait_for("the end of the deleted service", DEADLINE, || {
+        check_equal(status(&external, &name)?, code("NXDOMAIN", &[]))
+    });
+    signpost.stop();
+}
+
+#[test]
+fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
+    let clusters = federation();
+    let [dead, frozen, hidden] = [0, 1, 2].map(|i| &clusters[i]);
+    let proxy = PausableProxy::start(hidden.address);
+    let through = MemberSource::Kubeconfig(hidden.kubeconfig_through(proxy.address));
+    for (cluster, ingress) in clusters.iter().zip(INGRESS) {
+        publish(cluster, "faults", "cart", ingress);
+    }
+    let signpost = Signpost::start(&Setup::new(vec![direct(dead), direct(frozen), through]));
+    let dig = Dig::at(signpost.ports.external);
+    let named = |service: &str| format!("{service}.faults.{ZONE}");
+    let cart = named("cart");
+    wait_for_answer(&dig, &cart, &INGRESS, DEADLINE);
+
+    // Changes in the remaining clusters still show while more and more clusters fail.
+    dead.kill();
+    publish(frozen, "faults", "after-one", INGRESS[1]);
+    wait_for_answer(&dig, &named("after-one"), &[INGRESS[1]], DEADLINE);
+    frozen.pause();
+    publish(hidden, "faults", "after-two", INGRESS[2]);
+    wait_for_answer(&dig, &named("after-two"), &[INGRESS[2]], DEADLINE);
+    proxy.pause();
+    publish(hidden, "faults", "meanwhile", INGRESS[2]);
+    hidden.set_ingress("faults", "cart", &["104.197.38.158"]);
+
+    assert_holds("the last known answer", UNRESPONSIVE_TIME, || check_answer(&dig, &cart, &INGRESS));
+    assert_eq!(status(&dig, &named("meanwhile")), Ok(code("NXDOMAIN", &[])), "the paused proxy forwards no changes");
+    // Warnings name the cluster, and there is one for each kind and outage, not one for each attempt.
+    let log = signpost.log();
+    let warnings = || log.lines().filter(|line| line.contains("cluster-1") && line.contains("WARN"));
+    let (unresponsive, others): (Vec<&str>, Vec<&str>) =
+        warnings().partition(|line| line.contains("API server unresponsive"));
+    assert_eq!(unresponsive.len(), 1, "{log}");
+    let others = others.len();
+    assert!(
+        (1..=2).contains(&others) && !log.contains("client error"),
+        "{others} other warnings about cluster-1:\n{log}"
+    );
+
+    let wait_for_unresponsive = |expected: [f64; 3]| {
+        wait_for("the expected unresponsive clusters", RECOVERY_DEADLINE, || {
+            let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|error| error.to_string())?;
+            let value =
+                |n: usize| metric(&metrics, &format!("signpost_cluster_unresponsive{{cluster=\"cluster-{}\"}}", n + 1));
+            check_equal([0, 1, 2].map(value), expected.map(Some))
+        });
+    };
+    wait_for_unresponsive([1.0; 3]);
+    proxy.resume();
+    wait_for_answer(&dig, &named("meanwhile"), &[INGRESS[2]], RECOVERY_DEADLINE);
+    wait_for_answer(&dig, &cart, &[INGRESS[0], INGRESS[1], "104.197.38.158"], RECOVERY_DEADLINE);
+    // Responsive clusters come first, and the others remain in the answer.
+    wait_for_unresponsive([1.0, 1.0, 0.0]);
+    for _ in 0..10 {
+        let first = dig.query(&cart, "A").map(|reply| reply.addresses().first().copied());
+        assert_eq!(first, Ok(Some(sorted_addresses(&["104.197.38.158"])[0])));
+    }
+    let explained = signpost.run_command(&["explain", &cart]).expect("an explanation");
+    assert!(explained.contains("ago; unresponsive"), "{explained}");
+    assert!(explained.contains("cluster unresponsive, last in its band"), "{explained}");
+    let shown = signpost.run_command(&["status"]).expect("a status");
+    let line = shown.lines().find(|line| line.starts_with("cluster-2 ")).expect("a line");
+    assert!(line.contains("synced, unresponsive"), "{shown}");
+    frozen.resume();
+    wait_for_unresponsive([1.0, 0.0, 0.0]);
+    frozen.set_ingress("faults", "cart", &["104.197.74.78"]);
+    wait_for_answer(&dig, &cart, &[INGRESS[0], "104.197.74.78", "104.197.38.158"], RECOVERY_DEADLINE);
+    dead.restart();
+    dead.set_ingress("faults", "cart", &["104.197.117.11"]);
+    wait_for_answer(&dig, &cart, &["104.197.117.11", "104.197.74.78", "104.197.38.158"], RECOVERY_DEADLINE);
+    signpost.stop();
+}
+
+#[test]
+fn after_a_start_without_one_cluster_only_names_that_it_may_have_fail() {
+    let clusters = federation();
+    for (cluster, ingress) in clusters.iter().zip(INGRESS) {
+        publish(cluster, "partial", "everywhere", ingress);
+    }
+    publish(&clusters[0], "elsewhere", "safe", INGRESS[0]);
+    publish(&clusters[2], "partial", "only-missing", INGRESS[2]);
+    clusters[2].kill();
+
+    let mut setup = Setup::new(clusters.iter().map(direct).collect());
+    setup.sync_wait = Duration::from_secs(3);
+    setup.clusters[2].namespaces = vec!["partial".to_string()];
+    let signpost = Signpost::start(&setup);
+    let dig = Dig::at(signpost.ports.external);
+    let query = |name: &str| status(&dig, &format!("{name}{ZONE}")).expect("a ready instance answers");
+
+    wait_for_answer(&dig, &format!("everywhere.partial.{ZONE}"), &INGRESS[..2], DEADLINE);
+    wait_for_answer(&dig, &format!("safe.elsewhere.{ZONE}"), &INGRESS[..1], DEADLINE);
+    for possible in ["only-missing.partial.", "no-service.partial.", "_client._tcp.no-service.partial."] {
+        assert_eq!(query(possible), code("SERVFAIL", &[14]), "{possible}");
+    }
+    for (impossible, expected) in [
+        ("no-service.elsewhere.", "NXDOMAIN"),
+        ("no-service.no-namespace.", "NXDOMAIN"),
+        ("partial.", "NOERROR"),
+        ("ns1.", "NOERROR"),
+        ("", "NOERROR"),
+    ] {
+        assert_eq!(query(impossible), code(expected, &[]), "{impossible:?}");
+    }
+
+    clusters[2].restart();
+    wait_for_answer(&dig, &format!("only-missing.partial.{ZONE}"), &INGRESS[2..], RECOVERY_DEADLINE);
+    wait_for_answer(&dig, &format!("everywhere.partial.{ZONE}"), &INGRESS, RECOVERY_DEADLINE);
+    assert_eq!(query("no-service.partial."), code("NXDOMAIN", &[]));
+    signpost.stop();
+}
+
+#[test]
+fn the_documented_roles_are_sufficient_and_minimal() {
+    let clusters = federation();
+    let cluster = &clusters[0];
+    cluster.apply(include_str!("../../config/rbac/rbac.yaml"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let kubeconfig = directory.path().join("signpost.kubeconfig");
+    let file = kubeconfig.to_str().expect("a UTF-8 path");
+    cluster.run_script("config/make-kubeconfig.sh", &[cluster.name.as_str(), file]).expect("a kubeconfig");
+    let mode = fs::metadata(&kubeconfig).expect("the script wrote it").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600, "only the owner may read a token");
+
+    publish(cluster, "rights", "cart", INGRESS[0]);
+    let signpost = Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(kubeconfig)]));
+    let dig = Dig::at(signpost.ports.external);
+    let name = format!("cart.rights.{ZONE}");
+    wait_for_answer(&dig, &name, &INGRESS[..1], DEADLINE);
+    // These changes arrive by watches. The next list would be an hour later.
+    cluster.set_ingress("rights", "cart", &[INGRESS[1]]);
+    wait_for_answer(&dig, &name, &INGRESS[1..2], DEADLINE);
+    publish(cluster, "rights", "basket", INGRESS[2]);
+    cluster.scale("rights", "basket", 0);
+    wait_for_answer(&dig, &format!("basket.rights.{ZONE}"), &INGRESS[2..], DEADLINE);
+    // Installed kinds for loads, of which no object exists, cause no warning.
+    cluster.apply(include_str!("../../config/crds/serviceloads.yaml"));
+    cluster.apply(include_str!("../../config/crds/clusterloads.yaml"));
+    let log = signpost.log();
+    assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
+    signpost.stop();
+
+    // The API server refuses requests for a new kind for a moment, which would cause a warning below.
+    for kind in ["serviceloads", "clusterloads"] {
+        let watch = format!("/apis/signpost.dev/v1alpha1/{kind}?watch=true&timeoutSeconds=1&resourceVersion=0");
+        wait_for("a new kind's storage", DEADLINE, || cluster.try_kubectl(&["get", "--raw", &watch]));
+    }
+
+    // A voting instance uses another account. Of the two, only this one may write, and only in its namespace.
+    let voter = directory.path().join("voter.kubeconfig");
+    let file = voter.to_str().expect("a UTF-8 path");
+    let arguments = [cluster.name.as_str(), file, "signpost-voter"];
+    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
+    let mut setup = Setup::new(vec![MemberSource::Kubeconfig(voter)]);
+    setup.sections =
+        "health: {quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}\n".to_owned();
+    let signpost = Signpost::start(&setup);
+    wait_for("its own vote report, read back", DEADLINE, || {
+        let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|e| e.to_string())?;
+        if metrics.contains("\nsignpost_health_own_report_counted 1\n") { Ok(()) } else { Err(metrics) }
+    });
+    let log = signpost.log();
+    assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
+    signpost.stop();
+
+    let may_as = |account: &str, verb: &str, what: &str, namespace: &str| {
+        let account = format!("--as=system:serviceaccount:signpost:{account}");
+        // With the answer "no", the exit code is 1.
+        let output = cluster.try_kubectl(&["auth", "can-i", verb, what, "-n", namespace, &account]);
+        output.is_ok_and(|output| output.trim() == "yes")
+    };
+    let may = |verb: &str, what: &str, namespace: &str| may_as("signpost", verb, what, namespace);
+    for what in ["configmaps", "leases.coordination.k8s.io"] {
+        assert!(may("list", what, "signpost") && may_as("signpost-voter", "create", what, "signpost"));
+        assert!(!may("create", what, "signpost") && !may("patch", what, "signpost") && !may("list", what, "rights"));
+        assert!(
+            !may_as("signpost-voter", "create", what, "rights")
+                && !may_as("signpost-voter", "delete", what, "signpost")
+        );
+    }
+    assert!(may("list", "services", "rights") && may("watch", "endpointslices.discovery.k8s.io", "rights"));
+    assert!(may("list", "serviceloads.signpost.dev", "rights") && may("watch", "clusterloads.signpost.dev", "rights"));
+    for (verb, what) in [("list", "secrets"), ("list", "pods"), ("get", "services"), ("list", "namespaces")] {
+        assert!(!may(verb, what, "rights"), "{verb} {what}");
+    }
+}
+
+#[test]
+fn loads_are_read_from_objects() {
+    let clusters = federation();
+    let cluster = &clusters[0];
+    let kinds = ["config/crds/serviceloads.yaml", "config/crds/clusterloads.yaml"];
+    let crds =
+        [include_str!("../../config/crds/serviceloads.yaml"), include_str!("../../config/crds/clusterloads.yaml")];
+    for crd in kinds {
+        // Another test may have left them behind.
+        let _ = cluster.try_kubectl(&["delete", "--ignore-not-found", "-f", crd]);
+    }
+    publish(cluster, "load", "cart", INGRESS[0]);
+    publish(&clusters[1], "load", "cart", INGRESS[1]);
+    let setup = Setup::new(vec![direct(cluster), direct(&clusters[1])]);
+    let signpost = Signpost::start(&setup);
+    let metric = |line: &str| {
+        let page = http_get(signpost.ports.admin, "/metrics").map_err(|error| error.to_string())?;
+        if page.lines().any(|found| found == line) { Ok(()) } else { Err(format!("{line} is not in {page}")) }
+    };
+    let missing =
+        |n: u8| metric(&format!("signpost_cluster_kind_missing{{cluster=\"cluster-1\",kind=\"serviceload\"}} {n}"));
+    wait_for("the kind is missing", DEADLINE, || missing(1));
+    for crd in crds {
+        cluster.apply(crd);
+    }
+    let load = |part: &str| {
+        format!(
+            "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\nmetadata: {{name: cart, namespace: load}}\n\
+             spec: {{load: {part}, validForSeconds: 600}}\n"
+        )
+    };
+    wait_for("the installed kind", DEADLINE, || cluster.try_kubectl(&["get", "serviceloads", "-A"]).map(drop));
+    cluster.apply(&load("0.95"));
+    wait_for("the discovery of the kind", NEW_KIND_DEADLINE, || missing(0));
+    wait_for("a shedding backend", DEADLINE, || metric("signpost_backends_shedding 1"));
+    let shown = cluster.kubectl(&["get", "svcload", "-n", "load"]);
+    let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!(lines[0], ["NAME", "LOAD", "VALID", "MEASURED", "AGE"], "{shown}");
+    assert_eq!(lines[1][..3], ["cart", "0.95", "600"], "{shown}");
+
+    // This object arrives by a watch.
+    let all = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\nspec: {load: 0.9}\n";
+    cluster.apply(all);
+    wait_for("the other backend of the cluster", NEW_KIND_DEADLINE, || metric("signpost_backends_shedding 2"));
+    for (bad, field) in [(load("7"), "spec.load"), (load("0.5").replace("600", "1"), "validForSeconds")] {
+        let refused = cluster.try_apply(&bad).expect_err("the schema forbids it");
+        assert!(refused.contains(field), "{refused}");
+    }
+    let refused = cluster.try_apply(&all.replace("cluster}", "other}")).expect_err("another name is invalid");
+    assert!(refused.contains("the only ClusterLoad is named cluster"), "{refused}");
+    test_publish_load_script(cluster);
+    // An idle API server sometimes ends a watch without a bookmark. This warning does not matter here.
+    let log = signpost.log();
+    let warning = log.lines().find(|line| line.contains("WARN") && !line.contains("silent"));
+    assert_eq!(warning, None, "{log}");
+    signpost.stop();
+    // The published loads must not influence later tests.
+    for crd in kinds {
+        cluster.kubectl(&["delete", "-f", crd]);
+    }
+}
+
+/// Tests `config/publish-load.sh` with a HorizontalPodAutoscaler and with Prometheus.
+fn test_publish_load_script(cluster: &Cluster) {
+    cluster.apply(
+        "apiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: cart, namespace: load}\nspec:\n\
+         \x20 scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: cart}\n\
+         \x20 maxReplicas: 10\n\
+         \x20 metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]\n",
+    );
+    let publish = |rest: &[&str]| {
+        let arguments = [&[cluster.name.as_str(), "load", "cart"], rest].concat();
+        cluster.run_script("config/publish-load.sh", &arguments)
+    };
+    let load = || cluster.kubectl(&["get", "serviceload", "cart", "-n", "load", "-o", "jsonpath={.spec.load}"]);
+    let refused = publish(&["hpa"]).expect_err("nothing has been measured yet");
+    assert!(refused.contains("hpa load/cart has no utilization yet; nothing is published"), "{refused}");
+    let set_utilization = |utilization: u32| {
+        let current = format!("{{\"averageUtilization\":{utilization},\"averageValue\":\"1\"}}");
+        let status = format!(
+            "{{\"status\":{{\"currentReplicas\":6,\"desiredReplicas\":6,\"conditions\":[],\"currentMetrics\":\
+             [{{\"type\":\"Resource\",\"resource\":{{\"name\":\"cpu\",\"current\":{current}}}}}]}}}}"
+        );
+        let patch = ["patch", "hpa", "cart", "-n", "load", "--subresource=status", "--type=merge", "-p", &status];
+        cluster.kubectl(&patch);
+    };
+    // At 40 % of the target 80 %, 6 of at most 10 pods are 0.3 of the capacity.
+    for (utilization, expected) in [(40, "0.3"), (200, "1")] {
+        set_utilization(utilization);
+        publish(&["hpa"]).expect("a measurement exists");
+        assert_eq!(load(), expected);
+    }
+    for (body, expected) in [
+        (
+            r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{"a":"b"},"value":[1435.7,"0.425"]}]}}"#,
+            Some("0.425"),
+        ),
+        (
+            r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1435,"1.7"]}]}}"#,
+            Some("1"),
+        ),
+        (r#"{"status":"success","data":{"resultType":"vector","result":[]}}"#, None),
+        (r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1435,"NaN"]}]}}"#, None),
+    ] {
+        let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let url = format!("http://{}", server.local_addr().expect("the socket is bound"));
+        let prometheus = thread::spawn(move || {
+            let (mut stream, _) = server.accept().expect("the script connects");
+            let mut head = [0; 4096];
+            let length = stream.read(&mut head).expect("a request");
+            let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(answer.as_bytes()).expect("the script reads it");
+            String::from_utf8_lossy(&head[..length]).into_owned()
+        });
+        let output = publish(&["prometheus", &url, "max(rate(x[1m])) / 100"]);
+        let request = prometheus.join().expect("the server answers");
+        assert!(request.starts_with("GET /api/v1/query?query=max%28rate%28x%5b1m%5d%29%29"), "{request}");
+        match expected {
+            Some(expected) => {
+                output.expect(body);
+                assert_eq!(load(), expected, "{body}");
+            }
+            None => assert!(output.expect_err(body).contains("no single number"), "{body}"),
+        }
+    }
+    let measured = cluster.kubectl(&["get", "serviceload", "cart", "-n", "load", "-o", "jsonpath={.spec.measuredAt}"]);
+    assert!(measured.ends_with('Z'), "{measured}");
+}
+
+/// Tests an assumption of `source/kube/idle_watch.rs`: after a small list, a watch of an idle kind receives a
+/// bookmark with the API server's current resourceVersion.
+#[test]
+fn a_list_triggers_bookmarks_for_idle_watches() {
+    let clusters = federation();
+    let cluster = &clusters[0];
+    let version = || {
+        let path = "/api/v1/namespaces/kube-system/podtemplates?fieldSelector=metadata.name%3Dno-such-object";
+        let list: serde_json::Value = serde_json::from_str(&cluster.kubectl(&["get", "--raw", path])).unwrap();
+        list["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap()
+    };
+    let from = version();
+    cluster.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: something-else}\n");
+    assert!(version() > from);
+    let path =
+        format!("/api/v1/podtemplates?watch=true&allowWatchBookmarks=true&timeoutSeconds=5&resourceVersion={from}");
+    // On a loaded machine, a watch may end before the bookmark.
+    wait_for("a bookmark", RECOVERY_DEADLINE, || match cluster.try_kubectl(&["get", "--raw", &path])? {
+        output if output.contains("BOOKMARK") => Ok(()),
+        output => Err(format!("only {output:?}")),
+    });
+}
+
+/// The CRDs of sigs.k8s.io/mcs-api are installed while Signpost is running.
+#[test]
+fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crds() {
+    let clusters = federation();
+    let crds = ["serviceexports", "serviceimports"].map(|plural| {
+        let path = testbed_directory().join(format!("mcs-crds/multicluster.x-k8s.io_{plural}.yaml"));
+        fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}: run `make testbed`", path.display()))
+    });
+    for (cluster, ingress) in clusters[..2].iter().zip(INGRESS) {
+        publish(cluster, "mcs", "cart", ingress);
+    }
+    let setup = Setup { mcs: true, ..Setup::new(clusters[..2].iter().map(direct).collect()) };
+    let signpost = Signpost::start(&setup);
+    let (external, internal) = (Dig::at(signpost.ports.external), Dig::at(signpost.ports.internal));
+    // The main zone does not depend on the MCS API.
+    wait_for_answer(&external, &format!("cart.mcs.{ZONE}"), &INGRESS[..2], DEADLINE);
+    let name = "cart.mcs.svc.clusterset.local";
+    assert_eq!(status(&internal, name), Ok(code("NXDOMAIN", &[])));
+    let page = || http_get(signpost.ports.admin, "/metrics").expect("the admin address answers");
+    let missing = |n: u8| {
+        let line = |kind| format!("signpost_cluster_kind_missing{{cluster=\"cluster-1\",kind=\"{kind}\"}} {n}");
+        let page = page();
+        let found = ["serviceexport", "serviceimport"].map(line).iter().all(|line| page.contains(line.as_str()));
+        if found { Ok(()) } else { Err(page) }
+    };
+    wait_for("the metric for missing kinds", DEADLINE, || missing(1));
+    let warnings = |kind: &str| signpost.log().lines().filter(|l| l.contains("WARN") && l.contains(kind)).count();
+    let warned = || check_equal([warnings("serviceexports"), warnings("serviceimports")], [2, 2]);
+    wait_for("a warning for each cluster and kind", DEADLINE, warned);
+
+    for cluster in &clusters[..2] {
+        crds.iter().for_each(|crd| cluster.apply(crd));
+    }
+    // Each cluster has both versions of the API. One export per version is created.
+    for (cluster, version) in clusters.iter().zip(["v1alpha1", "v1beta1"]) {
+        let export = format!(
+            "apiVersion: multicluster.x-k8s.io/{version}\nkind: ServiceExport\nmetadata: {{name: cart, namespace: mcs}}\n"
+        );
+        wait_for("the installed kind", DEADLINE, || cluster.try_apply(&export));
+    }
+    let own = clusters[0].kubectl(&["-n", "mcs", "get", "service", "cart", "-o", "jsonpath={.spec.clusterIP}"]);
+    let ordered: Vec<IpAddr> = [&own, INGRESS[1]].map(|a| a.parse().unwrap()).to_vec();
+    wait_for("both exports", NEW_KIND_DEADLINE, || check_equal(internal.addresses(name, "A")?, ordered.clone()));
+    // The answers only need the exports, so the imports may be discovered later.
+    wait_for("the discovery of both kinds", NEW_KIND_DEADLINE, || missing(0));
+    assert_eq!(status(&external, name), Ok(code("REFUSED", &[18])));
+    let data = |name: &str, kind: &str| internal.query(name, kind).map(|reply| reply.data());
+    assert_eq!(data("dns-version.clusterset.local", "TXT"), Ok(vec!["\"1.0.0\"".to_owned()]));
+    assert_eq!(data(&format!("_client._tcp.{name}"), "SRV"), Ok(vec![format!("0 65500 2379 {name}.")]));
+    assert_eq!(status(&internal, &format!("cluster-1.{name}")), Ok(code("NXDOMAIN", &[])));
+
+    let import = "apiVersion: multicluster.x-k8s.io/v1beta1\nkind: ServiceImport\n\
+                  metadata: {name: cart, namespace: mcs}\n\
+                  spec: {type: ClusterSetIP, ips: [10.200.0.7], ports: [{name: client, port: 2379, protocol: TCP}]}\n";
+    clusters[0].apply(import);
+    wait_for_answer(&internal, name, &["10.200.0.7"], DEADLINE);
+    clusters[0].kubectl(&["-n", "mcs", "delete", "serviceimport", "cart"]);
+    wait_for_answer(&internal, name, &[&own, INGRESS[1]], DEADLINE);
+    for cluster in &clusters[..2] {
+        cluster.kubectl(&["-n", "mcs", "delete", "serviceexport", "cart"]);
+    }
+    wait_for("the end of the exports", DEADLINE, || check_equal(status(&internal, name)?, code("NXDOMAIN", &[])));
+    wait_for_answer(&external, &format!("cart.mcs.{ZONE}"), &INGRESS[..2], DEADLINE);
+    for (cluster, kind) in clusters[..2].iter().flat_map(|c| ["serviceexports", "serviceimports"].map(|kind| (c, kind)))
+    {
+        // Other tests, and later runs of this one, must start without these kinds.
+        cluster.kubectl(&["delete", "crd", &format!("{kind}.multicluster.x-k8s.io")]);
+    }
+    signpost.stop();
+}
+
+#[test]
+fn the_location_of_a_cluster_comes_from_its_nodes() {
+    let clusters = federation();
+    for (cluster, ingress) in clusters.iter().zip(INGRESS) {
+        publish(cluster, "nodes", "cart", ingress);
+    }
+    let label = |cluster: &Cluster, region: &str, zone: &str| {
+        let labels = [format!("topology.kubernetes.io/region={region}"), format!("topology.kubernetes.io/zone={zone}")];
+        cluster.kubectl(&["label", "--overwrite", "nodes", "--all", &labels[0], &labels[1]]);
+    };
+    for (cluster, region) in clusters.iter().zip(["us-east-1", "ap-northeast-1", "us-east-1"]) {
+        label(cluster, region, "a");
+    }
+    let mut setup = Setup::new(clusters.iter().map(direct).collect());
+    for member in &mut setup.clusters {
+        member.region = String::new();
+    }
+    let signpost = Signpost::start(&setup);
+    let internal = Dig::at(signpost.ports.internal);
+    let name = format!("cart.nodes.{ZONE}");
+    let own = clusters[0].kubectl(&["-n", "nodes", "get", "service", "cart", "-o", "jsonpath={.spec.clusterIP}"]);
+    let ordered: Vec<IpAddr> = [&own, INGRESS[2], INGRESS[1]].map(|a| a.parse().unwrap()).to_vec();
+    // Repeated often enough to exclude a random order.
+    wait_for("the same region first", DEADLINE, || {
+        (0..20).try_for_each(|_| check_equal(internal.addresses(&name, "A")?, ordered.clone()))
+    });
+    let log = signpost.log();
+    assert!(log.contains("location read from nodes") && log.contains("ap-northeast-1"), "{log}");
+    let page = http_get(signpost.ports.admin, "/metrics").expect("the admin address answers");
+    assert!(
+        page.contains("signpost_config_reloads_total{result=\"applied\"} 0"),
+        "a new location is no reload: {page}"
+    );
+    signpost.stop();
+}

@@ -1,0 +1,20 @@
+//! Tests of the program with real API servers.
+
+mod federation;
+mod kube_source;
+mod mcs_conformance;
+mod registration;
+mod test_bed;
+mod voting;
+
+#[test]
+#[ignore = "helper process of the other tests"]
+fn backend() {
+    signpost_testkit::helper_process::run_backend();
+}
+
+#[test]
+#[ignore = "helper process of the other tests"]
+fn relay() {
+    signpost_testkit::tunnel::run_relay();
+}

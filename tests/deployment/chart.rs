@@ -1,0 +1,541 @@
+//! Tests of the Helm chart: a real API server accepts it, it matches the Kustomize bases, and invalid values
+//! are rejected with a reason. A linter checks the chart and the bases.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use signpost_testkit::cluster::{Cluster, User, testbed_directory};
+use signpost_testkit::repository;
+use signpost_testkit::{check_equal, wait_for};
+
+/// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
+const DEADLINE: Duration = Duration::from_secs(90);
+const MODES: [&str; 2] = ["stub", "public"];
+/// Labels that only the chart adds.
+const CHART_LABELS: [&str; 4] =
+    ["helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance", "app.kubernetes.io/version"];
+
+fn project_path(path: &str) -> PathBuf {
+    repository().join(path)
+}
+
+/// Runs a program of the test bed. Returns its output, or the error messages.
+fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+    let own = testbed_directory().join(program);
+    // `make testbed` does not build kubectl if the machine already has one.
+    let program = if own.is_file() { own } else { PathBuf::from(program) };
+    let mut child = Command::new(&program)
+        .args(arguments)
+        .current_dir(project_path(""))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap_or_else(|error| panic!("{}: {error}; run `make testbed`", program.display()));
+    let mut stdin = child.stdin.take().expect("stdin is piped");
+    // A program that does not read all of its input fails and explains why.
+    let _ = stdin.write_all(input.as_bytes());
+    drop(stdin);
+    let output = child.wait_with_output().expect("the program is running");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stdout) + &text(&output.stderr)) }
+}
+
+/// Renders the chart with the example's values and further arguments.
+fn try_chart(mode: &str, more: &[&str]) -> Result<String, String> {
+    let mode = format!("mode={mode}");
+    let fixed =
+        ["template", "a-release", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set", &mode];
+    run("helm", &[&fixed, more].concat(), "")
+}
+
+fn chart(mode: &str) -> String {
+    let more = ["--namespace", "signpost", "--set", "namespace.create=true"];
+    try_chart(mode, &more).unwrap_or_else(|output| panic!("helm template, {mode}: {output}"))
+}
+
+fn bases(mode: &str) -> String {
+    run("kubectl", &["kustomize", &format!("config/deploy/{mode}")], "")
+        .unwrap_or_else(|output| panic!("kubectl kustomize, {mode}: {output}"))
+}
+
+fn documents(text: &str) -> Vec<Value> {
+    let all: Vec<Value> = serde_saphyr::from_multiple(text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    all.into_iter().filter(|document| !document.is_null()).collect()
+}
+
+/// Returns a value of a Secret.
+fn decoded(secret: &Value, key: &str) -> String {
+    let encoded = secret["data"][key].as_str().unwrap_or_else(|| panic!("the Secret has no {key}"));
+    // Kustomize breaks long lines.
+    let encoded: String = encoded.split_whitespace().collect();
+    String::from_utf8(BASE64_STANDARD.decode(encoded).expect("Base64")).expect("UTF-8")
+}
+
+/// Returns the objects by kind and name, without intended differences. These are the chart's labels, and the
+/// mechanism by which a changed configuration replaces the Pods: Kustomize adds a hash to the Secret's
+/// name, Helm adds an annotation to the Pods.
+fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
+    let mut objects = documents(text);
+    let hashed = |name: &str| match name.rsplit_once('-') {
+        Some((front, hash)) if name.starts_with("signpost-config-") && hash.len() == 10 => front.to_owned(),
+        _ => name.to_owned(),
+    };
+    for object in &mut objects {
+        let metadata = object["metadata"].as_object_mut().expect("every object has metadata");
+        if let Some(labels) = metadata.get_mut("labels").and_then(Value::as_object_mut) {
+            labels.retain(|name, _| !CHART_LABELS.contains(&name.as_str()));
+            if labels.is_empty() {
+                metadata.remove("labels");
+            }
+        }
+        let name = hashed(object["metadata"]["name"].as_str().expect("every object has a name"));
+        object["metadata"]["name"] = name.into();
+        if object["kind"] == "Secret" {
+            let (config, zone) =
+                (decoded(object, "signpost.yaml"), decoded(object, "my-federation.my-domain.com.zone"));
+            object["data"] = json!({"config": serde_saphyr::from_str::<Value>(&config).expect("YAML"), "zone": zone});
+        }
+        if object["kind"] == "Deployment" {
+            let template = &mut object["spec"]["template"];
+            template["metadata"]["annotations"].as_object_mut().expect("annotations").remove("checksum/config");
+            let config = template.pointer_mut("/spec/volumes/0/secret/secretName").expect("the first volume");
+            *config = hashed(config.as_str().expect("a name")).into();
+        }
+    }
+    let named = objects.into_iter().map(|object| {
+        let word = |value: &Value| value.as_str().expect("a word").to_owned();
+        ((word(&object["kind"]), word(&object["metadata"]["name"])), object)
+    });
+    named.collect()
+}
+
+/// The comparison includes the roles, so that the results of `tests/deployment/manifests.rs` apply to the chart, too.
+#[test]
+fn the_chart_matches_the_kustomize_bases() {
+    for mode in MODES {
+        let (chart, bases) = (comparable(&chart(mode)), comparable(&bases(mode)));
+        let names = |objects: &BTreeMap<(String, String), Value>| objects.keys().cloned().collect::<Vec<_>>();
+        assert_eq!(names(&chart), names(&bases), "{mode}");
+        assert!(chart.len() > 12, "{mode}: {:?}", names(&chart));
+        for (name, object) in &chart {
+            assert_eq!(object, &bases[name], "{mode}: {name:?}; left: the chart, right: config/deploy");
+        }
+    }
+    let deployment = |mode| comparable(&chart(mode)).into_iter().find(|((kind, _), _)| kind == "Deployment");
+    assert_ne!(deployment("stub"), deployment("public"), "the comparison must detect differences");
+}
+
+/// Returns the sources that an object's network policy admits to a port.
+fn admitted(object: &Value, port: &str) -> Vec<Value> {
+    let rules = object["spec"]["ingress"].as_array().cloned().unwrap_or_default();
+    let has_port =
+        |rule: &&Value| rule["ports"].as_array().is_some_and(|ports| ports.iter().any(|p| p["port"] == port));
+    rules.iter().filter(has_port).map(|rule| rule["from"].clone()).collect()
+}
+
+#[test]
+fn only_the_monitoring_namespace_may_reach_the_admin_port() {
+    let from = |names: &[&str]| -> Value {
+        let selector = |name| json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}});
+        names.iter().map(selector).collect()
+    };
+    let policy = |text: &str, name: &str| {
+        let is_wanted = |object: &Value| object["kind"] == "NetworkPolicy" && object["metadata"]["name"] == name;
+        documents(text).into_iter().find(is_wanted).unwrap_or_else(|| panic!("no policy {name}"))
+    };
+    for text in [bases("stub"), chart("stub")] {
+        assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [from(&["monitoring"])]);
+        assert_eq!(admitted(&policy(&text, "signpost"), "dns-udp"), [Value::Null], "queries come from everywhere");
+    }
+    let configured = |namespace: &str| {
+        let value = format!("networkPolicy.monitoringNamespace={namespace}");
+        let text = try_chart("stub", &["--set", &value]).unwrap_or_else(|output| panic!("{output}"));
+        admitted(&policy(&text, "signpost"), "admin")
+    };
+    assert_eq!(configured("prometheus"), [from(&["prometheus"])]);
+    assert_eq!(configured(""), [] as [Value; 0]);
+    for text in [federation_base(), federation_chart()] {
+        assert_eq!(admitted(&policy(&text, "signpost-federate"), "admin"), [from(&["monitoring", "signpost"])]);
+        assert_eq!(admitted(&policy(&text, "etcd"), "metrics"), [from(&["monitoring"])]);
+    }
+}
+
+/// The accounts for votes and directives may write ConfigMaps, whose names RBAC cannot limit.
+#[test]
+fn no_shipped_account_may_change_the_configuration() {
+    for (mode, text) in MODES.into_iter().flat_map(|mode| [(mode, bases(mode)), (mode, chart(mode))]) {
+        let objects = documents(&text);
+        assert!(objects.iter().all(|object| object["kind"] != "ConfigMap"), "{mode}: {text}");
+        let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
+        let volumes = deployment["spec"]["template"]["spec"]["volumes"].as_array().expect("volumes");
+        assert!(volumes.iter().all(|volume| volume["configMap"].is_null()), "{mode}: {volumes:?}");
+        let mut rules = 0;
+        for rule in objects.iter().filter_map(|object| object["rules"].as_array()).flatten() {
+            let resources = rule["resources"].as_array().expect("resources");
+            assert!(!resources.iter().any(|name| name == "secrets" || name == "*"), "{mode}: {rule}");
+            rules += 1;
+        }
+        assert!(rules > 5, "{mode}: {rules} rules");
+    }
+}
+
+/// Permanent tokens are created on request only, and other clusters' instances cannot read registrations.
+#[test]
+fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate() {
+    let is_token = |object: &Value| object["type"] == "kubernetes.io/service-account-token";
+    for path in ["config/rbac", "config/rbac/registration", "config/rbac/federation"] {
+        let text = run("kubectl", &["kustomize", path], "").unwrap_or_else(|output| panic!("{output}"));
+        assert!(!documents(&text).iter().any(is_token), "{path}");
+    }
+    assert!(!documents(&chart("stub")).iter().any(is_token));
+    let requested = try_chart("stub", &["--set", "rbac.tokens=true"]).expect("valid values");
+    assert_eq!(documents(&requested).iter().filter(|object| is_token(object)).count(), 2);
+
+    let text = run("kubectl", &["kustomize", "config/rbac/registration"], "").expect("valid manifests");
+    let objects = documents(&text);
+    let binding = objects.iter().find(|object| object["kind"] == "RoleBinding").expect("a RoleBinding");
+    let subjects = binding["subjects"].as_array().expect("subjects").iter().map(|subject| &subject["name"]);
+    assert_eq!(subjects.collect::<Vec<_>>(), ["signpost-registration", "signpost-voter"]);
+}
+
+fn federation_chart() -> String {
+    let zone = "config.zone=my-federation.my-domain.com";
+    let words =
+        ["template", "a-release", "config/helm/federation", "--namespace", "signpost-federation", "--set", zone];
+    run("helm", &words, "").unwrap_or_else(|output| panic!("helm template: {output}"))
+}
+
+fn federation_base() -> String {
+    run("kubectl", &["kustomize", "config/federation/api"], "").unwrap_or_else(|output| panic!("{output}"))
+}
+
+/// Returns the objects of the federation by kind and name, without the same intended differences as in
+/// [`comparable`].
+fn comparable_federation(text: &str) -> BTreeMap<(String, String), Value> {
+    let objects = documents(text);
+    let mut json = Value::from(objects.clone()).to_string();
+    for object in objects.iter().filter(|object| object["kind"] == "ConfigMap") {
+        let name = object["metadata"]["name"].as_str().expect("every object has a name");
+        if let Some((front, _)) = name.rsplit_once('-').filter(|(_, hash)| hash.len() == 10 && *hash != "kubeconfig") {
+            json = json.replace(name, front);
+        }
+    }
+    let objects: Vec<Value> = serde_json::from_str(&json).expect("JSON");
+    let named = objects.into_iter().map(|mut object| {
+        let metadata = object["metadata"].as_object_mut().expect("every object has metadata");
+        if let Some(labels) = metadata.get_mut("labels").and_then(Value::as_object_mut) {
+            labels.retain(|name, _| !CHART_LABELS.contains(&name.as_str()));
+            if labels.is_empty() {
+                metadata.remove("labels");
+            }
+        }
+        if let Some(annotations) = object.pointer_mut("/spec/template/metadata/annotations") {
+            annotations.as_object_mut().expect("annotations").remove("checksum/config");
+        }
+        // The files differ in comments and in the order of keys.
+        let data = object.pointer_mut("/data").and_then(Value::as_object_mut);
+        for file in data.into_iter().flat_map(|data| data.values_mut()) {
+            *file = serde_saphyr::from_str(file.as_str().expect("text")).expect("YAML");
+        }
+        let word = |value: &Value| value.as_str().expect("a word").to_owned();
+        ((word(&object["kind"]), word(&object["metadata"]["name"])), object)
+    });
+    named.collect()
+}
+
+#[test]
+fn the_federation_chart_matches_the_kustomize_base() {
+    let (chart, mut base) = (comparable_federation(&federation_chart()), comparable_federation(&federation_base()));
+    // A release cannot create its own namespace.
+    base.remove(&("Namespace".to_owned(), "signpost-federation".to_owned())).expect("the base has a namespace");
+    assert_eq!(chart.keys().collect::<Vec<_>>(), base.keys().collect::<Vec<_>>());
+    for (name, object) in &chart {
+        assert_eq!(object, &base[name], "{name:?}; left: the chart, right: config/federation/api");
+    }
+    let words = ["lint", "--strict", "config/helm/federation", "--set", "config.zone=a"];
+    let output = run("helm", &words, "").expect("the chart has no findings");
+    assert!(!output.contains("[WARNING]"), "{output}");
+    let output = run("helm", &["template", "a-release", "config/helm/federation"], "").expect_err("a zone is required");
+    assert!(output.contains("'/config/zone': minLength: got 0, want 1"), "{output}");
+}
+
+#[test]
+fn helm_lint_accepts_the_chart_and_versions_match() {
+    for mode in MODES {
+        let words = ["lint", "--strict", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set"];
+        let output =
+            run("helm", &[&words[..], &[&format!("mode={mode}")]].concat(), "").expect("the chart has no findings");
+        assert!(output.contains("0 chart(s) failed") && !output.contains("[WARNING]"), "{output}");
+    }
+    let chart: Value = serde_saphyr::from_str(
+        &fs::read_to_string(project_path("config/helm/signpost/Chart.yaml")).expect("the file exists"),
+    )
+    .expect("YAML");
+    assert_eq!(chart["appVersion"], env!("CARGO_PKG_VERSION"));
+    for mode in MODES {
+        let file = fs::read_to_string(project_path(&format!("config/deploy/{mode}/kustomization.yaml")))
+            .expect("the file exists");
+        assert!(file.contains(&format!("newTag: {}\n", env!("CARGO_PKG_VERSION"))), "{mode}: {file}");
+    }
+}
+
+#[test]
+fn invalid_values_are_rejected_with_a_reason() {
+    for (set, reason) in [
+        ("mode=both", "'/mode': value must be one of 'stub', 'public'"),
+        ("replica=3", "additional properties 'replica' not allowed"),
+        ("replicas=0", "'/replicas': minimum: got 0, want 1"),
+        ("replicas=two", "'/replicas': got string, want integer"),
+        ("image.tag=a tag", "'/image/tag': 'a tag' does not match pattern"),
+        ("image.tag=latest", "image.tag: latest can change at any time; set a version"),
+        ("service.clusterIP=ten", "'/service/clusterIP': 'ten' does not match pattern"),
+        ("stateSize=much", "'/stateSize': 'much' does not match pattern"),
+        ("podDisruptionBudget.maxUnavailable=0", "'/podDisruptionBudget/maxUnavailable'"),
+        ("config.zone=a", "'/config': additional properties 'zone' not allowed"),
+        ("config.zones=null", "'/config'"),
+        ("config.clusters[0].name=Cluster", "'/config/clusters/0/name': 'Cluster' does not match pattern"),
+        ("config.zones[0].file=other.zone", "config.zones[0].file: \"other.zone\" is not a key of `files`"),
+        ("config.clusters[0].inCluster=false", "mode stub needs one cluster with `inCluster: true`"),
+        ("files.signpost\\.yaml=a", "files: signpost.yaml is generated from `config`; set the value there"),
+    ] {
+        let output = try_chart("stub", &["--set", set]).expect_err(set);
+        assert!(output.contains(reason), "{set}: {output}");
+    }
+    let output = run("helm", &["template", "a-release", "config/helm/signpost"], "").expect_err("a zone is required");
+    assert!(output.contains("'/config/zones': minItems: got 0, want 1"), "{output}");
+}
+
+/// A complete schema lets Helm reject a misspelt section before a Pod is created.
+#[test]
+fn the_schemas_contain_all_sections_of_the_configurations() {
+    for (chart, reference) in [("signpost", "config/reference.yaml"), ("federation", "config/federate-reference.yaml")]
+    {
+        let schema = project_path(&format!("config/helm/{chart}/values.schema.json"));
+        let schema = fs::read_to_string(schema).expect("the file exists");
+        let schema: Value = serde_json::from_str(&schema).expect("JSON");
+        let known = schema.pointer("/properties/config/properties").and_then(Value::as_object).expect("sections");
+        let reference = fs::read_to_string(project_path(reference)).expect("the file exists");
+        let reference: Value = serde_saphyr::from_str(&reference).expect("YAML");
+        let keys = |map: &serde_json::Map<String, Value>| map.keys().cloned().collect::<BTreeSet<_>>();
+        assert_eq!(keys(known), keys(reference.as_object().expect("sections")), "{chart}");
+    }
+}
+
+#[test]
+fn values_end_up_in_the_deployed_objects() {
+    let config = |mode: &str, more: &[&str]| -> Value {
+        let text = try_chart(mode, more).unwrap_or_else(|output| panic!("{more:?}: {output}"));
+        let all = documents(&text);
+        let secret = all.iter().find(|object| object["kind"] == "Secret").expect("a Secret");
+        serde_saphyr::from_str(&decoded(secret, "signpost.yaml")).expect("YAML")
+    };
+    // Votes are written to the release's namespace, for which the roles grant permissions.
+    assert_eq!(config("stub", &["--namespace", "dns"])["health"]["namespace"], "dns");
+    assert_eq!(config("stub", &["--namespace", "signpost"])["health"], json!({"quorum": "majority"}));
+    // Explicit values override the defaults.
+    let given = config(
+        "stub",
+        &["--set", "config.health=null,config.limits.lameDuck=9s,config.limits.objectsPerCluster=2000000"],
+    );
+    assert!(given["health"].is_null(), "{given}");
+    assert_eq!(given["limits"], json!({"lameDuck": "9s", "objectsPerCluster": 2_000_000}));
+    let given = config("stub", &["--set", "config.zones[0].internalMode=all,config.listeners[0].view=external"]);
+    assert_eq!(given["zones"][0]["internalMode"], "all");
+    assert_eq!(given["listeners"], json!([{"view": "external"}]));
+    // A changed file or configuration replaces the Pods. An annotation of the Service does not.
+    let template = |more: &[&str]| -> Value {
+        let all = documents(&try_chart("stub", more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
+        all.into_iter().find(|object| object["kind"] == "Deployment").expect("a Deployment")["spec"]["template"].take()
+    };
+    let plain = template(&[]);
+    assert_ne!(template(&["--set", "files.places=10.0.0.0/8 here"]), plain);
+    assert_ne!(template(&["--set", "config.limits.lameDuck=9s"]), plain);
+    assert_eq!(template(&["--set", "service.annotations.a=b"]), plain);
+    // A second release in the same cluster can share the first one's roles.
+    let kinds = |more: &[&str]| -> BTreeSet<String> {
+        let all = documents(&try_chart("public", more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
+        all.iter().filter_map(|object| object["kind"].as_str().map(str::to_owned)).collect()
+    };
+    let without = ["Deployment", "NetworkPolicy", "PodDisruptionBudget", "Secret", "Service"].map(str::to_owned);
+    assert_eq!(kinds(&["--set", "rbac.create=false"]), BTreeSet::from(without));
+}
+
+#[test]
+fn a_real_api_server_accepts_the_chart_and_creates_pods() {
+    let cluster = Cluster::start("charted");
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let both: Vec<String> = MODES
+        .map(|mode| {
+            let file = folder.path().join(mode);
+            fs::write(&file, chart(mode)).expect("the directory is writable");
+            file.display().to_string()
+        })
+        .to_vec();
+    for file in &both {
+        // The API server validates each field and rejects unknown ones.
+        cluster.kubectl(&["apply", "--server-side", "--validate=strict", "--force-conflicts", "--filename", file]);
+    }
+    let pods = |mode: &str| {
+        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={mode}");
+        let words = ["-n", "signpost", "get", "pods", "--selector", &selector, "-o", "name"];
+        cluster.kubectl(&words).lines().count()
+    };
+    let label = "jsonpath={.metadata.labels.pod-security\\.kubernetes\\.io/enforce}";
+    assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "-o", label]), "restricted");
+    for mode in MODES {
+        wait_for("the Pods", DEADLINE, || check_equal(pods(mode), 2));
+    }
+    let policy = "jsonpath={.spec.externalTrafficPolicy}";
+    assert_eq!(cluster.kubectl(&["-n", "signpost", "get", "service", "signpost-public", "-o", policy]), "Local");
+}
+
+/// Runs the README's commands: installation, an upgrade that replaces the Pods, and complete removal.
+#[test]
+fn helm_installs_upgrades_and_removes_the_chart() {
+    let cluster = Cluster::start("released");
+    // The test bed creates a namespace with this name and roles, which Helm would refuse to take over.
+    cluster.kubectl(&["delete", "namespace", "signpost"]);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let search = std::env::join_paths(
+        [testbed_directory()].into_iter().chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
+    );
+    let shell = |script: &str| {
+        let output = Command::new("sh")
+            .args(["-euc", script])
+            .current_dir(project_path(""))
+            .env("KUBECONFIG", cluster.kubeconfig_for(User::Admin))
+            .env("PATH", search.as_ref().expect("folders"))
+            .env("HOME", folder.path())
+            .output()
+            .expect("sh can be run");
+        let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{script}: {text}");
+    };
+    let page = fs::read_to_string(project_path("docs/deployment.md")).expect("the file exists");
+    let install = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let install: Vec<&str> = install.filter(|block| block.contains("helm install")).collect();
+    assert_eq!(install.len(), 1, "docs/deployment.md has one block with `helm install`");
+    shell(install[0]);
+    let example = "config/helm/signpost --namespace signpost --values config/helm/example.yaml";
+    shell(&format!("helm install outside {example} --set mode=public,rbac.create=false"));
+    let generation = || {
+        let words = ["-n", "signpost", "get", "deployment", "signpost", "-o", "jsonpath={.metadata.generation}"];
+        cluster.kubectl(&words)
+    };
+    let first = generation();
+    shell(&format!("helm upgrade signpost {example}"));
+    assert_eq!(generation(), first, "an upgrade without changes must not replace the Pods");
+    shell(&format!("helm upgrade signpost {example} --set config.limits.lameDuck=6s"));
+    assert_ne!(generation(), first, "a changed configuration must replace the Pods");
+    shell("helm uninstall --namespace signpost outside signpost");
+    let kinds = "deployments,services,roles,rolebindings,serviceaccounts,configmaps,secrets,poddisruptionbudgets,networkpolicies";
+    let left = cluster.kubectl(&["-n", "signpost", "get", kinds, "-o", "name"]);
+    // Kubernetes creates this ConfigMap in every namespace.
+    let left: Vec<&str> = left.lines().filter(|line| !line.ends_with("/kube-root-ca.crt")).collect();
+    assert!(left.is_empty(), "{left:?}");
+}
+
+/// Accepted findings of the linter by kind, check and text. The comments state the reasons.
+const EXCEPTIONS: [(&str, &str, &str); 3] = [
+    // A CPU limit would throttle bursts of queries and increase latency. A CPU request is set.
+    ("Deployment", "container-resources", "CPU limit is not set"),
+    // A version tag always means the same image, and a name server must start even if the registry is down.
+    ("Deployment", "container-image-pull-policy", "ImagePullPolicy is not set to Always"),
+    // Signpost connects to API servers and load balancers, whose addresses are not known in advance.
+    ("Deployment", "pod-networkpolicy", "The pod does not have a matching egress NetworkPolicy"),
+];
+
+/// Returns the findings of kube-score by kind, check and text.
+fn findings(manifests: &str) -> BTreeSet<(String, String, String)> {
+    let words = [
+        "score",
+        "--output-format=json",
+        "--kubernetes-version=v1.33",
+        "--enable-optional-test=container-seccomp-profile",
+    ];
+    let printed = match run("kube-score", &[&words[..], &["-"]].concat(), manifests) {
+        // With findings, kube-score fails but prints the same report.
+        Ok(printed) | Err(printed) => printed,
+    };
+    let report: Value = serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{error}: {printed}"));
+    let mut found = BTreeSet::new();
+    let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let objects = report.as_array().expect("a list of objects");
+    assert!(!objects.is_empty(), "kube-score checked no objects");
+    for object in objects {
+        for check in object["checks"].as_array().expect("a list of checks") {
+            // Grade 10 is the best. Skipped checks do not apply to the object.
+            if check["skipped"] == true || check["grade"] == 10 {
+                continue;
+            }
+            let comments = check["comments"].as_array().cloned().unwrap_or_default();
+            for comment in comments {
+                found.insert((
+                    word(&object["type_meta"]["kind"]),
+                    word(&check["check"]["id"]),
+                    word(&comment["summary"]),
+                ));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn the_linter_finds_only_the_accepted_exceptions() {
+    let exceptions: BTreeSet<_> =
+        EXCEPTIONS.iter().map(|&(kind, check, text)| (kind.to_owned(), check.to_owned(), text.to_owned())).collect();
+    for mode in MODES {
+        // Equality also detects exceptions that are not needed.
+        assert_eq!(findings(&bases(mode)), exceptions, "config/deploy/{mode}");
+        assert_eq!(findings(&chart(mode)), exceptions, "config/helm/signpost, {mode}");
+    }
+    // The same exceptions apply to all Deployments and to the StatefulSet of etcd.
+    let mut federation = exceptions.clone();
+    federation.extend(exceptions.into_iter().map(|(_, check, text)| ("StatefulSet".to_owned(), check, text)));
+    assert_eq!(findings(&federation_base()), federation, "config/federation/api");
+    assert_eq!(findings(&federation_chart()), federation, "config/helm/federation");
+}
+
+/// Proves that the linter notices weaker settings.
+#[test]
+fn the_linter_detects_weakened_settings() {
+    let whole = documents(&chart("public"));
+    let plain = findings(&chart("public"));
+    let pod = "/spec/template/spec";
+    let container = &*format!("{pod}/containers/0");
+    let (of_pod, of_container) = (&*format!("{pod}/securityContext"), &*format!("{container}/securityContext"));
+    // Null removes the setting.
+    for (kind, parent, key, weakened) in [
+        ("Deployment", of_container, "readOnlyRootFilesystem", Value::Null),
+        ("Deployment", of_container, "privileged", json!(true)),
+        ("Deployment", of_pod, "seccompProfile", Value::Null),
+        ("Deployment", of_pod, "runAsUser", Value::Null),
+        ("Deployment", of_pod, "runAsGroup", json!(0)),
+        ("Deployment", container, "resources", Value::Null),
+        ("Deployment", container, "readinessProbe", Value::Null),
+        ("Deployment", container, "image", json!("signpost:latest")),
+        ("Deployment", pod, "affinity", Value::Null),
+        ("Deployment", "/spec", "replicas", json!(1)),
+        ("PodDisruptionBudget", "/spec", "maxUnavailable", Value::Null),
+        ("PodDisruptionBudget", "/spec", "selector", Value::Null),
+        ("Service", "/spec", "type", json!("NodePort")),
+    ] {
+        let mut objects = whole.clone();
+        let object = objects.iter_mut().find(|object| object["kind"] == kind).expect("the chart has this kind");
+        let parent_object = object.pointer_mut(parent).and_then(Value::as_object_mut).expect(parent);
+        let before = parent_object.insert(key.to_owned(), weakened.clone());
+        assert_ne!(before.unwrap_or_default(), weakened, "{kind} has {parent}/{key}");
+        // JSON documents are valid YAML.
+        let text: Vec<String> = objects.iter().map(Value::to_string).collect();
+        let found = findings(&text.join("\n---\n"));
+        assert!(!found.is_subset(&plain), "{kind}, {parent}/{key} {weakened}: {found:?}");
+    }
+}

@@ -1,0 +1,236 @@
+//! Tests of the container image: its contents and metadata, and the program running in the image's root file
+//! system. No registry is contacted.
+//!
+//! A release build would take ten minutes. The program is therefore linked from `tests/static_program.rs`,
+//! which includes `src/main.rs` and uses the crates that the tests need anyway. SIGNPOST_STATIC=FILE selects
+//! another program, such as target/image/signpost of `make static`.
+
+use std::env;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use signpost_testkit::cluster::{Cluster, User};
+use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::process::{Process, ProcessOptions};
+use signpost_testkit::repository;
+use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
+use signpost_testkit::signpost::{ZONE, http_get};
+use signpost_testkit::{check_equal, free_port, loopback, wait_for};
+use tempfile::TempDir;
+
+const DEADLINE: Duration = Duration::from_secs(60);
+/// User ID in the image, as in config/deploy.
+const USER: u32 = 65532;
+/// Loopback address that no other test uses, for a name server on port 53.
+const RESOLVER: &str = "127.53.7.11";
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?} cannot be run: {error}"));
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    assert!(output.status.success(), "{command:?}: {}{}", text(&output.stdout), text(&output.stderr));
+    text(&output.stdout)
+}
+
+/// Returns the path of a statically linked program.
+fn program() -> PathBuf {
+    if let Some(given) = env::var_os("SIGNPOST_STATIC") {
+        return fs::canonicalize(&given)
+            .unwrap_or_else(|error| panic!("SIGNPOST_STATIC, {}: {error}", given.display()));
+    }
+    let target = Path::new(env!("CARGO_BIN_EXE_signpost")).ancestors().nth(2).expect("target/debug/signpost");
+    let mut command = Command::new(env!("CARGO"));
+    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["rustc", "--locked", "--quiet", "--test", "static_program"]);
+    command.args(["--message-format=json", "--target-dir"]).arg(target);
+    if !cfg!(debug_assertions) {
+        command.arg("--release");
+    }
+    command.args(["--", "-C", "target-feature=+crt-static", "-C", "strip=symbols"]);
+    // Cargo sets variables for tests. They would make it rebuild all crates that read them.
+    for (name, _) in env::vars_os() {
+        let is_set_by_cargo = |name: &str| {
+            ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_NAME", "CARGO_PRIMARY_PACKAGE"]
+                .iter()
+                .any(|start| name.starts_with(start))
+        };
+        if name.to_str().is_some_and(is_set_by_cargo) {
+            command.env_remove(&name);
+        }
+    }
+    let output = run(&mut command);
+    let artifacts = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let built = artifacts.filter(|message| message["target"]["name"] == "static_program");
+    let program = built.filter_map(|message| message["executable"].as_str().map(PathBuf::from)).next_back();
+    program.unwrap_or_else(|| panic!("cargo reports no program: {output}"))
+}
+
+/// Image in a storage of its own.
+struct Image {
+    config: Value,
+    /// Path of the mounted root file system.
+    root: PathBuf,
+    _storage: TempDir,
+}
+
+impl Image {
+    fn build(program: &Path) -> Image {
+        // The build context contains the same files as that of `make image`.
+        let storage = tempfile::tempdir().expect("a temporary directory");
+        let context = storage.path().join("context");
+        fs::create_dir_all(context.join("target/image")).expect("the directory is writable");
+        for file in ["Dockerfile", ".dockerignore"] {
+            fs::copy(repository().join(file), context.join(file)).expect("the file exists");
+        }
+        fs::copy(program, context.join("target/image/signpost")).expect("the file can be copied");
+        let buildah = |words: &[&str]| {
+            let mut command = Command::new("buildah");
+            command.arg("--root").arg(storage.path().join("images")).arg("--runroot").arg(storage.path().join("run"));
+            run(command.args(["--storage-driver", "vfs"]).args(words))
+        };
+        let name = "localhost/signpost:test";
+        buildah(&["build", "--target", "ready", "--tag", name, context.to_str().expect("UTF-8")]);
+        let config: Value =
+            serde_json::from_str(&buildah(&["inspect", "--type", "image", name])).expect("buildah writes JSON");
+        let container = buildah(&["from", name]);
+        let root = PathBuf::from(buildah(&["mount", container.trim()]).trim());
+        Image { config: config["OCIv1"]["config"].clone(), root, _storage: storage }
+    }
+}
+
+/// Returns all files below a directory.
+fn files(root: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let mut folders = vec![root.to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).expect("the directory is readable") {
+            let path = entry.expect("the directory is readable").path();
+            if path.is_dir() { folders.push(path) } else { found.push(path) }
+        }
+    }
+    found
+}
+
+#[test]
+fn the_program_runs_in_an_image_without_other_files() {
+    let is_root = fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0);
+    assert!(is_root, "this test mounts file systems and listens on port 53; run it as root, as .ci/run does");
+    let image = Image::build(&program());
+
+    // config/deploy relies on this metadata.
+    assert_eq!(image.config["User"], format!("{USER}:{USER}"));
+    assert_eq!(image.config["Entrypoint"], json!(["/signpost"]));
+    assert_eq!(image.config["ExposedPorts"], json!({"8053/tcp": {}, "8053/udp": {}, "8055/tcp": {}}));
+    let labels = &image.config["Labels"];
+    assert_eq!(labels["org.opencontainers.image.version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(labels["org.opencontainers.image.licenses"], env!("CARGO_PKG_LICENSE"));
+    assert_eq!(labels["org.opencontainers.image.description"], env!("CARGO_PKG_DESCRIPTION"));
+    assert_eq!(files(&image.root), [image.root.join("signpost")], "the image contains other files");
+    let mode = fs::metadata(image.root.join("signpost")).expect("the file exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o755);
+
+    // The kubeconfig has the name of the API server, and the load balancer only has a host name. A name
+    // server in /etc/resolv.conf knows both. The C library resolves the first one, and Signpost's own
+    // resolver the second one.
+    let cluster = Cluster::start("imaged");
+    cluster.apply(
+        "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: default}\nspec: {type: LoadBalancer, ports: [{port: 80}]}\n",
+    );
+    let ingress = r#"{"status":{"loadBalancer":{"ingress":[{"hostname":"lb.my-cloud.com"}]}}}"#;
+    cluster.kubectl(&["patch", "service", "cart", "--subresource=status", "--type=merge", "-p", ingress]);
+    let names = ". 60 SOA ns. host. 1 3600 600 86400 60\n. 60 NS ns.\nns. 60 A 127.0.0.1\n\
+                 kubernetes.default.svc. 60 A 127.0.0.1\nlb.my-cloud.com. 60 A 104.16.1.1\n";
+    let _resolver = DnsServer::start_at(&DnsServerConfig::Nsd { zone: ".", text: names }, RESOLVER);
+
+    // A Pod adds mounts to the image, and the kubelet adds resolv.conf.
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let root = directory.path().join("root");
+    let state = root.join("var/lib/signpost");
+    for folder in ["etc/signpost", "var/lib/signpost", "dev"] {
+        fs::create_dir_all(root.join(folder)).expect("the directory is writable");
+    }
+    fs::copy(image.root.join("signpost"), root.join("signpost")).expect("the file can be copied");
+    // The OCI runtime specification requires these devices in every container.
+    for device in ["null", "random", "urandom"] {
+        fs::write(root.join("dev").join(device), "").expect("the directory is writable");
+    }
+    fs::write(root.join("etc/resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("the directory is writable");
+    let kubeconfig = fs::read_to_string(cluster.kubeconfig_for(User::Reader)).expect("the file exists");
+    let authority = kubeconfig.split("certificate-authority: '").nth(1).and_then(|rest| rest.split('\'').next());
+    fs::copy(authority.expect("a file"), root.join("etc/signpost/authority.crt")).expect("the file can be copied");
+    let kubeconfig = kubeconfig
+        .replace(&cluster.address.to_string(), &format!("kubernetes.default.svc:{}", cluster.address.port()))
+        .replace(authority.expect("a file"), "/etc/signpost/authority.crt");
+    assert!(kubeconfig.contains("https://kubernetes.default.svc:"), "{kubeconfig}");
+    let zone = format!("$ORIGIN {ZONE}.\n@ 60 SOA ns1 host 1 3600 600 86400 60\n@ 60 NS ns1\nns1 60 A 127.0.0.1\n");
+    let (port, admin) = (free_port(), free_port());
+    let config = format!(
+        "zones: [{{name: {ZONE}, file: federation.zone}}]\n\
+         clusters: [{{name: imaged, region: here, kubeconfig: {{file: /etc/signpost/kubeconfig}}}}]\n\
+         listeners: [{{addresses: ['127.0.0.1:{port}'], view: external}}]\nadmin: {{address: '127.0.0.1:{admin}'}}\n\
+         state: {{directory: /var/lib/signpost/state}}\n"
+    );
+    for (name, text) in [("kubeconfig", &kubeconfig), ("federation.zone", &zone), ("signpost.yaml", &config)] {
+        let file = root.join("etc/signpost").join(name);
+        fs::write(&file, text).expect("the directory is writable");
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("the file is writable");
+    }
+    for folder in
+        [root.as_path(), &root.join("etc"), &root.join("etc/signpost"), &root.join("var"), &root.join("var/lib")]
+    {
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).expect("the file is writable");
+    }
+    chown(&state, Some(USER), Some(USER)).expect("we are root");
+    // Everything is read-only except for one mount, and the program cannot gain privileges.
+    let script = "mount --make-rprivate / && mount --bind \"$1\" \"$1\" && \
+                  for d in null random urandom; do mount --bind /dev/$d \"$1/dev/$d\"; done && \
+                  mount --bind \"$1/var/lib/signpost\" \"$1/var/lib/signpost\" && \
+                  mount -o remount,bind,ro \"$1\" && exec setpriv --no-new-privs chroot --userspec=\"$2:$2\" --groups= \"$1\" \
+                  /signpost serve --config /etc/signpost/signpost.yaml";
+    let (folder, user) = (root.display().to_string(), USER.to_string());
+    let words = ["--mount", "setpriv", "--pdeathsig", "KILL", "sh", "-c", script, "sh", &folder, &user];
+    let process = Process::start(ProcessOptions {
+        name: "image",
+        program: Path::new("unshare"),
+        arguments: words.map(String::from).to_vec(),
+        directory: directory.path(),
+        namespace: None,
+    });
+
+    let dig = Dig::at(loopback(port));
+    wait_for("an answer that depends on both names", DEADLINE, || {
+        process.check_running().unwrap_or_else(|ended| panic!("{ended}"));
+        check_equal(dig.address_set(&format!("cart.default.{ZONE}"), "A")?, sorted_addresses(&["104.16.1.1"]))
+            .map_err(|error| format!("{error}; {}", process.log()))
+    });
+    let tcp = dig.clone().with("+tcp").address_set(&format!("cart.default.{ZONE}"), "A").expect("an answer");
+    assert_eq!(tcp, sorted_addresses(&["104.16.1.1"]));
+    let ready = http_get(loopback(admin), "/readyz").expect("the admin address answers");
+    assert!(ready.starts_with("HTTP/1.1 200 "), "{ready}");
+
+    // User, privileges, libraries and mounts of the process.
+    let status = fs::read_to_string(format!("/proc/{}/status", process.id())).expect("the process is running");
+    let field = |name: &str| {
+        let line = status.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("{name}: {status}"));
+        line.split_whitespace().skip(1).collect::<Vec<_>>().join(" ")
+    };
+    let four = [USER.to_string(), USER.to_string(), USER.to_string(), USER.to_string()].join(" ");
+    assert_eq!((field("Name:"), field("Uid:"), field("Gid:")), ("signpost".to_owned(), four.clone(), four));
+    assert_eq!((field("CapEff:"), field("NoNewPrivs:")), ("0000000000000000".to_owned(), "1".to_owned()));
+    let maps = fs::read_to_string(format!("/proc/{}/maps", process.id())).expect("the process is running");
+    assert!(maps.contains("/signpost\n") && !maps.contains(".so"), "the program uses a shared library: {maps}");
+    let mounts = fs::read_to_string(format!("/proc/{}/mounts", process.id())).expect("the process is running");
+    let options = |at: &str| {
+        mounts.lines().find(|line| line.split(' ').nth(1) == Some(at)).and_then(|line| line.split(' ').nth(3))
+    };
+    assert!(options("/").is_some_and(|options| options.starts_with("ro")), "{mounts}");
+    wait_for("a snapshot in the writable directory", DEADLINE, || match files(&state).as_slice() {
+        [] => Err(process.log()),
+        some => check_equal(some.iter().any(|file| file.ends_with("state/imaged.snapshot")), true),
+    });
+
+    let ended = process.terminate(Duration::from_secs(20));
+    assert!(ended.success(), "{ended}: {}", process.log());
+}

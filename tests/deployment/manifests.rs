@@ -1,0 +1,308 @@
+//! Tests of the shipped manifests: a real API server accepts them, and permissions and hardening are minimal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use signpost_testkit::cluster::Cluster;
+use signpost_testkit::dig::Dig;
+use signpost_testkit::repository;
+use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get};
+use signpost_testkit::{check_equal, wait_for};
+
+/// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
+const DEADLINE: Duration = Duration::from_secs(90);
+const VARIANTS: [&str; 2] = ["stub", "public"];
+
+fn root() -> &'static Path {
+    repository()
+}
+
+fn variant_path(variant: &str) -> String {
+    root().join("config/deploy").join(variant).display().to_string()
+}
+
+/// Returns all objects of a variant.
+fn rendered(cluster: &Cluster, variant: &str) -> Vec<Value> {
+    let text = cluster.kubectl(&["create", "--dry-run=client", "-o", "json", "-k", &variant_path(variant)]);
+    let documents = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+    documents.map(|document| document.expect("JSON")).collect()
+}
+
+fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
+    let mut found = objects.iter().filter(|object| object["kind"] == kind);
+    let first = found.next().unwrap_or_else(|| panic!("no {kind}"));
+    assert!(found.next().is_none(), "more than one {kind}");
+    first
+}
+
+#[test]
+fn a_real_api_server_accepts_the_manifests_and_creates_pods() {
+    let cluster = Cluster::start("deployed");
+    for variant in VARIANTS {
+        cluster.kubectl(&["apply", "-k", &variant_path(variant)]);
+    }
+    let pods = |variant: &str| {
+        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={variant}");
+        let words = ["-n", "signpost", "get", "pods", "--selector", &selector, "-o", "json"];
+        let list: Value = serde_json::from_str(&cluster.kubectl(&words)).expect("JSON");
+        list["items"].as_array().expect("a list").clone()
+    };
+    // The namespace enforces the profile `restricted`, so that the API server rejects less hardened Pods.
+    let label = "jsonpath={.metadata.labels.pod-security\\.kubernetes\\.io/enforce}";
+    assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "-o", label]), "restricted");
+    for variant in VARIANTS {
+        wait_for("the variant's Pods", DEADLINE, || check_equal(pods(variant).len(), 2));
+    }
+    let unhardened = "apiVersion: v1\nkind: Pod\nmetadata: {name: unhardened, namespace: signpost}\nspec: {containers: [{name: a, image: a}]}\n";
+    let refused = cluster.try_apply(unhardened).expect_err("the Pod violates the profile");
+    assert!(refused.contains("violates PodSecurity \"restricted:latest\""), "{refused}");
+    // Applying the manifests again changes nothing, and the objects of the variants select different Pods.
+    for variant in VARIANTS {
+        cluster.kubectl(&["apply", "-k", &variant_path(variant)]);
+        // `kubectl diff` fails if anything differs.
+        assert_eq!(cluster.kubectl(&["diff", "-k", &variant_path(variant)]), "");
+        let objects = rendered(&cluster, variant);
+        let budget = of_kind(&objects, "PodDisruptionBudget");
+        let selector = &budget["spec"]["selector"]["matchLabels"];
+        for (object, labels) in [
+            (of_kind(&objects, "Deployment"), "/spec/selector/matchLabels"),
+            (of_kind(&objects, "NetworkPolicy"), "/spec/podSelector/matchLabels"),
+            (of_kind(&objects, "Service"), "/spec/selector"),
+        ] {
+            assert_eq!(object.pointer(labels), Some(selector), "{}", object["kind"]);
+        }
+    }
+    // This Secret with the kubeconfigs of other clusters is created as in the README.
+    let file = format!("--from-file=tokyo={}", cluster.kubeconfig().display());
+    cluster.kubectl(&["--namespace", "signpost", "create", "secret", "generic", "signpost-kubeconfigs", &file]);
+    let service = cluster.kubectl(&["-n", "signpost", "get", "service", "signpost-public", "-o", "json"]);
+    let service: Value = serde_json::from_str(&service).expect("JSON");
+    assert_eq!(service["spec"]["externalTrafficPolicy"], "Local");
+    assert_eq!(service["spec"]["ports"].as_array().map(Vec::len), Some(2), "UDP and TCP");
+
+    // As in docs/deployment.md, the removal of one variant leaves all objects that other instances use.
+    let instances = |variant: &str| variant_path(variant) + "/instances";
+    let names = |kinds: &str| cluster.kubectl(&["-n", "signpost", "get", kinds, "-o", "name"]);
+    // The configuration is a Secret of the instances.
+    let shared = || {
+        let all = names("serviceaccounts,secrets,roles,rolebindings");
+        all.lines()
+            .filter(|name| !name.starts_with("secret/signpost-config"))
+            .map(|name| name.to_owned() + "\n")
+            .collect::<String>()
+    };
+    let before = shared();
+    assert!(before.contains("serviceaccount/signpost-voter") && before.contains("secret/signpost-kubeconfigs"));
+    cluster.kubectl(&["delete", "-k", &instances("stub")]);
+    assert_eq!(shared(), before);
+    let left = names("deployments,services,poddisruptionbudgets,networkpolicies");
+    assert!(left.lines().count() == 4 && left.lines().all(|name| name.ends_with("/signpost-public")), "{left}");
+    cluster.kubectl(&["delete", "-k", &instances("public")]);
+    cluster.kubectl(&["delete", "--ignore-not-found", "-k", root().join("config/rbac").to_str().expect("UTF-8")]);
+    assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "--ignore-not-found", "-o", "name"]), "");
+}
+
+/// Returns the account's permissions without those of every account: resources or paths, names, verbs.
+fn rights(cluster: &Cluster, account: &str, namespace: &str) -> BTreeSet<String> {
+    let all = |account: &str| -> BTreeSet<String> {
+        let account = format!("--as=system:serviceaccount:signpost:{account}");
+        let list = cluster.kubectl(&["auth", "can-i", "--list", "--no-headers", "-n", namespace, &account]);
+        list.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+    };
+    &all(account) - &all("an-account-without-roles")
+}
+
+#[test]
+fn the_accounts_have_only_the_necessary_permissions() {
+    let cluster = Cluster::start("rights");
+    cluster.kubectl(&["apply", "-k", &variant_path("stub")]);
+    let reads = [
+        "clusterloads.signpost.dev [] [] [list watch]",
+        "endpointslices.discovery.k8s.io [] [] [list watch]",
+        "namespaces [] [kube-system] [get]",
+        "nodes [] [] [list]",
+        "serviceexports.multicluster.x-k8s.io [] [] [list watch]",
+        "serviceimports.multicluster.x-k8s.io [] [] [list watch]",
+        "serviceloads.signpost.dev [] [] [list watch]",
+        "services [] [] [list watch]",
+    ];
+    let own = ["configmaps [] [] [list watch]", "leases.coordination.k8s.io [] [] [list watch]"];
+    let voter =
+        ["configmaps [] [] [create patch list watch]", "leases.coordination.k8s.io [] [] [create patch list watch]"];
+    let set = |lists: &[&[&str]]| lists.concat().into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
+    for account in ["signpost", "signpost-voter"] {
+        assert_eq!(rights(&cluster, account, "default"), set(&[&reads]), "{account}");
+    }
+    let sorted = |rights: BTreeSet<String>| {
+        rights
+            .into_iter()
+            .map(|line| line.replace("list watch create patch", "create patch list watch"))
+            .collect::<BTreeSet<_>>()
+    };
+    assert_eq!(sorted(rights(&cluster, "signpost", "signpost")), set(&[&reads, &own]));
+    assert_eq!(sorted(rights(&cluster, "signpost-voter", "signpost")), set(&[&reads, &voter]));
+    // Secrets are readable only in the namespace for registrations, and only with this optional role.
+    cluster.kubectl(&["apply", "-k", root().join("config/rbac/registration").to_str().expect("UTF-8")]);
+    let secrets = ["secrets [] [] [list watch]"];
+    assert_eq!(rights(&cluster, "signpost-voter", "signpost-clusters"), set(&[&reads, &secrets]));
+    assert_eq!(rights(&cluster, "signpost-voter", "default"), set(&[&reads]));
+    assert_eq!(rights(&cluster, "signpost-registration", "signpost-clusters"), set(&[&secrets]));
+    assert_eq!(rights(&cluster, "signpost-registration", "signpost"), set(&[]));
+    // Instances in other clusters use this account.
+    assert_eq!(rights(&cluster, "signpost", "signpost-clusters"), set(&[&reads]));
+    assert_eq!(sorted(rights(&cluster, "signpost", "signpost")), set(&[&reads, &own]));
+
+    // These permissions must be sufficient for the shipped configuration.
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let kubeconfig = folder.path().join("voter.kubeconfig");
+    let arguments = [cluster.name.as_str(), kubeconfig.to_str().expect("UTF-8"), "signpost-voter"];
+    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
+    cluster.apply(
+        "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: default}\nspec: {type: LoadBalancer, ports: [{port: 80}]}\n",
+    );
+    cluster.set_ingress("default", "cart", &["104.16.1.1"]);
+    let mut setup = Setup::new(vec![MemberSource::Kubeconfig(kubeconfig)]);
+    // Without a region in the configuration, Signpost must read the nodes.
+    setup.clusters[0].region = String::new();
+    setup.sections = format!(
+        "health: {{quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}}\nstate: {{directory: '{}'}}\n",
+        folder.path().join("state").display()
+    );
+    let signpost = Signpost::start(&setup);
+    let dig = Dig::at(signpost.ports.external);
+    wait_for("an answer", DEADLINE, || {
+        check_equal(dig.addresses(&format!("cart.default.{ZONE}"), "A")?, vec![[104, 16, 1, 1].into()])
+    });
+    wait_for("its own vote report, read back", DEADLINE, || {
+        let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|error| error.to_string())?;
+        if metrics.contains("\nsignpost_health_own_report_counted 1\n") { Ok(()) } else { Err(metrics) }
+    });
+    let (status, output) = signpost.run_with_status(&["diagnose"]);
+    assert!(status.success() && !output.contains("FAILED  cluster") && !output.contains("WARNED  cluster"), "{output}");
+    assert!(output.contains("passed  cluster cluster-1: leases may be listed in signpost"), "{output}");
+    let log = signpost.log();
+    assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
+    signpost.stop();
+}
+
+#[test]
+fn the_account_of_the_federation_has_only_the_necessary_permissions() {
+    let cluster = Cluster::start("member");
+    let apply = |path: &str| cluster.kubectl(&["apply", "-k", root().join(path).to_str().expect("UTF-8")]);
+    apply("config/rbac");
+    apply("config/rbac/federation-without-secrets");
+    let write = "[get list watch create patch delete]";
+    let written = ["configmaps", "deployments.apps", "namespaces", "replicationcontrollers", "services"];
+    let listed = [
+        "cronjobs.batch",
+        "daemonsets.apps",
+        "jobs.batch",
+        "persistentvolumeclaims",
+        "pods",
+        "replicasets.apps",
+        "statefulsets.apps",
+    ];
+    let written = written.map(|resource| format!("{resource} [] [] {write}"));
+    let listed = listed.map(|resource| format!("{resource} [] [] [list]"));
+    let mut expected: BTreeSet<String> = written.into_iter().chain(listed).collect();
+    assert_eq!(rights(&cluster, "signpost-federate", "default"), expected);
+    apply("config/rbac/federation");
+    expected.insert(format!("secrets [] [] {write}"));
+    assert_eq!(rights(&cluster, "signpost-federate", "default"), expected);
+}
+
+/// The ports, paths and versions of the federation must match each other. `tests/deployment/federation_install.rs` installs it.
+#[test]
+fn the_manifests_of_the_federation_are_consistent() {
+    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let config: Value = serde_saphyr::from_str(&read("config/federation/api/federate.yaml")).expect("YAML");
+    let reference: Value = serde_saphyr::from_str(&read("config/federate-reference.yaml")).expect("YAML");
+    for key in config.as_object().expect("keys").keys() {
+        assert!(reference.get(key).is_some(), "config/federate-reference.yaml does not contain {key}");
+    }
+    let signpost = read("config/federation/api/signpost.yaml");
+    let port = config["admin"]["address"].as_str().and_then(|address| address.strip_prefix("0.0.0.0:"));
+    let port = port.expect("the address contains a port");
+    assert!(signpost.contains(&format!("containerPort: {port}\n")), "{port}");
+    assert!(signpost.contains(&format!("prometheus.io/port: \"{port}\"\n")), "{port}");
+
+    // The tests use the same version of Kubernetes.
+    let modules = read("tests/testbed/go.mod");
+    let version = modules.lines().find_map(|line| line.trim().strip_prefix("k8s.io/kubernetes v"));
+    let version = version.and_then(|rest| rest.split(' ').next()).expect("the test bed contains Kubernetes");
+    for name in ["kube-apiserver", "kube-controller-manager"] {
+        let image = format!("image: registry.k8s.io/{name}:v{version}\n");
+        for file in [format!("config/federation/api/{name}.yaml"), "config/helm/federation/values.yaml".to_owned()] {
+            assert!(read(&file).contains(&image), "{file}: {image}");
+        }
+    }
+}
+
+/// The shipped configurations must be valid, and their paths and ports must match those of the Pods.
+#[test]
+fn the_shipped_configurations_match_the_pods() {
+    for variant in VARIANTS {
+        let config = root().join("config/deploy").join(variant).join("instances/signpost.yaml");
+        let checked = Command::new(env!("CARGO_BIN_EXE_signpost"))
+            .args(["check", "--config"])
+            .arg(&config)
+            .output()
+            .expect("the program can be run");
+        // Outside of a Pod, the in-cluster credentials are missing. No other problem is allowed.
+        let output = String::from_utf8_lossy(&checked.stdout).into_owned() + &String::from_utf8_lossy(&checked.stderr);
+        let problems: Vec<&str> = output.lines().filter(|line| line.starts_with("problem: ")).collect();
+        assert!(problems.len() == 1 && problems[0].contains("cluster-1: not in a pod"), "{variant}: {output}");
+        assert!(!output.contains("warning: "), "{variant}: {output}");
+        let config: Value =
+            serde_saphyr::from_str(&fs::read_to_string(&config).expect("the file exists")).expect("YAML");
+        let base = root().join("config/deploy/base/deployment.yaml");
+        let deployment: Value =
+            serde_saphyr::from_str(&fs::read_to_string(base).expect("the file exists")).expect("YAML");
+        let pod = &deployment["spec"]["template"]["spec"];
+        let container = &pod["containers"][0];
+        let ports: BTreeMap<&str, u64> = container["ports"]
+            .as_array()
+            .expect("ports")
+            .iter()
+            .map(|port| (port["name"].as_str().expect("a name"), port["containerPort"].as_u64().expect("a number")))
+            .collect();
+        let listens = format!("0.0.0.0:{}", ports["dns-udp"]);
+        assert_eq!(config["listeners"][0]["addresses"][0], listens.as_str());
+        assert_eq!(ports["dns-udp"], ports["dns-tcp"]);
+        assert_eq!(config["admin"]["address"], format!("0.0.0.0:{}", ports["admin"]).as_str());
+        let mounts: Vec<&str> = container["volumeMounts"]
+            .as_array()
+            .expect("mounts")
+            .iter()
+            .filter_map(|mount| mount["mountPath"].as_str())
+            .collect();
+        let state = config["state"]["directory"].as_str().expect("a path");
+        assert!(mounts.iter().any(|mount| state.starts_with(mount)), "{state} is in {mounts:?}");
+        let (grace, lame_duck) = (pod["terminationGracePeriodSeconds"].as_u64(), config["limits"]["lameDuck"].as_str());
+        let lame_duck: u64 =
+            lame_duck.and_then(|text| text.strip_suffix('s')).and_then(|text| text.parse().ok()).expect("seconds");
+        assert!(grace.is_some_and(|grace| grace >= lame_duck + 15), "the grace period is too short: {grace:?}");
+    }
+}
+
+/// `systemd-analyze security` rates the unit from 0 (best) to 100 (worst).
+#[test]
+fn the_systemd_unit_is_hardened_and_valid() {
+    let unit = root().join("config/systemd/signpost.service");
+    let judged = Command::new("systemd-analyze")
+        .args(["security", "--offline=yes", "--no-pager", "--threshold=20"])
+        .arg(&unit)
+        .output()
+        .expect("systemd-analyze can be run");
+    assert!(judged.status.success(), "{}", String::from_utf8_lossy(&judged.stdout));
+    // `verify` also reports unknown settings.
+    let verified = Command::new("systemd-analyze").arg("verify").arg(&unit).output().expect("the program can be run");
+    let output = String::from_utf8_lossy(&verified.stderr);
+    let problems: Vec<&str> =
+        output.lines().filter(|line| !line.contains("/usr/local/bin/signpost is not executable")).collect();
+    assert!(problems.is_empty(), "{problems:?}");
+}

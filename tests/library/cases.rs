@@ -1,0 +1,806 @@
+//! Federations, queries and complete answers, as data in `cases/*.yaml`.
+//!
+//! Each case runs over UDP and TCP, and with the objects of the clusters from three sources: a directory of
+//! manifests, JSON as in the lists of an API server, and a real API server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::BinDecodable;
+use serde::Deserialize;
+use signpost::daemon::{LoadedConfig, location_lookup, new_index};
+use signpost::explain::{self, explain};
+use signpost::source::convert::{self, Converted};
+use signpost::source::places::DiscoveredPlaces;
+use signpost::source::status::{ErrorReason, SourceStatus};
+use signpost::source::{Feed, SharedClusterId, kube, manifests, raw};
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::health::Health;
+use signpost_core::index::{Index, Object, ObjectKind, Update};
+use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
+use signpost_core::model::{ClusterId, Moment, View, ViewRule};
+use signpost_core::settings::{self, ClusterSource, Config};
+use signpost_core::table::{Publisher, RuntimeOverrides, TableReader};
+use signpost_testkit::bulk::{self, Etcd};
+use signpost_testkit::cluster::{Cluster, Controllers, testbed_directory};
+use signpost_testkit::wait_for;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
+
+/// Queries per case. Equal candidates have a random order, and the expected answer must be correct each time.
+const REPETITIONS: usize = 8;
+/// Minimum number of cases, so that the test fails if it does not find the files.
+const MIN_CASES: usize = 150;
+
+/// A file in `cases/`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CaseFile {
+    federations: Vec<CaseFederation>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct CaseFederation {
+    #[serde(rename = "federation")]
+    title: String,
+    #[serde(default = "default_schema")]
+    schema: String,
+    /// Keys of the zone example.com in YAML's flow style, except for its name, schema and file.
+    #[serde(default)]
+    zone: String,
+    /// Content of the key `location` in YAML's flow style.
+    #[serde(default)]
+    location: String,
+    /// Additional records in the zone file.
+    #[serde(default)]
+    records: String,
+    /// Zone files of additional static zones, by zone name.
+    #[serde(default)]
+    other_zones: BTreeMap<String, String>,
+    clusters: Vec<ClusterData>,
+    cases: Vec<Case>,
+    /// Addresses with the verdict Down.
+    #[serde(default)]
+    down: Vec<IpAddr>,
+    /// Addresses that are suspect.
+    #[serde(default)]
+    suspect: Vec<IpAddr>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ClusterData {
+    name: String,
+    /// Keys of the cluster in YAML's flow style, except for its name and source.
+    #[serde(default)]
+    config: String,
+    #[serde(default)]
+    manifests: String,
+    /// True if the index treats the objects like those of an API server instead of manifests.
+    #[serde(default, rename = "apiServer")]
+    api_server: bool,
+    /// True for a cluster that has never been synced.
+    #[serde(default)]
+    unsynced: bool,
+    /// True for a synced cluster that sends no more events.
+    #[serde(default)]
+    unresponsive: bool,
+    /// True for a cluster in which most services became unready at once.
+    #[serde(default, rename = "massUnready")]
+    mass_unready: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Case {
+    #[serde(rename = "case")]
+    title: String,
+    /// Name and type. The name is relative to the zone, `@` is the zone, and a final dot makes it absolute.
+    query: String,
+    /// `external`, the name of a cluster, or the client's address on a `bySource` listener.
+    #[serde(default = "default_view")]
+    view: String,
+    /// Address of the client on a listener with a fixed view.
+    #[serde(default = "default_client")]
+    client: IpAddr,
+    /// Client subnet option of the query.
+    #[serde(default)]
+    subnet: Option<String>,
+    /// Scope of the client subnet in the answer.
+    #[serde(default)]
+    scope: u8,
+    #[serde(default = "default_rcode")]
+    rcode: String,
+    /// Records as `owner ttl type data`, with `--` between bands. Records of one band can have any order.
+    #[serde(default)]
+    answer: String,
+    #[serde(default)]
+    authority: String,
+    #[serde(default)]
+    additional: String,
+    /// Code of the extended DNS error.
+    #[serde(default)]
+    error: Option<u16>,
+    /// True for referrals and errors, which have AA=0.
+    #[serde(default)]
+    not_authoritative: bool,
+    /// Number of records in the answer if it contains only a part of `answer`, chosen at random.
+    #[serde(default)]
+    part: Option<usize>,
+    /// Number of records in the answer over UDP if it is truncated (TC=1).
+    #[serde(default)]
+    truncated: Option<usize>,
+}
+
+fn default_schema() -> String {
+    "federation".to_owned()
+}
+
+fn default_view() -> String {
+    "external".to_owned()
+}
+
+fn default_client() -> IpAddr {
+    [127, 0, 0, 1].into()
+}
+
+fn default_rcode() -> String {
+    "NOERROR".to_owned()
+}
+
+/// Age of the objects. Services without EndpointSlices count as ready for the first 30 s.
+const OBJECT_AGE: Duration = Duration::from_secs(31);
+/// Time for which the load is constant. Reports that expire earlier are ignored, all others are still valid.
+const LOAD_AGE: Duration = Duration::from_secs(120);
+
+const ZONE: &str = "example.com";
+
+const ZONE_FILE: &str = "\
+$TTL 3600
+@ SOA ns1 hostmaster 1 7200 900 1209600 300
+@ NS ns1
+ns1 A 192.0.2.1
+";
+
+/// Source of the clusters' objects.
+#[derive(Clone, Copy)]
+enum ObjectSource<'a> {
+    Manifests,
+    /// JSON as in the lists of an API server.
+    Json,
+    ApiServer(&'a ApiServer),
+}
+
+/// Responder with the data of one federation.
+struct TestResponder {
+    config: Arc<Config>,
+    reader: TableReader,
+    responder: Responder,
+    _publisher: Publisher,
+}
+
+impl CaseFederation {
+    /// Writes the configuration, zone files and manifests into the directory, and loads them.
+    fn load_config(&self, directory: &Path) -> LoadedConfig {
+        let write = |name: &str, text: &str| fs::write(directory.join(name), text).expect("a writable directory");
+        write("example.com.zone", &format!("{ZONE_FILE}{}", self.records));
+        let mut config =
+            format!("zones:\n- {{name: {ZONE}, schema: {}, file: example.com.zone, {}}}\n", self.schema, self.zone);
+        for (name, text) in &self.other_zones {
+            write(&format!("{name}.zone"), text);
+            writeln!(config, "- {{name: {name}, schema: static, file: {name}.zone}}").expect("writing to a String");
+        }
+        config += "listeners:\n- {addresses: ['127.0.0.1:1']}\n";
+        if self.clusters.iter().any(|cluster| cluster.config.contains("clientCidrs")) {
+            config += "- {addresses: ['127.0.0.1:2'], view: bySource}\n";
+        }
+        for (n, cluster) in self.clusters.iter().enumerate() {
+            writeln!(config, "- {{addresses: ['127.0.0.1:{}'], view: {{internal: {}}}}}", n + 3, cluster.name)
+                .expect("writing to a String");
+        }
+        config += "admin: off\nclusters:\n";
+        for cluster in &self.clusters {
+            fs::create_dir(directory.join(&cluster.name)).expect("a writable directory");
+            if !cluster.manifests.is_empty() {
+                write(&format!("{}/all.yaml", cluster.name), &cluster.manifests);
+            }
+            writeln!(config, "- {{name: {0}, manifests: {0}, {1}}}", cluster.name, cluster.config)
+                .expect("writing to a String");
+        }
+        writeln!(config, "location: {{{}}}", self.location).expect("writing to a String");
+        write("signpost.yaml", &config);
+        LoadedConfig::load(&directory.join("signpost.yaml")).unwrap_or_else(|e| panic!("{}: {e}\n{config}", self.title))
+    }
+
+    /// Publishes the objects and returns a responder for them.
+    fn publish(&self, loaded: &LoadedConfig, source: ObjectSource<'_>) -> TestResponder {
+        let config = &loaded.config;
+        let (atlas, places) = signpost::daemon::read_location_files(config);
+        assert!(places.errors.is_empty(), "{}: {:?}", self.title, places.errors);
+        let mut index = new_index(&self.with_api_servers(config));
+        let mut loads = LoadTracker::new(SheddingRules::new(Duration::from_secs(1)));
+        for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {
+            let objects = match source {
+                ObjectSource::Manifests => self.read_manifests(config, id),
+                ObjectSource::Json => convert_json(config, id, &cluster.manifests),
+                ObjectSource::ApiServer(server) => server.list_objects(config, id, &cluster.manifests),
+            };
+            apply_objects(&mut index, &mut loads, id, objects);
+        }
+        index.tick(Moment(OBJECT_AGE));
+        let (mut publisher, reader) = Publisher::new(config.clone(), &loaded.zones, 1);
+        publisher.set_geo_map(atlas);
+        for key in index.keys() {
+            for backend in index.service(&key).into_iter().flat_map(|service| service.backends) {
+                let subject = LoadSubject::Service(backend.cluster, key.clone());
+                loads.record(&subject, backend.overrides.load, LoadSource::Annotation, Moment::default());
+            }
+        }
+        while let Some(next) = loads.next_deadline().filter(|next| *next < Moment(LOAD_AGE)) {
+            loads.tick(next);
+        }
+        for key in index.keys() {
+            let shedding = |cluster| loads.shedding(&LoadSubject::Service(cluster, key.clone()));
+            publisher.publish_with(
+                &key,
+                index.service(&key).as_ref(),
+                &RuntimeOverrides { shedding: &shedding, health: &|_, address| self.health(address) },
+            );
+        }
+        for (id, _) in config.clusters_with_ids() {
+            publisher.set_cluster_shedding(id, loads.shedding(&LoadSubject::Cluster(id)));
+            publisher.set_unresponsive(id, self.clusters[id.index()].unresponsive);
+            publisher.set_mass_unready(id, self.clusters[id.index()].mass_unready);
+        }
+        for (id, _) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {
+            publisher.set_synced(id);
+        }
+        TestResponder { config: config.clone(), reader, responder: Responder::new(7), _publisher: publisher }
+    }
+
+    /// Returns the configuration with API servers as the sources of the clusters with `apiServer`.
+    fn with_api_servers(&self, config: &Config) -> Config {
+        let mut config = config.clone();
+        for (cluster, data) in config.clusters.iter_mut().zip(&self.clusters).filter(|(_, data)| data.api_server) {
+            assert_eq!(cluster.name.as_str(), data.name);
+            cluster.source = ClusterSource::InCluster;
+        }
+        config
+    }
+
+    fn health(&self, address: IpAddr) -> Health {
+        match () {
+            () if self.down.contains(&address) => Health::Down,
+            () if self.suspect.contains(&address) => Health::Suspect,
+            () => Health::Fine,
+        }
+    }
+
+    fn read_manifests(&self, config: &Config, id: ClusterId) -> Vec<Object> {
+        let cluster = config.cluster(id);
+        let ClusterSource::Manifests { directory } = &cluster.source else {
+            panic!("expected a cluster with manifests")
+        };
+        let reading = manifests::read(directory, cluster, &config.limits);
+        assert!(reading.problems.is_empty(), "{}: {:?}", self.title, reading.problems);
+        reading.by_kind().into_values().flatten().collect()
+    }
+}
+
+fn apply_objects(index: &mut Index, loads: &mut LoadTracker, id: ClusterId, objects: Vec<Object>) {
+    for object in &objects {
+        let Object::Load(report) = object else { continue };
+        let subject = report.service.clone().map_or(LoadSubject::Cluster(id), |key| LoadSubject::Service(id, key));
+        loads.record(&subject, report.load, LoadSource::Object { until: Moment(report.valid_for) }, Moment::default());
+    }
+    for kind in ObjectKind::ALL {
+        let objects = objects.iter().filter(|object| object.kind() == kind).cloned().collect();
+        index.apply(id, Update::Reset { kind, objects, keep: Vec::new() }, Moment::default());
+    }
+}
+
+/// Parses YAML manifests into JSON.
+fn parse_manifests(manifests: &str) -> Vec<serde_json::Value> {
+    // Only the booleans of YAML 1.2. In YAML 1.1, the namespace `n` would be false.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    serde_saphyr::from_multiple_with_options(manifests, options).expect("valid YAML")
+}
+
+/// Converts the manifests in the format of an API server's lists: JSON without apiVersion and kind.
+fn convert_json(config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
+    let cluster = config.cluster(id);
+    let mut objects = Vec::new();
+    for mut document in parse_manifests(manifests) {
+        let object = document.as_object_mut().expect("a mapping");
+        object.remove("apiVersion");
+        let kind = object.remove("kind").expect("the key `kind`");
+        let json = serde_json::to_vec(&document).expect("valid JSON");
+        let converted = match kind.as_str() {
+            Some("Service") => raw::from_json(&json).map(|raw| convert::service(raw, cluster)),
+            Some("EndpointSlice") => raw::from_json(&json).map(|raw| convert::slice(raw, cluster)),
+            Some("ServiceExport") => raw::from_json(&json).map(|raw| convert::service_export(raw, cluster)),
+            Some("ServiceLoad") => raw::from_json(&json).map(|raw| convert::service_load(raw, cluster)),
+            Some("ClusterLoad") => raw::from_json(&json).map(|raw| convert::cluster_load(raw, cluster)),
+            Some("ServiceImport") => raw::from_json(&json).map(|raw| convert::service_import(raw, cluster)),
+            _ => panic!("expected a kind that Signpost reads, got {kind}"),
+        };
+        match converted.unwrap_or_else(|error| panic!("{error:?}")) {
+            Converted::Object { object, omitted } => {
+                assert!(omitted.is_empty(), "{omitted:?}");
+                objects.push(object);
+            }
+            Converted::NotExported(..) | Converted::Ignored(_) => {}
+            Converted::Malformed { key, problem } => panic!("{key:?}: {problem}"),
+        }
+    }
+    objects
+}
+
+/// A real API server. Its objects are replaced for each cluster of the test data.
+struct ApiServer {
+    cluster: Cluster,
+    runtime: tokio::runtime::Runtime,
+}
+
+/// Deadline for operations that take milliseconds on an idle machine.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+impl ApiServer {
+    fn start() -> ApiServer {
+        let cluster = Cluster::start_with("cases", Controllers::None);
+        for directory in
+            [Path::new(env!("CARGO_MANIFEST_DIR")).join("config/crds"), testbed_directory().join("mcs-crds")]
+        {
+            cluster.kubectl(&["apply", "-f", directory.to_str().expect("UTF-8")]);
+        }
+        // The API server serves new kinds after a short delay.
+        for kind in ["serviceloads", "clusterloads", "serviceexports", "serviceimports"] {
+            wait_for(kind, DEADLINE, || cluster.try_kubectl(&["get", kind, "--all-namespaces"]).map(drop));
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        ApiServer { cluster, runtime }
+    }
+
+    /// Returns the prefix of the etcd keys for objects of the kind.
+    ///
+    /// The test writes objects into etcd, because the API server would reject their addresses. The API server
+    /// also reads objects in JSON, although it writes most of them in its own encoding.
+    fn etcd_prefix(kind: &str) -> &'static str {
+        match kind {
+            "Service" => "/registry/services/specs",
+            "EndpointSlice" => "/registry/endpointslices",
+            "ServiceExport" => "/registry/multicluster.x-k8s.io/serviceexports",
+            "ServiceImport" => "/registry/multicluster.x-k8s.io/serviceimports",
+            "ServiceLoad" => "/registry/signpost.dev/serviceloads",
+            "ClusterLoad" => "/registry/signpost.dev/clusterloads",
+            _ => panic!("expected a kind that Signpost reads, got {kind}"),
+        }
+    }
+
+    /// Returns the objects in the manifests as the source for Kubernetes clusters lists them.
+    fn list_objects(&self, config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
+        let entries: Vec<bulk::Entry> = parse_manifests(manifests)
+            .into_iter()
+            .map(|document| {
+                let metadata = &document["metadata"];
+                let segment = |key: &str| metadata[key].as_str().map(|text| format!("/{text}"));
+                let prefix = ApiServer::etcd_prefix(document["kind"].as_str().expect("the key `kind`"));
+                let namespace = segment("namespace").unwrap_or_default();
+                let name = segment("name").expect("the key `name`");
+                (format!("{prefix}{namespace}{name}"), document.to_string().into_bytes())
+            })
+            .collect();
+        let file = self.cluster.kubeconfig();
+        let source = ClusterSource::Kubeconfig { file, context: None };
+        let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
+        self.runtime.block_on(async {
+            let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
+            etcd.put(&entries).await.expect("etcd stores the objects");
+            let objects = tokio::time::timeout(DEADLINE, read_first_lists(cluster, config))
+                .await
+                .expect("the source lists all objects before the deadline");
+            etcd.delete(&entries).await.expect("etcd deletes the objects");
+            objects
+        })
+    }
+}
+
+/// Returns the objects in the first list of each kind.
+async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
+    let (sender, mut updates) = mpsc::channel(1);
+    let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
+    let mut missing = cluster.kinds();
+    let prepared = kube::prepare(&cluster).await.unwrap_or_else(|error| panic!("{error}"));
+    let feed = Feed {
+        cluster: SharedClusterId::new(ClusterId(0)),
+        config: cluster,
+        updates: sender,
+        status: Arc::clone(&status),
+        relist: Arc::new(Notify::new()),
+        discovered: Arc::new(DiscoveredPlaces::default()),
+        stop: stop.clone(),
+        limits: Arc::new(config.limits.clone()),
+    };
+    let source = tokio::spawn(kube::run(prepared, feed, Arc::default()));
+    let mut objects = Vec::new();
+    while !missing.is_empty() {
+        match updates.recv().await.expect("the source still runs").1 {
+            Update::Reset { kind, objects: listed, .. } => {
+                missing.retain(|missing| *missing != kind);
+                objects.extend(listed);
+            }
+            other => panic!("expected the lists of all kinds first, got {other:?}"),
+        }
+    }
+    stop.cancel();
+    source.await.expect("the source ends without a panic");
+    assert!(ErrorReason::ALL.iter().all(|reason| status.errors(*reason) == 0));
+    // The API server creates a Service with an EndpointSlice for itself.
+    objects.retain(|object| match object {
+        Object::Service(service) => service.key.name.as_str() != "kubernetes",
+        Object::Slice(slice) => slice.service.as_str() != "kubernetes",
+        _ => true,
+    });
+    objects
+}
+
+impl Case {
+    /// Returns the absolute name and the type.
+    fn question(&self) -> (String, &str) {
+        let (name, rtype) = self.query.split_once(' ').expect("a name and a type");
+        let name = match name {
+            "@" => format!("{ZONE}."),
+            absolute if absolute.ends_with('.') => absolute.to_owned(),
+            relative => format!("{relative}.{ZONE}."),
+        };
+        (name, rtype)
+    }
+
+    fn encode_query(&self) -> Vec<u8> {
+        let (name, rtype) = self.question();
+        let rtype = match rtype.strip_prefix("TYPE") {
+            Some(number) => RecordType::from(number.parse::<u16>().expect("a type number (RFC 3597)")),
+            None => rtype.parse().expect("a record type"),
+        };
+        let mut message = Message::new(1, MessageType::Query, OpCode::Query);
+        message.add_query(Query::query(Name::from_ascii(name).expect("a domain name"), rtype));
+        let mut opt = Edns::new();
+        opt.set_max_payload(1232);
+        if let Some(subnet) = &self.subnet {
+            opt.options_mut().insert(EdnsOption::Subnet(subnet.parse().expect("a client subnet")));
+        }
+        message.edns = Some(opt);
+        message.to_vec().expect("an encoded query")
+    }
+
+    /// Returns the number of records in the answer if it contains only a part of `answer`.
+    fn part_over(&self, transport: Transport) -> Option<usize> {
+        if transport == Transport::Udp { self.truncated.or(self.part) } else { self.part }
+    }
+
+    /// Returns the request for an explanation. Explanations do not support `bySource` listeners.
+    fn explain_request(&self, config: &Config) -> Option<explain::ExplainRequest> {
+        let (name, rtype) = self.question();
+        let is_internal = config.clusters.iter().any(|cluster| cluster.name.as_str() == self.view);
+        if self.view != "external" && !is_internal {
+            return None;
+        }
+        Some(explain::ExplainRequest {
+            name,
+            rtype: rtype.to_owned(),
+            client: Some(self.client),
+            cluster: is_internal.then(|| self.view.clone()),
+            subnet: self.subnet.as_ref().map(|subnet| subnet.parse().expect("a client subnet")),
+        })
+    }
+
+    fn client(&self, config: &Config, transport: Transport) -> Client {
+        let cluster = config.clusters.iter().position(|cluster| cluster.name.as_str() == self.view);
+        let (address, view) = match (self.view.as_str(), cluster) {
+            ("external", _) => (self.client, ViewRule::Fixed(View::External)),
+            (_, Some(n)) => (self.client, ViewRule::Fixed(View::Internal(ClusterId(n as u16)))),
+            (address, None) => (address.parse().expect("a view or an address"), ViewRule::BySource),
+        };
+        Client { address, policy: view.into(), transport, keepalive: 100 }
+    }
+
+    fn expected_response(&self, client: Client) -> Response {
+        let lines = |text: &str| text.lines().map(collapse_spaces).filter(|line| !line.is_empty()).collect::<Vec<_>>();
+        let truncated = self.truncated.is_some() && client.transport == Transport::Udp;
+        let section = |text: &str| if truncated { Vec::new() } else { sorted(lines(text)) };
+        let bands = lines(&self.answer);
+        let bands = bands.split(|line| line == "--").map(|band| sorted(band.to_vec())).filter(|band| !band.is_empty());
+        Response {
+            rcode: self.rcode.clone(),
+            authoritative: !self.not_authoritative,
+            truncated,
+            error: self.error,
+            scope: self.subnet.as_ref().filter(|_| client.policy.client_subnet).map(|_| self.scope),
+            answer: bands.collect(),
+            authority: section(&self.authority),
+            additional: section(&self.additional),
+        }
+    }
+}
+
+fn collapse_spaces(line: &str) -> String {
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn sorted(mut list: Vec<String>) -> Vec<String> {
+    list.sort();
+    list
+}
+
+/// A complete response in the format of the cases.
+#[derive(Debug, PartialEq, Eq)]
+struct Response {
+    rcode: String,
+    authoritative: bool,
+    truncated: bool,
+    error: Option<u16>,
+    /// Scope of the client subnet option, if the response has one.
+    scope: Option<u8>,
+    /// Records by band, in alphabetical order within each band.
+    answer: Vec<Vec<String>>,
+    authority: Vec<String>,
+    additional: Vec<String>,
+}
+
+impl Response {
+    /// Reads a message. Its records are divided into bands of the same sizes as in the expected response.
+    fn new(message: &Message, expected: &Response) -> Response {
+        let mut rest = message.answers.iter().map(format_record).collect::<Vec<_>>();
+        let mut answer = Vec::new();
+        for band in &expected.answer {
+            let tail = rest.split_off(band.len().min(rest.len()));
+            answer.push(sorted(std::mem::replace(&mut rest, tail)));
+        }
+        answer.push(sorted(rest));
+        answer.retain(|band| !band.is_empty());
+        let error = message.edns.as_ref().and_then(|opt| match opt.option(EdnsCode::Unknown(15)) {
+            Some(EdnsOption::Unknown(_, data)) => Some(u16::from_be_bytes([data[0], data[1]])),
+            _ => None,
+        });
+        let scope = message.edns.as_ref().and_then(|opt| match opt.option(EdnsCode::Subnet) {
+            Some(EdnsOption::Subnet(subnet)) => Some(subnet.scope_prefix()),
+            _ => None,
+        });
+        Response {
+            rcode: rcode(message.metadata.response_code).to_owned(),
+            authoritative: message.metadata.authoritative,
+            truncated: message.metadata.truncation,
+            error,
+            scope,
+            answer,
+            authority: sorted(message.authorities.iter().map(format_record).collect()),
+            additional: sorted(message.additionals.iter().map(format_record).collect()),
+        }
+    }
+
+    /// Completes the answer with the missing records of `expected` if it is a valid part: `count` different records
+    /// of `expected`, best bands first.
+    fn complete_part(&mut self, count: usize, expected: &Response) {
+        let records = self.answer.concat();
+        let band = |record: &String| expected.answer.iter().position(|band| band.contains(record));
+        let bands: Option<Vec<usize>> = records.iter().map(band).collect();
+        let distinct = records.iter().collect::<BTreeSet<_>>().len();
+        if distinct == records.len() && distinct == count && bands.is_some_and(|bands| bands.is_sorted()) {
+            self.answer.clone_from(&expected.answer);
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let Response { rcode, authoritative, truncated, error, scope, .. } = self;
+        let mut lines = vec![format!("{rcode} aa={authoritative} tc={truncated} error={error:?} scope={scope:?}")];
+        for band in &self.answer {
+            lines.push("answer band:".to_owned());
+            lines.extend(band.iter().cloned());
+        }
+        for (title, list) in [("authority:", &self.authority), ("additional:", &self.additional)] {
+            lines.push(title.to_owned());
+            lines.extend(list.iter().cloned());
+        }
+        lines
+    }
+}
+
+fn rcode(code: ResponseCode) -> &'static str {
+    match code {
+        ResponseCode::NoError => "NOERROR",
+        ResponseCode::NXDomain => "NXDOMAIN",
+        ResponseCode::ServFail => "SERVFAIL",
+        ResponseCode::Refused => "REFUSED",
+        ResponseCode::FormErr => "FORMERR",
+        ResponseCode::NotImp => "NOTIMP",
+        _ => "OTHER",
+    }
+}
+
+/// Formats a record like the cases, with names relative to the zone.
+fn format_record(record: &Record) -> String {
+    let data = match &record.data {
+        RData::TXT(text) => format!("\"{text}\""),
+        // hickory-proto does not decode the data of DNAME records.
+        RData::Unknown { code, rdata } if u16::from(*code) == 39 => {
+            Name::from_bytes(&rdata.anything).expect("a domain name").to_string()
+        }
+        other => other.to_string(),
+    };
+    let words = format!("{} {} {} {data}", record.name, record.ttl, record.record_type());
+    words.split(' ').map(relative_to_zone).collect::<Vec<_>>().join(" ")
+}
+
+fn relative_to_zone(word: &str) -> String {
+    match word.strip_suffix(&format!("{ZONE}.")) {
+        Some("") => "@".to_owned(),
+        Some(relative) => relative.strip_suffix('.').unwrap_or(word).to_owned(),
+        None => word.to_owned(),
+    }
+}
+
+/// Formats both responses, and marks the lines that only one of them has.
+fn format_difference(expected: &Response, actual: &Response) -> String {
+    let (expected, actual) = (expected.lines(), actual.lines());
+    let mut text = String::new();
+    for (title, mark, lines, others) in [("expected", '-', &expected, &actual), ("actual", '+', &actual, &expected)] {
+        writeln!(text, "  {title}:").expect("writing to a String");
+        for line in lines {
+            let mark = if others.contains(line) { ' ' } else { mark };
+            writeln!(text, "    {mark} {line}").expect("writing to a String");
+        }
+    }
+    text
+}
+
+/// Checks that the explanation of a case has the expected answer, and that its candidates match this answer.
+fn check_explanation(case: &Case, test: &TestResponder) -> Result<(), String> {
+    let Some(request) = case.explain_request(&test.config) else { return Ok(()) };
+    let explained =
+        explain(&test.config, &test.reader, request, 7, &location_lookup()).map_err(|error| format!("  {error}\n"))?;
+    let expected = case.expected_response(case.client(&test.config, Transport::Tcp));
+    let mut errors = String::new();
+    let mut add_error = |text: String| writeln!(errors, "  explanation: {text}").expect("writing to a String");
+    if explained.answer.rcode != expected.rcode {
+        add_error(format!("expected {}, got {}", expected.rcode, explained.answer.rcode));
+    }
+    let format_line = |record: &String| {
+        let words = record.split_whitespace().filter(|word| *word != "IN");
+        words.map(relative_to_zone).collect::<Vec<_>>().join(" ")
+    };
+    let answers = sorted(explained.answer.answers.iter().map(format_line).collect());
+    // Explanations show the data of DNAME records in another format.
+    let has_dname = answers.iter().any(|line| line.contains("DNAME"));
+    if !has_dname && case.part.is_none() && answers != sorted(expected.answer.concat()) {
+        add_error(format!("expected {:?}, got {answers:?}", expected.answer));
+    }
+    if let Some(location) = &explained.location
+        && expected.answer.iter().flatten().any(|line| !line.starts_with("ns1"))
+        && expected.scope.unwrap_or(0) > 0
+        && location.scope != expected.scope
+    {
+        add_error(format!("expected scope {:?}, got {:?}", expected.scope, location.scope));
+    }
+    let is_queried = |service: &str| case.query.split(' ').next() == Some(service);
+    for service in explained.service.iter().filter(|service| is_queried(&service.name)) {
+        // Without a candidate in the client's view, the zone file can have the answer.
+        let is_static = service
+            .candidates
+            .iter()
+            .all(|candidate| candidate.band.is_none() || candidate.reason.contains("zone file"));
+        if case.query.ends_with(" A") && !is_static && case.part.is_none() {
+            for (n, record) in (1..).zip(&expected.answer).flat_map(|(n, band)| band.iter().map(move |line| (n, line)))
+            {
+                if !has_candidate(service, record, n) {
+                    add_error(format!("no candidate in band {n} or before has {record}: {:?}", service.candidates));
+                }
+            }
+        }
+        for candidate in &service.candidates {
+            let omitted = candidate.reason.starts_with("omitted");
+            if omitted != candidate.band.is_none() {
+                add_error(format!("only omitted candidates have no band: {candidate:?}"));
+            }
+            if omitted && has_exclusive_address(service, candidate) {
+                add_error(format!("an omitted candidate is the only one with a returned address: {candidate:?}"));
+            }
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(format!("{errors}{explained}")) }
+}
+
+/// Returns true if a candidate in this band or an earlier one has returned the address or CNAME record.
+fn has_candidate(service: &explain::ExplainedService, record: &str, band: usize) -> bool {
+    let data = record.rsplit(' ').next().expect("record data");
+    let mut candidates = service.candidates.iter().filter(|candidate| candidate.band.is_some_and(|own| own <= band));
+    if record.contains(" CNAME ") {
+        return candidates.any(|candidate| candidate.returned_aliases.iter().any(|name| name == data));
+    }
+    let address: IpAddr = data.parse().expect("an address");
+    candidates.any(|candidate| candidate.addresses.contains(&address) && candidate.returned.contains(&address))
+}
+
+/// Returns true if the answer has an address of this candidate that no other cluster has.
+fn has_exclusive_address(service: &explain::ExplainedService, candidate: &explain::ExplainedCandidate) -> bool {
+    let others = || service.candidates.iter().filter(|other| other.cluster != candidate.cluster);
+    candidate.returned.iter().any(|address| !others().any(|other| other.addresses.contains(address)))
+}
+
+fn check_response(case: &Case, test: &mut TestResponder, transport: Transport) -> Result<(), String> {
+    let query = case.encode_query();
+    let client = case.client(&test.config, transport);
+    let expected = case.expected_response(client);
+    for _ in 0..REPETITIONS {
+        let mut buffer = vec![0; 65_535];
+        buffer[..query.len()].copy_from_slice(&query);
+        let action = test.reader.with(|table| test.responder.answer(table, client, &mut buffer, query.len()));
+        let ResponseAction::Send { length, .. } = action else { return Err("  no response\n".to_owned()) };
+        let message = Message::from_vec(&buffer[..usize::from(length)]).map_err(|error| format!("  {error}\n"))?;
+        let mut actual = Response::new(&message, &expected);
+        if let Some(count) = case.part_over(transport) {
+            actual.complete_part(count, &expected);
+        }
+        if actual != expected {
+            return Err(format_difference(&expected, &actual));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn cases_from_manifests_and_json() {
+    run_cases(&[("manifests", ObjectSource::Manifests), ("JSON", ObjectSource::Json)]);
+}
+
+#[test]
+fn cases_from_a_real_api_server() {
+    run_cases(&[("API server", ObjectSource::ApiServer(&ApiServer::start()))]);
+}
+
+fn run_cases(sources: &[(&str, ObjectSource<'_>)]) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
+    let entries = fs::read_dir(&directory).expect("the directory tests/cases");
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
+    files.sort();
+    let (mut count, mut failures) = (0, String::new());
+    for file in files {
+        let text = fs::read_to_string(&file).expect("a readable file");
+        let parsed: CaseFile = serde_saphyr::from_str(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+        let file = file.file_name().expect("a file name").to_string_lossy().into_owned();
+        for federation in &parsed.federations {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let loaded = federation.load_config(directory.path());
+            let mut add_failure = |case: &Case, source: &str, details: String| {
+                let (federation, Case { title, query, view, .. }) = (&federation.title, case);
+                writeln!(failures, "{file}: {federation}: {title} ({query}, view {view}, {source}):\n{details}")
+                    .expect("writing to a String");
+            };
+            for (name, source) in sources {
+                let mut test = federation.publish(&loaded, *source);
+                for case in &federation.cases {
+                    if let Err(errors) = check_explanation(case, &test) {
+                        add_failure(case, name, errors);
+                    }
+                    for transport in [Transport::Udp, Transport::Tcp] {
+                        if let Err(difference) = check_response(case, &mut test, transport) {
+                            add_failure(case, &format!("{name}, {transport:?}"), difference);
+                        }
+                    }
+                }
+            }
+            count += federation.cases.len();
+        }
+    }
+    println!("{count} cases");
+    assert!(failures.is_empty(), "\n{failures}");
+    assert!(count >= MIN_CASES, "expected at least {MIN_CASES} cases, found {count}");
+}

@@ -1,0 +1,10 @@
+//! Tests that call the library: the configuration, the sources, and their effect on answers.
+
+mod abuse;
+mod cases;
+mod config;
+mod credential_plugins;
+mod hostile_cluster;
+mod kube_source;
+mod test_source;
+mod tidy;
