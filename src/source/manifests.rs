@@ -5,29 +5,27 @@
 //! behind, and a mounted ConfigMap contains `..data`. Symbolic links are followed, because such a mount
 //! consists of links.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
-use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::{EndpointSlice, Service};
 use signpost_core::settings::{ClusterConfig, Limits};
 
-use self::document::{Document, DocumentError, Syntax};
+use self::document::{Document, DocumentError};
+use self::files::{Listing, digest_contents, list_files, open, read_limited, syntax_of};
+use self::objects::DocumentReader;
 use super::conditions::Conditions;
-use super::convert::{self, Converted, FieldFault, ObjectProblem};
-use super::raw;
-use super::stamp::FileStamp;
+use super::convert::ObjectProblem;
 
 mod document;
+mod files;
 mod follow;
+mod objects;
+mod types;
 
 pub use self::follow::{LastGoodObjects, run};
 
@@ -38,9 +36,6 @@ pub const MAX_PROBLEMS: usize = 1_000;
 /// Maximum number of attempts to read a directory while files disappear. After the last attempt, a missing
 /// file counts as unreadable.
 const MAX_ATTEMPTS: usize = 3;
-
-/// Namespace of objects that name none, as with kubectl.
-const DEFAULT_NAMESPACE: &str = "default";
 
 /// Result of reading a directory.
 #[derive(Debug, Default)]
@@ -141,106 +136,6 @@ fn read_once(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> Dire
     contents
 }
 
-/// Metadata stamp and content digest of each file that had not changed recently when it was read.
-type FileDigests = HashMap<OsString, (FileStamp, u64)>;
-
-/// Returns a digest of all files, which changes whenever the result of [`read`] could change. `None`: the
-/// directory cannot be listed. Files whose metadata stamp is in `known` are not read again. `now` decides
-/// which stamps are reliable.
-fn digest(directory: &Path, limits: &Limits, known: &mut FileDigests, now: SystemTime) -> Option<u64> {
-    let listing = list_files(directory, limits).ok()?;
-    let mut hasher = DefaultHasher::new();
-    let before = std::mem::take(known);
-    for name in &listing.names {
-        let digest = digest_file(&directory.join(name), limits, before.get(name), now);
-        let (digest, stamp) = digest.unwrap_or_else(|problem| (digest_contents(&Err(problem)), None));
-        known.extend(stamp.map(|stamp| (name.clone(), (stamp, digest))));
-        (name, digest).hash(&mut hasher);
-    }
-    listing.too_many.hash(&mut hasher);
-    Some(hasher.finish())
-}
-
-/// Returns the digest of the file's content, and its metadata stamp if later changes would alter the stamp.
-fn digest_file(
-    path: &Path,
-    limits: &Limits,
-    known: Option<&(FileStamp, u64)>,
-    now: SystemTime,
-) -> Result<(u64, Option<FileStamp>), ObjectProblem> {
-    // Opening comes first, because a network file system then checks whether its cached metadata is still valid.
-    let file = open(path)?;
-    let stamp = FileStamp::from(&file.metadata().map_err(|error| ObjectProblem::unreadable(&error))?);
-    if let Some((_, digest)) = known.filter(|(known, _)| *known == stamp) {
-        return Ok((*digest, Some(stamp)));
-    }
-    Ok((digest_contents(&read_limited(file, limits)), stamp.is_reliable(now).then_some(stamp)))
-}
-
-fn digest_contents(contents: &Result<Vec<u8>, ObjectProblem>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    match contents {
-        Ok(bytes) => bytes.hash(&mut hasher),
-        Err(problem) => problem.to_string().hash(&mut hasher),
-    }
-    hasher.finish()
-}
-
-struct Listing {
-    names: BTreeSet<OsString>,
-    too_many: bool,
-}
-
-fn list_files(directory: &Path, limits: &Limits) -> io::Result<Listing> {
-    let max = limits.manifest_files as usize;
-    let mut listing = Listing { names: BTreeSet::new(), too_many: false };
-    for entry in std::fs::read_dir(directory)? {
-        let name = entry?.file_name();
-        if syntax_of(&name).is_none() {
-            continue;
-        }
-        // A broken link stays in the list, so that it is reported.
-        if std::fs::metadata(directory.join(&name)).is_ok_and(|meta| !meta.is_file()) {
-            continue;
-        }
-        listing.names.insert(name);
-        if listing.names.len() > max {
-            listing.names.pop_last();
-            listing.too_many = true;
-        }
-    }
-    Ok(listing)
-}
-
-/// Returns the syntax by the file's name, or `None` if the file is not a manifest.
-fn syntax_of(name: &OsStr) -> Option<Syntax> {
-    if matches!(name.as_encoded_bytes().first(), None | Some(b'.' | b'#')) {
-        return None;
-    }
-    match Path::new(name).extension()?.to_str()? {
-        "yaml" | "yml" => Some(Syntax::Yaml),
-        "json" => Some(Syntax::Json),
-        _ => None,
-    }
-}
-
-fn open(path: &Path) -> Result<File, ObjectProblem> {
-    File::open(path).map_err(|error| ObjectProblem::unreadable(&error))
-}
-
-/// Reads the whole file. Returns an error if it is larger than the limit.
-fn read_limited(file: File, limits: &Limits) -> Result<Vec<u8>, ObjectProblem> {
-    let limit = limits.manifest_size;
-    let mut bytes = Vec::new();
-    // One byte more than the limit reveals a file that is too large, even if it grows meanwhile.
-    file.take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(|error| ObjectProblem::unreadable(&error))?;
-    if bytes.len() as u64 > limit {
-        Err(ObjectProblem::Limit { limit, unit: "bytes (limits.manifestSize)" })
-    } else {
-        Ok(bytes)
-    }
-}
-
 struct DirectoryReader<'a> {
     directory: &'a Path,
     cluster: &'a ClusterConfig,
@@ -257,19 +152,6 @@ struct DirectoryReader<'a> {
 struct DocumentLocation {
     name: OsString,
     document: u32,
-}
-
-/// Meaning of a document's `apiVersion` and `kind`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ManifestType {
-    Object(ObjectKind),
-    /// List whose items name their kind, or list of one kind, whose items may omit it.
-    List(Option<ObjectKind>),
-    /// Kind of a known API group that Signpost does not use. Directories of manifests usually contain such
-    /// objects.
-    Other,
-    /// Kind that does not exist in a group that Signpost uses: probably a misspelt name of a used kind.
-    Unknown,
 }
 
 impl DirectoryReader<'_> {
@@ -361,254 +243,6 @@ impl DirectoryReader<'_> {
             self.contents.more_problems += 1;
         }
     }
-}
-
-/// State while one document is read.
-struct DocumentReader<'r, 'a> {
-    reader: &'r mut DirectoryReader<'a>,
-    location: DocumentLocation,
-    problems: Vec<LocatedProblem>,
-}
-
-impl DocumentReader<'_, '_> {
-    fn read(&mut self, mut value: Value) {
-        if value.is_null() {
-            return;
-        }
-        match self.classify(&value, None, "") {
-            Some(ManifestType::List(item_kind)) => match value.get_mut("items").map(Value::take) {
-                Some(Value::Array(items)) => {
-                    for (i, item) in items.into_iter().enumerate() {
-                        self.read_object(item, item_kind, &format!("items[{i}]"));
-                    }
-                }
-                // The API server writes [] for an empty list. If `items` is null or missing, the list was lost.
-                Some(Value::Null) | None => {
-                    self.report_unidentified(ObjectProblem::field("items", "null", FieldFault::NullList))
-                }
-                Some(other) => {
-                    self.report_unidentified(ObjectProblem::wrong_type("items", &expected("a list", &other)))
-                }
-            },
-            Some(_) => self.read_object(value, None, ""),
-            None => {}
-        }
-    }
-
-    /// Reads the object at `path` in the document. `item_kind` is the kind of a list's items.
-    fn read_object(&mut self, mut value: Value, item_kind: Option<ObjectKind>, path: &str) {
-        let kind = match self.classify(&value, item_kind, path) {
-            Some(ManifestType::Object(kind)) => kind,
-            Some(manifest_type @ (ManifestType::List(_) | ManifestType::Other | ManifestType::Unknown)) => {
-                let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default();
-                let problem = ObjectProblem::unknown_kind(text("apiVersion"), text("kind"));
-                return match manifest_type {
-                    ManifestType::Unknown => self.report_unidentified(problem),
-                    _ => self.report(None, problem, None),
-                };
-            }
-            None => return,
-        };
-        if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut)
-            && kind != ObjectKind::ClusterLoad
-        {
-            let namespace = metadata.entry("namespace").or_insert(Value::Null);
-            if namespace.is_null() || namespace == "" {
-                *namespace = DEFAULT_NAMESPACE.into();
-            }
-        }
-        let cluster = self.reader.cluster;
-        let converted = match kind {
-            ObjectKind::Service => convert_value(&value, cluster, convert::service),
-            ObjectKind::EndpointSlice => convert_value(&value, cluster, convert::slice),
-            ObjectKind::ServiceExport => convert_value(&value, cluster, convert::service_export),
-            ObjectKind::ServiceImport => convert_value(&value, cluster, convert::service_import),
-            ObjectKind::ServiceLoad => convert_value(&value, cluster, convert::service_load),
-            ObjectKind::ClusterLoad => convert_value(&value, cluster, convert::cluster_load),
-            ObjectKind::Directive => convert_value(&value, cluster, convert::directive),
-            // API servers hold the votes. A directory cannot contain any.
-            ObjectKind::Lease | ObjectKind::HealthReport => return,
-        };
-        self.store(kind, converted, path);
-    }
-
-    fn store(&mut self, kind: ObjectKind, converted: Converted, path: &str) {
-        // The first definition of an object counts.
-        if converted.key().is_some_and(|key| !self.reader.seen.contains_key(&(kind, key))) {
-            self.reader.contents.conditions.add(kind, &converted);
-        }
-        match converted {
-            Converted::Object { object, omitted } => {
-                let key = object.key();
-                if !self.is_first_definition(kind, &key) {
-                    return;
-                }
-                let limit = u64::from(self.reader.limits.objects_per_cluster);
-                let count = &mut self.reader.counts[kind as usize];
-                *count += 1;
-                if *count > limit {
-                    // One problem is enough, however many objects follow.
-                    if *count == limit + 1 {
-                        let unit = "objects of a kind (limits.objectsPerCluster); all further ones are ignored, too";
-                        self.report(Some((kind, key)), ObjectProblem::Limit { limit, unit }, None);
-                    }
-                    return;
-                }
-                let contents = &mut self.reader.contents;
-                match object {
-                    Object::Service(service) => contents.services.push(service),
-                    Object::Slice(slice) => contents.slices.push(slice),
-                    other => contents.others.push(other),
-                }
-                let name = self.location.name.clone();
-                self.reader.file_objects(&name).valid.insert((kind, key.clone()));
-                for problem in omitted {
-                    self.report(Some((kind, key.clone())), problem.within(path), None);
-                }
-            }
-            Converted::NotExported(key, _) | Converted::Ignored(key) => {
-                self.is_first_definition(kind, &key);
-            }
-            Converted::Malformed { key: Some(key), problem } => {
-                self.report(Some((kind, key.clone())), problem.within(path), None);
-                if self.is_first_definition(kind, &key) {
-                    let name = self.location.name.clone();
-                    self.reader.file_objects(&name).malformed.insert((kind, key));
-                }
-            }
-            Converted::Malformed { key: None, problem } => self.report_unidentified(problem.within(path)),
-        }
-    }
-
-    /// Reports whether this is the first definition of the object in the order of files. The first one counts
-    /// even if it is malformed. Otherwise, an error in one file would activate another file's definition.
-    fn is_first_definition(&mut self, kind: ObjectKind, key: &ObjectKey) -> bool {
-        match self.reader.seen.entry((kind, key.clone())) {
-            hash_map::Entry::Vacant(vacant) => {
-                vacant.insert(self.location.clone());
-                true
-            }
-            hash_map::Entry::Occupied(first) => {
-                let first = first.get();
-                let first = format!("{}, document {}", first.name.display(), first.document);
-                self.report(Some((kind, key.clone())), ObjectProblem::Duplicate { first }, None);
-                false
-            }
-        }
-    }
-
-    /// Returns the type of a manifest. `None`: it is invalid, which has been reported.
-    fn classify(&mut self, value: &Value, item_kind: Option<ObjectKind>, path: &str) -> Option<ManifestType> {
-        if !value.is_object() {
-            let path = if path.is_empty() { "the document" } else { path };
-            self.report_unidentified(ObjectProblem::wrong_type(path, &expected("a Kubernetes object", value)));
-            return None;
-        }
-        // The API server omits `apiVersion` and `kind` in the items of lists such as ServiceList.
-        if let (Some(kind), None, None) = (item_kind, value.get("apiVersion"), value.get("kind")) {
-            return Some(ManifestType::Object(kind));
-        }
-        let mut text = |field: &str| match value.get(field) {
-            Some(Value::String(text)) => Some(text.as_str()),
-            other => {
-                let message = expected("a string", other.unwrap_or(&Value::Null));
-                self.report_unidentified(ObjectProblem::wrong_type(field, &message).within(path));
-                None
-            }
-        };
-        let (api_version, kind) = (text("apiVersion")?, text("kind")?);
-        let labels = value.pointer("/metadata/labels").and_then(Value::as_object);
-        if (api_version, kind) == ("v1", "ConfigMap")
-            && labels.is_some_and(|labels| labels.contains_key(raw::DIRECTIVE_LABEL))
-        {
-            return Some(ManifestType::Object(ObjectKind::Directive));
-        }
-        Some(manifest_type(api_version, kind))
-    }
-
-    /// Reports a problem of an object that cannot be identified.
-    fn report_unidentified(&mut self, problem: ObjectProblem) {
-        let name = self.location.name.clone();
-        self.reader.file_objects(&name).incomplete = true;
-        self.report(None, problem, None);
-    }
-
-    fn report(&mut self, object: Option<(ObjectKind, ObjectKey)>, problem: ObjectProblem, line: Option<u64>) {
-        // The directory's reader stores no more problems either.
-        if self.problems.len() < MAX_PROBLEMS {
-            let file = self.reader.directory.join(&self.location.name);
-            self.problems.push(LocatedProblem { file, document: Some(self.location.document), object, problem, line });
-        } else {
-            self.reader.contents.more_problems += 1;
-        }
-    }
-}
-
-fn convert_value<T: DeserializeOwned>(
-    value: &Value,
-    cluster: &ClusterConfig,
-    convert: fn(T, &ClusterConfig) -> Converted,
-) -> Converted {
-    match raw::from_value(value) {
-        Ok(raw) => convert(raw, cluster),
-        Err(error) => convert::undecodable(*error, cluster),
-    }
-}
-
-fn manifest_type(api_version: &str, kind: &str) -> ManifestType {
-    /// Kinds of `v1` other than Service.
-    const CORE: [&str; 16] = [
-        "Binding",
-        "ComponentStatus",
-        "ConfigMap",
-        "Endpoints",
-        "Event",
-        "LimitRange",
-        "Namespace",
-        "Node",
-        "PersistentVolume",
-        "PersistentVolumeClaim",
-        "Pod",
-        "PodTemplate",
-        "ReplicationController",
-        "ResourceQuota",
-        "Secret",
-        "ServiceAccount",
-    ];
-    const MCS_GROUP: &str = "multicluster.x-k8s.io/v1beta1";
-    const MCS_ALPHA_GROUP: &str = "multicluster.x-k8s.io/v1alpha1";
-    const LOAD_GROUP: &str = "signpost.dev/v1alpha1";
-    match (api_version, kind) {
-        ("v1", "Service") => ManifestType::Object(ObjectKind::Service),
-        ("discovery.k8s.io/v1", "EndpointSlice") => ManifestType::Object(ObjectKind::EndpointSlice),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceExport") => ManifestType::Object(ObjectKind::ServiceExport),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceImport") => ManifestType::Object(ObjectKind::ServiceImport),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceExportList") => ManifestType::List(Some(ObjectKind::ServiceExport)),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceImportList") => ManifestType::List(Some(ObjectKind::ServiceImport)),
-        (LOAD_GROUP, "ServiceLoad") => ManifestType::Object(ObjectKind::ServiceLoad),
-        (LOAD_GROUP, "ClusterLoad") => ManifestType::Object(ObjectKind::ClusterLoad),
-        (LOAD_GROUP, "ServiceLoadList") => ManifestType::List(Some(ObjectKind::ServiceLoad)),
-        (LOAD_GROUP, "ClusterLoadList") => ManifestType::List(Some(ObjectKind::ClusterLoad)),
-        ("v1", "List") => ManifestType::List(None),
-        ("v1", "ServiceList") => ManifestType::List(Some(ObjectKind::Service)),
-        ("discovery.k8s.io/v1", "EndpointSliceList") => ManifestType::List(Some(ObjectKind::EndpointSlice)),
-        ("v1", kind) if CORE.contains(&kind) => ManifestType::Other,
-        ("v1" | "discovery.k8s.io/v1" | MCS_GROUP | MCS_ALPHA_GROUP | LOAD_GROUP, _) => ManifestType::Unknown,
-        // Other groups may have kinds with the same names, such as Knative's Service.
-        _ => ManifestType::Other,
-    }
-}
-
-fn expected(what: &str, found: &Value) -> String {
-    let found = match found {
-        Value::Null => "null or nothing",
-        Value::Bool(_) => "true or false",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "a list",
-        Value::Object(_) => "a map",
-    };
-    format!("expected {what}, found {found}")
 }
 
 impl LocatedProblem {

@@ -1,19 +1,25 @@
 //! Types that all modules share. Their constructors check the values, so that later code can rely on them.
 
-use std::cmp::Ordering;
-use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::ops::{Add, Sub};
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use probe_spec::ProbeSpec;
+use serde::{Deserialize, Serialize};
+
+pub use self::label::{
+    ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
+};
+pub use self::objects::{
+    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport,
+};
 
 mod cookie_secrets;
 pub mod directive;
+mod label;
+mod objects;
 mod obstacle;
 pub mod probe_spec;
 pub mod text;
@@ -21,7 +27,6 @@ pub mod votes;
 
 pub use cookie_secrets::{CookieSecret, CookieSecrets};
 pub use obstacle::Obstacle;
-use probe_spec::ProbeSpec;
 
 /// Monotonic time since the start of the process. Most modules receive it as an argument and read no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -51,125 +56,6 @@ impl ClusterId {
     }
 }
 
-/// Lower-case LDH label of 1 to 63 octets (RFC 9499). Kubernetes calls it an RFC 1123 label.
-#[derive(Clone)]
-pub struct Label(LabelRepr);
-
-/// Approximate number of bytes that an `Arc<str>` allocates in addition to its text.
-pub const ALLOCATION_OVERHEAD: usize = 32;
-
-/// Storage of a [`Label`]. A list of a million Services has millions of labels, so short ones need no allocation.
-#[derive(Clone)]
-enum LabelRepr {
-    Short { length: u8, octets: [u8; Label::SHORT] },
-    Long(Arc<str>),
-}
-
-/// Error for a text that is not a [`Label`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a DNS label (1 to 63 lower-case letters, digits and inner hyphens)")]
-pub struct LabelError {
-    pub text: String,
-}
-
-impl Label {
-    pub fn parse(text: &str) -> Result<Label, LabelError> {
-        if !is_label(text.as_bytes()) {
-            // Limits the log line that a hostile object can cause; 80 characters show the mistake in any label.
-            return Err(LabelError { text: text.chars().take(80).collect() });
-        }
-        Ok(Label::from_valid(text.as_bytes()))
-    }
-
-    /// Makes a label from octets that are known to be valid. Only debug builds check them.
-    pub fn from_valid(label: &[u8]) -> Label {
-        debug_assert!(is_label(label));
-        if label.len() > Label::SHORT {
-            return Label(LabelRepr::Long(std::str::from_utf8(label).expect("a label is ASCII").into()));
-        }
-        let mut octets = [0; Label::SHORT];
-        octets[..label.len()].copy_from_slice(label);
-        Label(LabelRepr::Short { length: label.len() as u8, octets })
-    }
-
-    /// Longest label that is stored without an allocation, in octets.
-    const SHORT: usize = 22;
-
-    /// Returns the approximate size of the label's allocation in bytes. A short label has none.
-    pub fn allocated_size(&self) -> usize {
-        match &self.0 {
-            LabelRepr::Short { .. } => 0,
-            LabelRepr::Long(text) => text.len() + ALLOCATION_OVERHEAD,
-        }
-    }
-
-    pub fn as_str(&self) -> &str {
-        match &self.0 {
-            LabelRepr::Short { .. } => std::str::from_utf8(self.as_bytes()).expect("a label is ASCII"),
-            LabelRepr::Long(text) => text,
-        }
-    }
-
-    pub fn as_bytes(&self) -> &[u8] {
-        match &self.0 {
-            LabelRepr::Short { length, octets } => &octets[..usize::from(*length)],
-            LabelRepr::Long(text) => text.as_bytes(),
-        }
-    }
-}
-
-impl PartialEq for Label {
-    fn eq(&self, other: &Label) -> bool {
-        self.as_bytes() == other.as_bytes()
-    }
-}
-
-impl Eq for Label {}
-
-impl PartialOrd for Label {
-    fn partial_cmp(&self, other: &Label) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Label {
-    fn cmp(&self, other: &Label) -> Ordering {
-        self.as_bytes().cmp(other.as_bytes())
-    }
-}
-
-impl Hash for Label {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.as_bytes().hash(state);
-    }
-}
-
-impl fmt::Debug for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Label").field(&self.as_str()).finish()
-    }
-}
-
-/// Reports whether `octets` are a valid [`Label`].
-pub fn is_label(octets: &[u8]) -> bool {
-    let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
-    let edges = octets.first() != Some(&b'-') && octets.last() != Some(&b'-');
-    (1..=63).contains(&octets.len()) && edges && octets.iter().all(inner)
-}
-
-/// Reports whether `text` consists of valid labels, separated by dots.
-pub fn are_labels(text: &str) -> bool {
-    text.split('.').all(|label| is_label(label.as_bytes()))
-}
-
-/// Reports whether `text` is a host name without the final dot. Its last label is not a number (RFC 1123
-/// section 2.1), and it has at most 253 octets (RFC 1035 section 2.3.4).
-pub fn is_host_name(text: &str) -> bool {
-    const MAX_LENGTH: usize = 253;
-    let ends_in_number = text.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
-    text.len() <= MAX_LENGTH && !ends_in_number && are_labels(text)
-}
-
 /// Parses a duration such as `500ms`, `10s`, `5m`, `1h` or `1d`.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
@@ -181,67 +67,6 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         "h" => number.checked_mul(3600).map(Duration::from_secs),
         "d" => number.checked_mul(24 * 3600).map(Duration::from_secs),
         _ => None,
-    }
-}
-
-impl fmt::Display for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl Serialize for Label {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
-    }
-}
-
-impl<'de> Deserialize<'de> for Label {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Label, D::Error> {
-        let text = <std::borrow::Cow<'_, str>>::deserialize(deserializer)?;
-        Label::parse(&text).map_err(de::Error::custom)
-    }
-}
-
-/// Namespace and name of a federated service. Services with the same key in several clusters are one service
-/// ("namespace sameness").
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ServiceKey {
-    pub namespace: Label,
-    pub name: Label,
-}
-
-/// Error for a text that is not a [`ServiceKey`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is not NAMESPACE/SERVICE")]
-pub struct ServiceKeyError;
-
-impl FromStr for ServiceKey {
-    type Err = ServiceKeyError;
-
-    fn from_str(text: &str) -> Result<ServiceKey, ServiceKeyError> {
-        let label = |text| Label::parse(text).map_err(|_| ServiceKeyError);
-        let (namespace, name) = text.split_once('/').ok_or(ServiceKeyError)?;
-        Ok(ServiceKey { namespace: label(namespace)?, name: label(name)? })
-    }
-}
-
-impl fmt::Display for ServiceKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
-
-impl Serialize for ServiceKey {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for ServiceKey {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ServiceKey, D::Error> {
-        let text = <std::borrow::Cow<'_, str>>::deserialize(deserializer)?;
-        text.parse().map_err(|error| de::Error::custom(format_args!("{text:?} {error}")))
     }
 }
 
@@ -355,130 +180,6 @@ impl From<Load> for u16 {
     fn from(load: Load) -> u16 {
         load.ten_thousandths()
     }
-}
-
-/// ServiceExport of one cluster (MCS API). It exports the Service with the same namespace and name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ServiceExport {
-    pub key: ServiceKey,
-    /// Creation time in UTC as a number with the digits `yyyymmddhhmmss`.
-    #[serde(rename = "since")]
-    pub created_at: u64,
-}
-
-impl ServiceExport {
-    /// Creation time of an object that does not state one. It sorts last, because the oldest export wins conflicts.
-    pub const UNKNOWN_CREATION: u64 = u64::MAX;
-}
-
-/// ServiceImport of one cluster (MCS API), reduced to the fields that answers need. Its addresses lead clients
-/// inside the cluster to a service of the whole cluster set.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ServiceImport {
-    pub key: ServiceKey,
-    /// `spec.ips`; empty for a headless service.
-    pub addresses: Vec<IpAddr>,
-    pub ports: Vec<Port>,
-}
-
-/// Load of one service or of a whole cluster, as a ServiceLoad or ClusterLoad publishes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LoadReport {
-    /// Service with this load; `None`: the whole cluster.
-    pub service: Option<ServiceKey>,
-    /// Published load; `None`: the object's value is invalid.
-    pub load: Option<Load>,
-    /// Time for which the load is valid, counted from the first receipt of this report.
-    pub valid_for: Duration,
-    /// Hash of the published values. Two reports with the same hash are one report that was received twice.
-    pub fingerprint: u64,
-}
-
-/// Settings for one backend in the annotations of its Service object.
-///
-/// Several clusters can have the Service, and each of them writes its own annotations. An annotation can therefore
-/// reduce the cluster's share of the answers and their TTL, but never raise them above the configured values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AnnotationOverrides {
-    /// Percentage of the cluster's weight, at most [`MAX_WEIGHT`](AnnotationOverrides::MAX_WEIGHT); 0 drains the
-    /// backend.
-    pub weight: Option<u16>,
-    /// TTL of the answers in seconds, if it is lower than that of the zone.
-    pub ttl: Option<u32>,
-    pub load: Option<Load>,
-}
-
-impl AnnotationOverrides {
-    /// Highest percentage of the cluster's weight, and the default.
-    pub const MAX_WEIGHT: u16 = 100;
-
-    /// Returns the backend's weight, given the weight of its cluster. It is 0 only if one of both is 0, because
-    /// this means that the backend is drained.
-    pub fn backend_weight(&self, cluster_weight: u16) -> u16 {
-        let percentage = u32::from(self.weight.unwrap_or(Self::MAX_WEIGHT).min(Self::MAX_WEIGHT));
-        (u32::from(cluster_weight) * percentage).div_ceil(u32::from(Self::MAX_WEIGHT)) as u16
-    }
-}
-
-/// Service object of one cluster, reduced to the fields that answers need.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Service {
-    pub key: ServiceKey,
-    pub exposure: Exposure,
-    pub cluster_address: ClusterAddress,
-    /// `status.loadBalancer.ingress[].ip` in the object's order, or the addresses of the annotation that
-    /// replaces them.
-    pub ingress: Vec<IpAddr>,
-    /// `status.loadBalancer.ingress[].hostname` of the entries without an IP address: lower case, no final dot.
-    #[serde(with = "text::list")]
-    pub hostnames: Vec<Arc<str>>,
-    pub ports: Vec<Port>,
-    /// True if the Service has a selector. A controller then creates its EndpointSlices.
-    pub has_selector: bool,
-    /// True if the configuration exports the Service. If false, a ServiceExport can still export it.
-    pub exported: bool,
-    /// True for `sessionAffinity: ClientIP`: a client should stay with the backend that it received first.
-    pub sticky: bool,
-    /// True if all load balancer entries have `ipMode: Proxy`. Clients inside the cluster then also connect
-    /// through the load balancer.
-    #[serde(rename = "proxied")]
-    pub ip_mode_proxy: bool,
-    #[serde(rename = "wishes")]
-    pub overrides: AnnotationOverrides,
-    /// Settings for probes of the external addresses; `None`: the defaults. Snapshots store them as text,
-    /// because parsing needs the ports.
-    #[serde(skip)]
-    pub probe: Option<Arc<ProbeSpec>>,
-}
-
-/// EndpointSlice object of one cluster, reduced to the fields that answers need.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct EndpointSlice {
-    pub namespace: Label,
-    /// Name of the object, a DNS subdomain name.
-    #[serde(with = "text")]
-    pub name: Arc<str>,
-    /// Value of the label `kubernetes.io/service-name`.
-    pub service: Label,
-    pub endpoints: Vec<Endpoint>,
-    pub ports: Vec<Port>,
-}
-
-/// Endpoint of an EndpointSlice. Each condition's comment states the meaning of `null`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Endpoint {
-    pub addresses: Vec<IpAddr>,
-    pub hostname: Option<Label>,
-    /// `conditions.ready`; `null` means true.
-    pub ready: bool,
-    /// `conditions.serving`; `null` means the value of `ready`.
-    pub serving: bool,
 }
 
 /// Ready endpoint of a headless Service. It has a DNS name of its own: `HOSTNAME.CLUSTER.SERVICE.NAMESPACE.ZONE`.
@@ -635,44 +336,6 @@ mod tests {
         }
         for bad in ["", "10", "s", "-1s", "+1s", "1.5s", "1 s", "1S", "99999999999999999999s", "9999999999999999999h"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
-        }
-    }
-
-    #[test]
-    fn an_annotation_never_raises_the_weight_of_its_cluster() {
-        let cases = [
-            (None, 7, 7),
-            (Some(100), 7, 7),
-            (Some(50), 7, 4),
-            (Some(50), 65_535, 32_768),
-            // A low percentage does not drain the backend.
-            (Some(1), 1, 1),
-            (Some(0), 7, 0),
-            (Some(100), 0, 0),
-            // Snapshots of earlier versions can contain higher values.
-            (Some(65_535), 7, 7),
-        ];
-        for (weight, cluster_weight, expected) in cases {
-            let overrides = AnnotationOverrides { weight, ..AnnotationOverrides::default() };
-            assert_eq!(overrides.backend_weight(cluster_weight), expected, "{weight:?} of {cluster_weight}");
-        }
-    }
-
-    #[test]
-    fn labels_of_any_length_compare_like_their_text() {
-        let long: Vec<String> = [21, 22, 23, 63].iter().map(|length| "x".repeat(*length)).collect();
-        let good = ["a", "my-service", "0", "1a"].into_iter().chain(long.iter().map(String::as_str));
-        let labels: Vec<Label> = good.clone().map(|text| Label::parse(text).unwrap()).collect();
-        for (label, text) in labels.iter().zip(good) {
-            assert_eq!((label.as_str(), label.as_bytes()), (text, text.as_bytes()));
-            assert_eq!((label.to_string(), format!("{label:?}")), (text.to_owned(), format!("Label({text:?})")));
-            for other in &labels {
-                assert_eq!(label.cmp(other), text.cmp(other.as_str()));
-                assert_eq!(label == other, text == other.as_str());
-            }
-        }
-        for bad in ["", "-a", "a-", "A", "a.b", "a_b", "ä", "a b", &"x".repeat(64)] {
-            assert!(Label::parse(bad).is_err(), "{bad:?}");
         }
     }
 }

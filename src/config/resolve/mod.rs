@@ -32,6 +32,7 @@ const MAX_IDENTITY_OCTETS: usize = 255;
 
 /// Checks and resolves the configuration. `path` is its file, and `cores` is the number of UDP workers for
 /// `auto`.
+#[expect(clippy::too_many_lines, reason = "names each top-level key, so that the compiler finds a forgotten one")]
 pub(super) fn resolve(path: &Path, raw: RawConfig, cores: usize) -> Result<Config, Vec<ConfigProblem>> {
     let directory = path.parent().unwrap_or(Path::new(""));
     let mut resolver = ConfigResolver { directory, problems: Vec::new() };

@@ -15,8 +15,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
-use super::{DirectoryContents, FileDigests, LocatedProblem};
 use crate::source::Feed;
+use super::files::{self, FileDigests};
+use super::{DirectoryContents, LocatedProblem};
 use crate::source::status::ErrorReason;
 
 /// Time without events after which the directory is read. An editor causes 3 to 6 events within a few
@@ -152,7 +153,7 @@ impl ManifestSource {
         let mut known = std::mem::take(&mut self.digests);
         let digest;
         (digest, self.digests) =
-            blocking(move || (super::digest(&directory, &limits, &mut known, SystemTime::now()), known)).await;
+            blocking(move || (files::digest(&directory, &limits, &mut known, SystemTime::now()), known)).await;
         if digest.is_some() && digest == self.sent_digest && !self.missing {
             self.feed.status.record_contact(self.feed.status.now());
             return Ok(());

@@ -2,23 +2,21 @@
 //! cluster's objects change.
 
 use std::cmp::Ordering;
-use std::fmt;
 use std::mem;
-use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use cluster::{ClusterChanges, ClusterObjects};
 
-use crate::model::directive::Directive;
-use crate::model::votes::{Heartbeat, VoteReport};
-use crate::model::{
-    ClusterId, EndpointSlice, LoadReport, Moment, Service, ServiceExport, ServiceImport, ServiceKey, text,
-};
+pub use self::kind::ObjectKind;
+pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
+use crate::model::{ClusterId, EndpointSlice, Moment, Service, ServiceExport, ServiceImport, ServiceKey};
 use crate::pacing::{dedup_paced, paced, sort_paced};
 
 mod backend;
 mod cluster;
+mod kind;
 mod losses;
 mod mcs_objects;
+mod object;
 mod packed;
 mod readiness_losses;
 mod services;
@@ -26,7 +24,6 @@ mod services;
 mod tests;
 
 pub use cluster::MAX_SLICES;
-use cluster::{ClusterChanges, ClusterObjects};
 pub use losses::LossGuard;
 pub use services::AllServices;
 
@@ -229,123 +226,6 @@ impl Index {
     }
 }
 
-/// Kind of Kubernetes objects that Signpost lists and watches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ObjectKind {
-    Service,
-    EndpointSlice,
-    /// ServiceExport of the MCS API.
-    ServiceExport,
-    /// ServiceImport of the MCS API.
-    ServiceImport,
-    /// `ServiceLoad` of `signpost.dev`.
-    ServiceLoad,
-    /// `ClusterLoad` of `signpost.dev`.
-    ClusterLoad,
-    /// Heartbeat of a voter's replica.
-    Lease,
-    /// ConfigMap with the votes of a voter's replica.
-    HealthReport,
-    /// ConfigMap with an operator's instruction for the cluster or one of its services.
-    Directive,
-}
-
-impl ObjectKind {
-    pub const ALL: [ObjectKind; 9] = [
-        ObjectKind::Service,
-        ObjectKind::EndpointSlice,
-        ObjectKind::ServiceExport,
-        ObjectKind::ServiceImport,
-        ObjectKind::ServiceLoad,
-        ObjectKind::ClusterLoad,
-        ObjectKind::Lease,
-        ObjectKind::HealthReport,
-        ObjectKind::Directive,
-    ];
-    /// Kinds of objects that must be listed for every cluster with services.
-    pub const CORE: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::EndpointSlice];
-
-    /// Returns the name of the kind in Kubernetes.
-    pub fn name(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "Service",
-            ObjectKind::EndpointSlice => "EndpointSlice",
-            ObjectKind::ServiceExport => "ServiceExport",
-            ObjectKind::ServiceImport => "ServiceImport",
-            ObjectKind::ServiceLoad => "ServiceLoad",
-            ObjectKind::ClusterLoad => "ClusterLoad",
-            ObjectKind::Lease => "Lease",
-            ObjectKind::HealthReport | ObjectKind::Directive => "ConfigMap",
-        }
-    }
-
-    /// Returns the name of the objects in messages.
-    pub fn plural(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "Services",
-            ObjectKind::EndpointSlice => "EndpointSlices",
-            ObjectKind::ServiceExport => "ServiceExports",
-            ObjectKind::ServiceImport => "ServiceImports",
-            ObjectKind::ServiceLoad => "ServiceLoads",
-            ObjectKind::ClusterLoad => "ClusterLoads",
-            ObjectKind::Lease => "heartbeats of voters",
-            ObjectKind::HealthReport => "reports of voters",
-            ObjectKind::Directive => "directives",
-        }
-    }
-
-    /// Returns the value of the metric label `kind`.
-    pub fn label(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "service",
-            ObjectKind::EndpointSlice => "endpointslice",
-            ObjectKind::ServiceExport => "serviceexport",
-            ObjectKind::ServiceImport => "serviceimport",
-            ObjectKind::ServiceLoad => "serviceload",
-            ObjectKind::ClusterLoad => "clusterload",
-            ObjectKind::Lease => "lease",
-            ObjectKind::HealthReport => "healthreport",
-            ObjectKind::Directive => "directive",
-        }
-    }
-
-    /// Reports whether the load tracker stores this kind instead of the index.
-    pub fn is_load(self) -> bool {
-        matches!(self, ObjectKind::ServiceLoad | ObjectKind::ClusterLoad)
-    }
-
-    /// Reports whether the vote counter stores this kind instead of the index.
-    pub fn is_vote(self) -> bool {
-        matches!(self, ObjectKind::Lease | ObjectKind::HealthReport)
-    }
-}
-
-/// Decoded Kubernetes object of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Object {
-    Service(Service),
-    Slice(EndpointSlice),
-    Export(ServiceExport),
-    Import(ServiceImport),
-    Load(LoadReport),
-    Heartbeat(Heartbeat),
-    Report(VoteReport),
-    Directive(ObjectKey, Directive),
-}
-
-/// Maximum length of a list of one kind, as a multiple of the limit of objects. A source cuts longer lists. The index
-/// needs more objects than the limit, because it prefers those that are already in use.
-pub const LIST_FACTOR: usize = 2;
-
-/// Namespace and name of an object within its cluster. They need not be valid labels.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ObjectKey {
-    #[serde(with = "text")]
-    pub namespace: Arc<str>,
-    #[serde(with = "text")]
-    pub name: Arc<str>,
-}
-
 /// Service and EndpointSlices that a cluster has for one service key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceObjects {
@@ -354,85 +234,6 @@ pub struct ServiceObjects {
     /// True if the Service is not ready, because it has a selector but has had no EndpointSlice for too long.
     pub slices_overdue: bool,
     pub slices: Vec<EndpointSlice>,
-}
-
-/// Change of a cluster's objects, received from its API server or from manifests.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Update {
-    /// Adds or replaces an object.
-    Apply(Object),
-    /// Removes an object, because it was deleted or is no longer exported.
-    Delete(ObjectKind, ObjectKey),
-    /// Replaces all objects of one kind with a complete list.
-    Reset {
-        kind: ObjectKind,
-        objects: Vec<Object>,
-        /// Keys of listed objects that could not be decoded. Their last valid versions stay in use.
-        keep: Vec<ObjectKey>,
-    },
-}
-
-impl Object {
-    pub fn kind(&self) -> ObjectKind {
-        match self {
-            Object::Service(_) => ObjectKind::Service,
-            Object::Slice(_) => ObjectKind::EndpointSlice,
-            Object::Export(_) => ObjectKind::ServiceExport,
-            Object::Import(_) => ObjectKind::ServiceImport,
-            Object::Load(LoadReport { service: Some(_), .. }) => ObjectKind::ServiceLoad,
-            Object::Load(LoadReport { service: None, .. }) => ObjectKind::ClusterLoad,
-            Object::Heartbeat(_) => ObjectKind::Lease,
-            Object::Report(_) => ObjectKind::HealthReport,
-            Object::Directive(..) => ObjectKind::Directive,
-        }
-    }
-
-    pub fn key(&self) -> ObjectKey {
-        match self {
-            Object::Service(service) => ObjectKey::from_service_key(&service.key),
-            Object::Slice(slice) => ObjectKey { namespace: slice.namespace.as_str().into(), name: slice.name.clone() },
-            Object::Export(export) => ObjectKey::from_service_key(&export.key),
-            Object::Import(import) => ObjectKey::from_service_key(&import.key),
-            Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from_service_key(key),
-            Object::Load(LoadReport { service: None, .. }) => {
-                ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
-            }
-            Object::Directive(key, _) => key.clone(),
-            // These objects are in the one namespace that the configuration names.
-            Object::Heartbeat(beat) => ObjectKey { namespace: "".into(), name: beat.replica.clone() },
-            Object::Report(report) => {
-                ObjectKey { namespace: "".into(), name: VoteReport::name(&report.replica, report.shard).into() }
-            }
-        }
-    }
-}
-
-/// Name that a ClusterLoad must have. The kind is not namespaced.
-pub const CLUSTER_LOAD_NAME: &str = "cluster";
-
-impl ObjectKey {
-    fn from_service_key(key: &ServiceKey) -> ObjectKey {
-        ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() }
-    }
-}
-
-impl Update {
-    pub fn kind(&self) -> ObjectKind {
-        match self {
-            Update::Apply(object) => object.kind(),
-            Update::Delete(kind, _) | Update::Reset { kind, .. } => *kind,
-        }
-    }
-}
-
-/// Writes `NAMESPACE/NAME`, or `NAME` for an object without a namespace.
-impl fmt::Display for ObjectKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.namespace {
-            "" => f.write_str(&self.name),
-            namespace => write!(f, "{namespace}/{}", self.name),
-        }
-    }
 }
 
 /// Rule for the readiness of Services that have no EndpointSlice.

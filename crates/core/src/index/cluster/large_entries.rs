@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use foldhash::quality::FixedState;
 
-use super::{ClusterObjects, PendingUpdate, SliceChange, SliceKey};
+use super::slices::SliceChange;
+use super::{ClusterObjects, PendingUpdate, SliceKey};
 use crate::index::LimitExceeded;
 use crate::index::packed::{EntryKey, PackedEntry, PackedObject, text};
 use crate::model::{EndpointSlice, Label, ServiceKey};

@@ -6,6 +6,7 @@ use super::*;
 use crate::model::{AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Label, Load, Port, Protocol};
 
 mod exports;
+mod limits;
 mod losses;
 mod property;
 mod readiness_losses;

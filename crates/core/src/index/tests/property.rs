@@ -155,6 +155,28 @@ fn policies() -> Vec<SlicePolicy> {
     vec![SlicePolicy::Expected, SlicePolicy::Optional]
 }
 
+/// Checks that an index that is restored from the objects of `index` has the same services.
+fn check_restored_copy(index: &Index) -> Result<(), TestCaseError> {
+    let mut restored = Index::new(policies());
+    for id in (0..CLUSTERS).map(ClusterId).filter(|id| index.is_synced(*id)) {
+        let (mut objects, mut all_overdue) = (vec![], vec![]);
+        for key in index.stored_keys(id) {
+            let ServiceObjects { service, slices_overdue, slices } = index.service_objects(id, &key).unwrap();
+            objects.extend(service.map(Object::Service));
+            objects.extend(slices.into_iter().map(Object::Slice));
+            all_overdue.extend(slices_overdue.then_some(key));
+        }
+        restored.restore(id, objects, &all_overdue, moment(7));
+        prop_assert!(restored.is_synced(id));
+        prop_assert_eq!(restored.counts(id), index.counts(id));
+    }
+    // A snapshot does not contain which services a mass loss of readiness holds.
+    if (0..CLUSTERS).all(|id| index.held_readiness(ClusterId(id)) == 0) {
+        prop_assert_eq!(all_services(&restored), all_services(index));
+    }
+    Ok(())
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -201,23 +223,7 @@ proptest! {
             before = after;
         }
 
-        let mut restored = Index::new(policies());
-        for id in (0..CLUSTERS).map(ClusterId).filter(|id| index.is_synced(*id)) {
-            let (mut objects, mut all_overdue) = (vec![], vec![]);
-            for key in index.stored_keys(id) {
-                let ServiceObjects { service, slices_overdue, slices } = index.service_objects(id, &key).unwrap();
-                objects.extend(service.map(Object::Service));
-                objects.extend(slices.into_iter().map(Object::Slice));
-                all_overdue.extend(slices_overdue.then_some(key));
-            }
-            restored.restore(id, objects, &all_overdue, moment(7));
-            prop_assert!(restored.is_synced(id));
-            prop_assert_eq!(restored.counts(id), index.counts(id));
-        }
-        // A snapshot does not contain which services a mass loss of readiness holds.
-        if (0..CLUSTERS).all(|id| index.held_readiness(ClusterId(id)) == 0) {
-            prop_assert_eq!(all_services(&restored), all_services(&index));
-        }
+        check_restored_copy(&index)?;
 
         // Applies lists only to unsynced clusters and held deletions. Everything else must result from the
         // updates alone.

@@ -1,0 +1,116 @@
+//! Objects of a cluster and their updates: the input of the index.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::kind::ObjectKind;
+use crate::model::directive::Directive;
+use crate::model::votes::{Heartbeat, VoteReport};
+use crate::model::{EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport, ServiceKey, text};
+
+/// Decoded Kubernetes object of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Object {
+    Service(Service),
+    Slice(EndpointSlice),
+    Export(ServiceExport),
+    Import(ServiceImport),
+    Load(LoadReport),
+    Heartbeat(Heartbeat),
+    Report(VoteReport),
+    Directive(ObjectKey, Directive),
+}
+
+/// Maximum length of a list of one kind, as a multiple of the limit of objects. A source cuts longer lists. The index
+/// needs more objects than the limit, because it prefers those that are already in use.
+pub const LIST_FACTOR: usize = 2;
+
+/// Namespace and name of an object within its cluster. They need not be valid labels.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectKey {
+    #[serde(with = "text")]
+    pub namespace: Arc<str>,
+    #[serde(with = "text")]
+    pub name: Arc<str>,
+}
+
+/// Change of a cluster's objects, received from its API server or from manifests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Update {
+    /// Adds or replaces an object.
+    Apply(Object),
+    /// Removes an object, because it was deleted or is no longer exported.
+    Delete(ObjectKind, ObjectKey),
+    /// Replaces all objects of one kind with a complete list.
+    Reset {
+        kind: ObjectKind,
+        objects: Vec<Object>,
+        /// Keys of listed objects that could not be decoded. Their last valid versions stay in use.
+        keep: Vec<ObjectKey>,
+    },
+}
+
+impl Object {
+    pub fn kind(&self) -> ObjectKind {
+        match self {
+            Object::Service(_) => ObjectKind::Service,
+            Object::Slice(_) => ObjectKind::EndpointSlice,
+            Object::Export(_) => ObjectKind::ServiceExport,
+            Object::Import(_) => ObjectKind::ServiceImport,
+            Object::Load(LoadReport { service: Some(_), .. }) => ObjectKind::ServiceLoad,
+            Object::Load(LoadReport { service: None, .. }) => ObjectKind::ClusterLoad,
+            Object::Heartbeat(_) => ObjectKind::Lease,
+            Object::Report(_) => ObjectKind::HealthReport,
+            Object::Directive(..) => ObjectKind::Directive,
+        }
+    }
+
+    pub fn key(&self) -> ObjectKey {
+        match self {
+            Object::Service(service) => ObjectKey::from_service_key(&service.key),
+            Object::Slice(slice) => ObjectKey { namespace: slice.namespace.as_str().into(), name: slice.name.clone() },
+            Object::Export(export) => ObjectKey::from_service_key(&export.key),
+            Object::Import(import) => ObjectKey::from_service_key(&import.key),
+            Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from_service_key(key),
+            Object::Load(LoadReport { service: None, .. }) => {
+                ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
+            }
+            Object::Directive(key, _) => key.clone(),
+            // These objects are in the one namespace that the configuration names.
+            Object::Heartbeat(beat) => ObjectKey { namespace: "".into(), name: beat.replica.clone() },
+            Object::Report(report) => {
+                ObjectKey { namespace: "".into(), name: VoteReport::name(&report.replica, report.shard).into() }
+            }
+        }
+    }
+}
+
+/// Name that a ClusterLoad must have. The kind is not namespaced.
+pub const CLUSTER_LOAD_NAME: &str = "cluster";
+
+impl ObjectKey {
+    fn from_service_key(key: &ServiceKey) -> ObjectKey {
+        ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() }
+    }
+}
+
+impl Update {
+    pub fn kind(&self) -> ObjectKind {
+        match self {
+            Update::Apply(object) => object.kind(),
+            Update::Delete(kind, _) | Update::Reset { kind, .. } => *kind,
+        }
+    }
+}
+
+/// Writes `NAMESPACE/NAME`, or `NAME` for an object without a namespace.
+impl fmt::Display for ObjectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.namespace {
+            "" => f.write_str(&self.name),
+            namespace => write!(f, "{namespace}/{}", self.name),
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Kubernetes objects of one cluster, reduced to the fields that answers need.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::label::{Label, ServiceKey};
+use super::probe_spec::ProbeSpec;
+use super::{ClusterAddress, Exposure, Load, Port, text};
+
+/// Service object of one cluster, reduced to the fields that answers need.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Service {
+    pub key: ServiceKey,
+    pub exposure: Exposure,
+    pub cluster_address: ClusterAddress,
+    /// `status.loadBalancer.ingress[].ip` in the object's order, or the addresses of the annotation that
+    /// replaces them.
+    pub ingress: Vec<IpAddr>,
+    /// `status.loadBalancer.ingress[].hostname` of the entries without an IP address: lower case, no final dot.
+    #[serde(with = "text::list")]
+    pub hostnames: Vec<Arc<str>>,
+    pub ports: Vec<Port>,
+    /// True if the Service has a selector. A controller then creates its EndpointSlices.
+    pub has_selector: bool,
+    /// True if the configuration exports the Service. If false, a ServiceExport can still export it.
+    pub exported: bool,
+    /// True for `sessionAffinity: ClientIP`: a client should stay with the backend that it received first.
+    pub sticky: bool,
+    /// True if all load balancer entries have `ipMode: Proxy`. Clients inside the cluster then also connect
+    /// through the load balancer.
+    #[serde(rename = "proxied")]
+    pub ip_mode_proxy: bool,
+    #[serde(rename = "wishes")]
+    pub overrides: AnnotationOverrides,
+    /// Settings for probes of the external addresses; `None`: the defaults. Snapshots store them as text,
+    /// because parsing needs the ports.
+    #[serde(skip)]
+    pub probe: Option<Arc<ProbeSpec>>,
+}
+
+/// EndpointSlice object of one cluster, reduced to the fields that answers need.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EndpointSlice {
+    pub namespace: Label,
+    /// Name of the object, a DNS subdomain name.
+    #[serde(with = "text")]
+    pub name: Arc<str>,
+    /// Value of the label `kubernetes.io/service-name`.
+    pub service: Label,
+    pub endpoints: Vec<Endpoint>,
+    pub ports: Vec<Port>,
+}
+
+/// Endpoint of an EndpointSlice. Each condition's comment states the meaning of `null`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Endpoint {
+    pub addresses: Vec<IpAddr>,
+    pub hostname: Option<Label>,
+    /// `conditions.ready`; `null` means true.
+    pub ready: bool,
+    /// `conditions.serving`; `null` means the value of `ready`.
+    pub serving: bool,
+}
+
+/// Settings for one backend in the annotations of its Service object.
+///
+/// Several clusters can have the Service, and each of them writes its own annotations. An annotation can therefore
+/// reduce the cluster's share of the answers and their TTL, but never raise them above the configured values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AnnotationOverrides {
+    /// Percentage of the cluster's weight, at most [`MAX_WEIGHT`](AnnotationOverrides::MAX_WEIGHT); 0 drains the
+    /// backend.
+    pub weight: Option<u16>,
+    /// TTL of the answers in seconds, if it is lower than that of the zone.
+    pub ttl: Option<u32>,
+    pub load: Option<Load>,
+}
+
+impl AnnotationOverrides {
+    /// Highest percentage of the cluster's weight, and the default.
+    pub const MAX_WEIGHT: u16 = 100;
+
+    /// Returns the backend's weight, given the weight of its cluster. It is 0 only if one of both is 0, because
+    /// this means that the backend is drained.
+    pub fn backend_weight(&self, cluster_weight: u16) -> u16 {
+        let percentage = u32::from(self.weight.unwrap_or(Self::MAX_WEIGHT).min(Self::MAX_WEIGHT));
+        (u32::from(cluster_weight) * percentage).div_ceil(u32::from(Self::MAX_WEIGHT)) as u16
+    }
+}
+
+/// ServiceExport of one cluster (MCS API). It exports the Service with the same namespace and name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceExport {
+    pub key: ServiceKey,
+    /// Creation time in UTC as a number with the digits `yyyymmddhhmmss`.
+    #[serde(rename = "since")]
+    pub created_at: u64,
+}
+
+impl ServiceExport {
+    /// Creation time of an object that does not state one. It sorts last, because the oldest export wins conflicts.
+    pub const UNKNOWN_CREATION: u64 = u64::MAX;
+}
+
+/// ServiceImport of one cluster (MCS API), reduced to the fields that answers need. Its addresses lead clients
+/// inside the cluster to a service of the whole cluster set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceImport {
+    pub key: ServiceKey,
+    /// `spec.ips`; empty for a headless service.
+    pub addresses: Vec<IpAddr>,
+    pub ports: Vec<Port>,
+}
+
+/// Load of one service or of a whole cluster, as a ServiceLoad or ClusterLoad publishes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoadReport {
+    /// Service with this load; `None`: the whole cluster.
+    pub service: Option<ServiceKey>,
+    /// Published load; `None`: the object's value is invalid.
+    pub load: Option<Load>,
+    /// Time for which the load is valid, counted from the first receipt of this report.
+    pub valid_for: Duration,
+    /// Hash of the published values. Two reports with the same hash are one report that was received twice.
+    pub fingerprint: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_annotation_never_raises_the_weight_of_its_cluster() {
+        let cases = [
+            (None, 7, 7),
+            (Some(100), 7, 7),
+            (Some(50), 7, 4),
+            (Some(50), 65_535, 32_768),
+            // A low percentage does not drain the backend.
+            (Some(1), 1, 1),
+            (Some(0), 7, 0),
+            (Some(100), 0, 0),
+            // Snapshots of earlier versions can contain higher values.
+            (Some(65_535), 7, 7),
+        ];
+        for (weight, cluster_weight, expected) in cases {
+            let overrides = AnnotationOverrides { weight, ..AnnotationOverrides::default() };
+            assert_eq!(overrides.backend_weight(cluster_weight), expected, "{weight:?} of {cluster_weight}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Validation of fields that several kinds have: names, ports, addresses and lists.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+
+use signpost_core::model::{Label, Protocol, ServiceKey};
+
+use super::{FieldFault, ObjectProblem};
+use crate::source::raw;
+
+/// Unit of [`ObjectProblem::LongList`] for lists of addresses.
+pub(super) const ADDRESSES: &str = "addresses";
+
+/// Maximum length of an object name (RFC 1123, as Kubernetes applies it).
+const MAX_SUBDOMAIN_LENGTH: usize = 253;
+
+pub(super) fn service_key(meta: &raw::RawMeta) -> Result<ServiceKey, ObjectProblem> {
+    let namespace = label("metadata.namespace", &meta.namespace)?;
+    Ok(ServiceKey { namespace, name: label("metadata.name", &meta.name)? })
+}
+
+/// Port names of one object, which must be unique.
+#[derive(Default)]
+pub(super) struct PortNames<'a>(BTreeSet<&'a str>);
+
+impl<'a> PortNames<'a> {
+    pub(super) fn insert(&mut self, path: impl FnOnce() -> String, name: &'a str) -> Result<(), ObjectProblem> {
+        if self.0.insert(name) {
+            Ok(())
+        } else {
+            Err(ObjectProblem::field(path(), name, FieldFault::DuplicatePortName))
+        }
+    }
+}
+
+pub(super) fn port_number(path: impl FnOnce() -> String, number: i64) -> Result<NonZeroU16, ObjectProblem> {
+    u16::try_from(number)
+        .ok()
+        .and_then(NonZeroU16::new)
+        .ok_or_else(|| ObjectProblem::field(path(), number, FieldFault::NotAPort))
+}
+
+pub(super) fn port_name(path: impl FnOnce() -> String, text: &str) -> Result<Option<Label>, ObjectProblem> {
+    if text.is_empty() { Ok(None) } else { label_at(path, text).map(Some) }
+}
+
+pub(super) fn protocol(path: impl FnOnce() -> String, text: &str) -> Result<Protocol, ObjectProblem> {
+    match text {
+        "" | "TCP" => Ok(Protocol::Tcp),
+        "UDP" => Ok(Protocol::Udp),
+        "SCTP" => Ok(Protocol::Sctp),
+        other => Err(ObjectProblem::field(path(), other, FieldFault::NotAProtocol)),
+    }
+}
+
+pub(super) fn label(path: &str, text: &str) -> Result<Label, ObjectProblem> {
+    label_at(|| path.to_owned(), text)
+}
+
+pub(super) fn label_at(path: impl FnOnce() -> String, text: &str) -> Result<Label, ObjectProblem> {
+    Label::parse(text).map_err(|_| ObjectProblem::field(path(), text, FieldFault::NotALabel))
+}
+
+/// Checks a DNS subdomain name like the API server: RFC 1123 without the limit for each label.
+pub(super) fn subdomain(path: &str, text: &str) -> Result<(), ObjectProblem> {
+    let part = |part: &str| {
+        let bytes = part.as_bytes();
+        let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
+        !bytes.is_empty() && bytes[0] != b'-' && bytes[bytes.len() - 1] != b'-' && bytes.iter().all(inner)
+    };
+    if text.len() <= MAX_SUBDOMAIN_LENGTH && text.split('.').all(part) {
+        Ok(())
+    } else {
+        Err(ObjectProblem::field(path, text, FieldFault::NotASubdomain))
+    }
+}
+
+/// Parses an address. As in Kubernetes, an IPv4-mapped IPv6 address is the IPv4 address.
+pub(super) fn address(path: impl FnOnce() -> String, text: &str) -> Result<IpAddr, ObjectProblem> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_canonical()),
+        Err(_) => Err(ObjectProblem::field(path(), text, FieldFault::NotAnAddress)),
+    }
+}
+
+pub(super) fn usable_address(path: &str, text: &str) -> Result<IpAddr, ObjectProblem> {
+    usable_address_at(|| path.to_owned(), text)
+}
+
+pub(super) fn usable_address_at(path: impl Fn() -> String, text: &str) -> Result<IpAddr, ObjectProblem> {
+    let address = address(&path, text)?;
+    if is_unusable(address) {
+        Err(ObjectProblem::field(path(), text, FieldFault::UnusableAddress))
+    } else {
+        Ok(address)
+    }
+}
+
+/// Reports whether the address has a different meaning on each machine, so that no answer may contain it. The
+/// API server refuses such addresses for endpoints, too. The module `routing` decides about special-purpose
+/// addresses (RFC 6890).
+pub(super) fn is_unusable(address: IpAddr) -> bool {
+    let common = address.is_unspecified() || address.is_loopback() || address.is_multicast();
+    common
+        || match address {
+            IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
+            IpAddr::V6(v6) => v6.is_unicast_link_local(),
+        }
+}
+
+/// Returns the first `limit` entries of a list. If there are more, the problem is added to `omitted` once. A
+/// list that grows beyond its limit must not make the whole object invalid, because its old state would stay in
+/// use.
+pub(super) fn first_entries<'a, T>(
+    path: &str,
+    list: &'a [T],
+    limit: usize,
+    unit: &'static str,
+    omitted: &mut Vec<ObjectProblem>,
+) -> &'a [T] {
+    let Some((first, _)) = list.split_at_checked(limit).filter(|(_, rest)| !rest.is_empty()) else { return list };
+    let problem = ObjectProblem::LongList { path: path.to_owned(), limit, unit };
+    if !omitted.contains(&problem) {
+        omitted.push(problem);
+    }
+    first
+}

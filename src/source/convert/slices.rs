@@ -1,0 +1,129 @@
+//! Conversion of EndpointSlices.
+
+use signpost_core::index::Object;
+use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port};
+use signpost_core::settings::ClusterConfig;
+
+use super::fields::{
+    ADDRESSES, PortNames, first_entries, label, label_at, port_name, port_number, protocol, subdomain,
+    usable_address_at,
+};
+use super::{Converted, FieldFault, ObjectProblem, exclusion};
+use crate::source::raw;
+
+/// Maximum number of endpoints of an EndpointSlice: the API server's limit.
+pub const MAX_ENDPOINTS: usize = 1_000;
+/// Maximum number of addresses of an endpoint. The API server accepts 100, but kube-proxy ignores all except the first,
+/// and the EndpointSlice controller writes only one.
+pub const MAX_ADDRESSES: usize = 4;
+
+pub fn slice(raw: raw::RawEndpointSlice, cluster: &ClusterConfig) -> Converted {
+    let key = raw.metadata.key();
+    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, obstacle);
+    }
+    let labels = &raw.metadata.labels;
+    if labels.multicluster || is_import_controller(labels.managed_by.as_deref()) || raw.address_type == "FQDN" {
+        return Converted::Ignored(key);
+    }
+    let Some(service) = labels.service_name.as_deref().filter(|name| !name.is_empty()) else {
+        return Converted::Ignored(key);
+    };
+    let mut omitted = Vec::new();
+    match build_slice(&raw, service, &mut omitted) {
+        Ok(slice) => Converted::Object { object: Object::Slice(slice), omitted },
+        Err(problem) => Converted::malformed(key, problem),
+    }
+}
+
+/// Controllers that write endpoints of other clusters into this cluster's EndpointSlices, some of them under
+/// the name of a local Service. Such a slice would keep a cluster in the answers after all its pods are gone.
+///
+/// All other slices are used, as kube-proxy does with every slice that has the label
+/// `kubernetes.io/service-name`. A list of permitted managers would be incomplete: operators and people write
+/// slices as well, under names of their choice. Kubernetes suggests "staff" for slices written by hand.
+///
+/// Controllers that import under Service names of their own, such as GKE's `gke-mcs-*`, need no entry in this
+/// list: no exported Service has these names. Slices with a label of the MCS API are ignored separately, in
+/// [`slice`](fn@slice).
+pub(super) const IMPORT_CONTROLLERS: [&str; 4] = [
+    // Cilium Cluster Mesh: global services.
+    "endpointslice-mesh-controller.cilium.io",
+    // Karmada: MultiClusterService.
+    "endpointslice-dispatch-controller.karmada.io",
+    // Liqo: reflection between virtual and real clusters.
+    "endpointslice.reflection.liqo.io",
+    // Submariner. Before release 0.13, its slices have no labels of the MCS API.
+    "lighthouse-agent.submariner.io",
+];
+
+fn is_import_controller(manager: Option<&str>) -> bool {
+    manager.is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager))
+}
+
+fn build_slice(
+    raw: &raw::RawEndpointSlice,
+    service: &str,
+    omitted: &mut Vec<ObjectProblem>,
+) -> Result<EndpointSlice, ObjectProblem> {
+    let namespace = label("metadata.namespace", &raw.metadata.namespace)?;
+    subdomain("metadata.name", &raw.metadata.name)?;
+    let service = label("metadata.labels[kubernetes.io/service-name]", service)?;
+    let wrong_family = match raw.address_type.as_str() {
+        "IPv4" => FieldFault::NotIpv4,
+        "IPv6" => FieldFault::NotIpv6,
+        other => return Err(ObjectProblem::field("addressType", other, FieldFault::NotAnAddressType)),
+    };
+    let raw_endpoints = first_entries("endpoints", &raw.endpoints, MAX_ENDPOINTS, "endpoints", omitted);
+    let mut endpoints = Vec::with_capacity(raw_endpoints.len());
+    for (i, endpoint) in raw_endpoints.iter().enumerate() {
+        endpoints.push(self::endpoint(i, endpoint, wrong_family, omitted)?);
+    }
+    let ports = slice_ports(&raw.ports, omitted)?;
+    Ok(EndpointSlice { namespace, name: raw.metadata.name.as_str().into(), service, endpoints, ports })
+}
+
+fn endpoint(
+    i: usize,
+    raw: &raw::RawEndpoint,
+    wrong_family: FieldFault,
+    omitted: &mut Vec<ObjectProblem>,
+) -> Result<Endpoint, ObjectProblem> {
+    if raw.addresses.is_empty() {
+        return Err(ObjectProblem::field(format!("endpoints[{i}].addresses"), "[]", FieldFault::EmptyList));
+    }
+    // One path for all endpoints, because a slice needs one warning and not one for each endpoint.
+    let raw_addresses = first_entries("endpoints[].addresses", &raw.addresses, MAX_ADDRESSES, ADDRESSES, omitted);
+    let mut addresses = Vec::with_capacity(raw_addresses.len());
+    for (j, text) in raw_addresses.iter().enumerate() {
+        let path = || format!("endpoints[{i}].addresses[{j}]");
+        let address = usable_address_at(path, text)?;
+        if address.is_ipv4() != (wrong_family == FieldFault::NotIpv4) {
+            return Err(ObjectProblem::field(path(), text, wrong_family));
+        }
+        addresses.push(address);
+    }
+    let hostname = match raw.hostname.as_str() {
+        "" => None,
+        text => Some(label_at(|| format!("endpoints[{i}].hostname"), text)?),
+    };
+    let ready = raw.conditions.ready.unwrap_or(true);
+    Ok(Endpoint { addresses, hostname, ready, serving: raw.conditions.serving.unwrap_or(ready) })
+}
+
+fn slice_ports(raw: &[raw::EndpointPort], omitted: &mut Vec<ObjectProblem>) -> Result<Vec<Port>, ObjectProblem> {
+    let raw = first_entries("ports", raw, MAX_PORTS, "ports", omitted);
+    let mut seen = PortNames::default();
+    let mut ports = Vec::with_capacity(raw.len());
+    for (i, port) in raw.iter().enumerate() {
+        let protocol = protocol(|| format!("ports[{i}].protocol"), &port.protocol)?;
+        let name = port_name(|| format!("ports[{i}].name"), &port.name)?;
+        seen.insert(|| format!("ports[{i}].name"), &port.name)?;
+        // A port without a number means all ports, which an SRV record cannot express.
+        if let Some(number) = port.port {
+            let number = port_number(|| format!("ports[{i}].port"), number)?;
+            ports.push(Port { name, protocol, number });
+        }
+    }
+    Ok(ports)
+}

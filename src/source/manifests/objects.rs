@@ -1,0 +1,225 @@
+//! Kubernetes objects in one document of a manifest file.
+
+use std::collections::hash_map;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use signpost_core::index::{Object, ObjectKey, ObjectKind};
+use signpost_core::settings::ClusterConfig;
+
+use super::types::{ManifestType, manifest_type};
+use super::{DirectoryReader, DocumentLocation, LocatedProblem, MAX_PROBLEMS};
+use crate::source::convert::{self, Converted, FieldFault, ObjectProblem};
+use crate::source::raw;
+
+/// Namespace of objects that name none, as with kubectl.
+const DEFAULT_NAMESPACE: &str = "default";
+
+/// State while one document is read.
+pub(super) struct DocumentReader<'r, 'a> {
+    pub reader: &'r mut DirectoryReader<'a>,
+    pub location: DocumentLocation,
+    pub problems: Vec<LocatedProblem>,
+}
+
+impl DocumentReader<'_, '_> {
+    pub(super) fn read(&mut self, mut value: Value) {
+        if value.is_null() {
+            return;
+        }
+        match self.classify(&value, None, "") {
+            Some(ManifestType::List(item_kind)) => match value.get_mut("items").map(Value::take) {
+                Some(Value::Array(items)) => {
+                    for (i, item) in items.into_iter().enumerate() {
+                        self.read_object(item, item_kind, &format!("items[{i}]"));
+                    }
+                }
+                // The API server writes [] for an empty list. If `items` is null or missing, the list was lost.
+                Some(Value::Null) | None => {
+                    self.report_unidentified(ObjectProblem::field("items", "null", FieldFault::NullList))
+                }
+                Some(other) => {
+                    self.report_unidentified(ObjectProblem::wrong_type("items", &expected("a list", &other)))
+                }
+            },
+            Some(_) => self.read_object(value, None, ""),
+            None => {}
+        }
+    }
+
+    /// Reads the object at `path` in the document. `item_kind` is the kind of a list's items.
+    fn read_object(&mut self, mut value: Value, item_kind: Option<ObjectKind>, path: &str) {
+        let kind = match self.classify(&value, item_kind, path) {
+            Some(ManifestType::Object(kind)) => kind,
+            Some(manifest_type @ (ManifestType::List(_) | ManifestType::Other | ManifestType::Unknown)) => {
+                let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default();
+                let problem = ObjectProblem::unknown_kind(text("apiVersion"), text("kind"));
+                return match manifest_type {
+                    ManifestType::Unknown => self.report_unidentified(problem),
+                    _ => self.report(None, problem, None),
+                };
+            }
+            None => return,
+        };
+        if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut)
+            && kind != ObjectKind::ClusterLoad
+        {
+            let namespace = metadata.entry("namespace").or_insert(Value::Null);
+            if namespace.is_null() || namespace == "" {
+                *namespace = DEFAULT_NAMESPACE.into();
+            }
+        }
+        let cluster = self.reader.cluster;
+        let converted = match kind {
+            ObjectKind::Service => convert_value(&value, cluster, convert::service),
+            ObjectKind::EndpointSlice => convert_value(&value, cluster, convert::slice),
+            ObjectKind::ServiceExport => convert_value(&value, cluster, convert::service_export),
+            ObjectKind::ServiceImport => convert_value(&value, cluster, convert::service_import),
+            ObjectKind::ServiceLoad => convert_value(&value, cluster, convert::service_load),
+            ObjectKind::ClusterLoad => convert_value(&value, cluster, convert::cluster_load),
+            ObjectKind::Directive => convert_value(&value, cluster, convert::directive),
+            // API servers hold the votes. A directory cannot contain any.
+            ObjectKind::Lease | ObjectKind::HealthReport => return,
+        };
+        self.store(kind, converted, path);
+    }
+
+    fn store(&mut self, kind: ObjectKind, converted: Converted, path: &str) {
+        // The first definition of an object counts.
+        if converted.key().is_some_and(|key| !self.reader.seen.contains_key(&(kind, key))) {
+            self.reader.contents.conditions.add(kind, &converted);
+        }
+        match converted {
+            Converted::Object { object, omitted } => {
+                let key = object.key();
+                if !self.is_first_definition(kind, &key) {
+                    return;
+                }
+                let limit = u64::from(self.reader.limits.objects_per_cluster);
+                let count = &mut self.reader.counts[kind as usize];
+                *count += 1;
+                if *count > limit {
+                    // One problem is enough, however many objects follow.
+                    if *count == limit + 1 {
+                        let unit = "objects of a kind (limits.objectsPerCluster); all further ones are ignored, too";
+                        self.report(Some((kind, key)), ObjectProblem::Limit { limit, unit }, None);
+                    }
+                    return;
+                }
+                let contents = &mut self.reader.contents;
+                match object {
+                    Object::Service(service) => contents.services.push(service),
+                    Object::Slice(slice) => contents.slices.push(slice),
+                    other => contents.others.push(other),
+                }
+                let name = self.location.name.clone();
+                self.reader.file_objects(&name).valid.insert((kind, key.clone()));
+                for problem in omitted {
+                    self.report(Some((kind, key.clone())), problem.within(path), None);
+                }
+            }
+            Converted::NotExported(key, _) | Converted::Ignored(key) => {
+                self.is_first_definition(kind, &key);
+            }
+            Converted::Malformed { key: Some(key), problem } => {
+                self.report(Some((kind, key.clone())), problem.within(path), None);
+                if self.is_first_definition(kind, &key) {
+                    let name = self.location.name.clone();
+                    self.reader.file_objects(&name).malformed.insert((kind, key));
+                }
+            }
+            Converted::Malformed { key: None, problem } => self.report_unidentified(problem.within(path)),
+        }
+    }
+
+    /// Reports whether this is the first definition of the object in the order of files. The first one counts
+    /// even if it is malformed. Otherwise, an error in one file would activate another file's definition.
+    fn is_first_definition(&mut self, kind: ObjectKind, key: &ObjectKey) -> bool {
+        match self.reader.seen.entry((kind, key.clone())) {
+            hash_map::Entry::Vacant(vacant) => {
+                vacant.insert(self.location.clone());
+                true
+            }
+            hash_map::Entry::Occupied(first) => {
+                let first = first.get();
+                let first = format!("{}, document {}", first.name.display(), first.document);
+                self.report(Some((kind, key.clone())), ObjectProblem::Duplicate { first }, None);
+                false
+            }
+        }
+    }
+
+    /// Returns the type of a manifest. `None`: it is invalid, which has been reported.
+    fn classify(&mut self, value: &Value, item_kind: Option<ObjectKind>, path: &str) -> Option<ManifestType> {
+        if !value.is_object() {
+            let path = if path.is_empty() { "the document" } else { path };
+            self.report_unidentified(ObjectProblem::wrong_type(path, &expected("a Kubernetes object", value)));
+            return None;
+        }
+        // The API server omits `apiVersion` and `kind` in the items of lists such as ServiceList.
+        if let (Some(kind), None, None) = (item_kind, value.get("apiVersion"), value.get("kind")) {
+            return Some(ManifestType::Object(kind));
+        }
+        let mut text = |field: &str| match value.get(field) {
+            Some(Value::String(text)) => Some(text.as_str()),
+            other => {
+                let message = expected("a string", other.unwrap_or(&Value::Null));
+                self.report_unidentified(ObjectProblem::wrong_type(field, &message).within(path));
+                None
+            }
+        };
+        let (api_version, kind) = (text("apiVersion")?, text("kind")?);
+        let labels = value.pointer("/metadata/labels").and_then(Value::as_object);
+        if (api_version, kind) == ("v1", "ConfigMap")
+            && labels.is_some_and(|labels| labels.contains_key(raw::DIRECTIVE_LABEL))
+        {
+            return Some(ManifestType::Object(ObjectKind::Directive));
+        }
+        Some(manifest_type(api_version, kind))
+    }
+
+    /// Reports a problem of an object that cannot be identified.
+    fn report_unidentified(&mut self, problem: ObjectProblem) {
+        let name = self.location.name.clone();
+        self.reader.file_objects(&name).incomplete = true;
+        self.report(None, problem, None);
+    }
+
+    pub(super) fn report(
+        &mut self,
+        object: Option<(ObjectKind, ObjectKey)>,
+        problem: ObjectProblem,
+        line: Option<u64>,
+    ) {
+        // The directory's reader stores no more problems either.
+        if self.problems.len() < MAX_PROBLEMS {
+            let file = self.reader.directory.join(&self.location.name);
+            self.problems.push(LocatedProblem { file, document: Some(self.location.document), object, problem, line });
+        } else {
+            self.reader.contents.more_problems += 1;
+        }
+    }
+}
+
+fn convert_value<T: DeserializeOwned>(
+    value: &Value,
+    cluster: &ClusterConfig,
+    convert: fn(T, &ClusterConfig) -> Converted,
+) -> Converted {
+    match raw::from_value(value) {
+        Ok(raw) => convert(raw, cluster),
+        Err(error) => convert::undecodable(*error, cluster),
+    }
+}
+
+fn expected(what: &str, found: &Value) -> String {
+    let found = match found {
+        Value::Null => "null or nothing",
+        Value::Bool(_) => "true or false",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a string",
+        Value::Array(_) => "a list",
+        Value::Object(_) => "a map",
+    };
+    format!("expected {what}, found {found}")
+}
