@@ -1,6 +1,8 @@
-//! Conversion of decoded Kubernetes objects ([`raw`]) into the model's objects. Each function validates one kind.
+//! Conversion of decoded Kubernetes objects ([`raw`]) into the model's objects.
+//!
+//! All sources call [`from_json`] or [`from_protobuf`], which select the function that validates the kind.
 
-use signpost_core::index::{Object, ObjectKey};
+use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::Obstacle;
 use signpost_core::settings::ClusterConfig;
 
@@ -9,7 +11,7 @@ pub use self::mcs::{service_export, service_import};
 pub use self::services::{MAX_CLUSTER_IPS, MAX_HOSTNAMES, MAX_INGRESS, missing_export, service};
 pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS, slice};
 pub use self::votes::{health_report, heartbeat};
-use super::{directive, raw};
+use super::{directive, protobuf, raw};
 
 mod fields;
 mod loads;
@@ -36,6 +38,38 @@ pub enum Converted {
     Ignored(ObjectKey),
     /// Invalid object. Its last valid version stays in use.
     Malformed { key: Option<ObjectKey>, problem: ObjectProblem },
+}
+
+/// Decodes and converts an object of any kind.
+pub fn from_json(kind: ObjectKind, json: raw::JsonObject<'_>, cluster: &ClusterConfig) -> Converted {
+    let converted = match kind {
+        ObjectKind::Service => json.decode().map(|raw| service(raw, cluster)),
+        ObjectKind::EndpointSlice => json.decode().map(|raw| slice(raw, cluster)),
+        ObjectKind::ServiceExport => json.decode().map(|raw| service_export(raw, cluster)),
+        ObjectKind::ServiceImport => json.decode().map(|raw| service_import(raw, cluster)),
+        ObjectKind::ServiceLoad => json.decode().map(|raw| service_load(raw, cluster)),
+        ObjectKind::ClusterLoad => json.decode().map(|raw| cluster_load(raw, cluster)),
+        ObjectKind::Lease => json.decode().map(|raw| heartbeat(raw, cluster)),
+        ObjectKind::HealthReport => json.decode().map(|raw| health_report(raw, cluster)),
+        ObjectKind::Directive => json.decode().map(|raw| directive(raw, cluster)),
+    };
+    converted.unwrap_or_else(|error| undecodable(*error, cluster))
+}
+
+/// Does the same as [`from_json`] for a message in Protocol Buffers.
+pub fn from_protobuf(kind: ObjectKind, message: &[u8], cluster: &ClusterConfig) -> Converted {
+    let converted = match kind {
+        ObjectKind::Service => protobuf::service(message).map(|raw| service(raw, cluster)),
+        ObjectKind::EndpointSlice => protobuf::slice(message).map(|raw| slice(raw, cluster)),
+        _ => Err(raw::Undecodable::without_key("the response is not in JSON")),
+    };
+    converted.unwrap_or_else(|error| undecodable(*error, cluster))
+}
+
+/// Reports whether [`from_protobuf`] decodes the kind. Services and EndpointSlices are nearly all of the data, so
+/// other kinds need no second decoder.
+pub fn supports_protobuf(kind: ObjectKind) -> bool {
+    matches!(kind, ObjectKind::Service | ObjectKind::EndpointSlice)
 }
 
 /// Returns the reason why the cluster exports no object with these metadata.

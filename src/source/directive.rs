@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use signpost_core::index::DIRECTIVE_LABEL;
 use signpost_core::model::directive::{Directive, DirectiveAction, MAX_DRAIN_DURATION};
 use signpost_core::model::{Label, parse_duration};
 
 use super::problem::{FieldFault, ObjectProblem};
-use super::raw;
 
 /// `data` of a directive's ConfigMap.
 pub type DirectiveData = BTreeMap<String, String>;
@@ -29,7 +29,7 @@ pub const KEYS: [&str; 6] = ["action", "service", "from", "until", "over", "reas
 pub fn config_map(namespace: Option<&Label>, name: &str, data: &DirectiveData) -> Value {
     let mut metadata = json!({
         "name": name,
-        "labels": {"app.kubernetes.io/managed-by": "signpost", raw::DIRECTIVE_LABEL: ""},
+        "labels": {"app.kubernetes.io/managed-by": "signpost", DIRECTIVE_LABEL: ""},
     });
     if let Some(namespace) = namespace {
         metadata["namespace"] = json!(namespace.as_str());

@@ -8,7 +8,7 @@
 //! | [`watch`] | decoder for watch events in JSON |
 //! | [`protobuf`] | decoders for lists and watch events in Protocol Buffers |
 //! | [`encoding`] | common interface to both encodings |
-//! | [`resource`] | API paths of the watched kinds, and whether a cluster must have them |
+//! | [`resource`] | paths and queries of the requests for a kind |
 //! | [`nodes`] | region and availability zones, from the labels of the nodes |
 //! | [`idle_watch`] | check of watches that end without an event or a bookmark |
 //! | [`reflector`] | list and watch loop of one kind, with error handling |

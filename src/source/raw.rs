@@ -16,7 +16,7 @@ use signpost_core::index::ObjectKey;
 pub use self::fields::ANNOTATION_PREFIX;
 pub(super) use self::fields::LabelKey;
 use self::fields::{digits_of_time, has_entries, nullable, present};
-pub use self::json::{from_json, from_value, key_of};
+pub use self::json::{JsonObject, from_json, from_value, key_of};
 use super::problem::ObjectProblem;
 
 mod fields;
@@ -123,9 +123,6 @@ pub struct RawDirective {
     #[serde(default, deserialize_with = "nullable")]
     pub data: BTreeMap<String, String>,
 }
-
-/// Label of the ConfigMaps with directives.
-pub const DIRECTIVE_LABEL: &str = "signpost.dev/directive";
 
 /// Number as written in JSON, or a string that should contain one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

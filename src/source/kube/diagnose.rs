@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use signpost_core::health::{Voters, WitnessAdvice, WitnessBenefit};
-use signpost_core::index::ObjectKind;
-use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, QuorumConfig};
+use signpost_core::index::{ObjectKind, Requirement};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, QuorumConfig};
 
 use super::client::{ApiClient, ApiError};
-use super::resource::{Requirement, Resource};
+use super::resource::{collection_path, selector_parameter};
 use crate::source::status::ErrorReason;
 
 /// Timeout for the response headers of a request.
@@ -125,20 +125,15 @@ fn describe_failure(error: &ApiError) -> String {
 /// Checks the permission to list a kind. Only the first configured namespace is checked, because permissions
 /// are usually the same in all of them.
 async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: ObjectKind) -> Finding {
-    let resource = Resource::for_kind(kind);
-    let namespace = match &cluster.namespaces {
-        _ if kind.is_vote() => cluster.vote_namespace.as_ref(),
-        _ if kind == ObjectKind::Directive => cluster.directive_namespace.as_ref(),
-        Namespaces::Only(list) if resource.is_namespaced => list.first(),
-        Namespaces::Only(_) | Namespaces::All => None,
-    };
-    let namespace = namespace.map(|namespace| namespace.as_str());
+    let spec = kind.spec();
+    let plural = spec.resource;
+    let namespace = kind.namespaces(cluster).first().map(|namespace| namespace.as_str());
     let scope = namespace.map_or(String::new(), |namespace| format!(" in {namespace}"));
     let mut last_error = None;
-    for version in 0..resource.versions.len() {
-        let target = format!("{}?limit=1{}", resource.path(version, namespace), resource.selector);
+    for version in spec.group.versions {
+        let target = format!("{}?limit=1{}", collection_path(kind, version, namespace), selector_parameter(kind));
         match api.get(&target, "a list", REQUEST_TIMEOUT).await {
-            Ok(_) => return Finding::passed(format!("{} may be listed{scope}", resource.plural)),
+            Ok(_) => return Finding::passed(format!("{plural} may be listed{scope}")),
             Err(error) => last_error = Some(error),
         }
     }
@@ -147,11 +142,10 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
         _ => 0,
     };
     let reason = last_error.map(|error| error.to_string()).unwrap_or_default();
-    let plural = resource.plural;
-    match (resource.requirement, code) {
+    match (spec.requirement, code) {
         (Requirement::Optional, 403 | 404) => Finding::passed(format!("{plural} are not available, which is optional")),
-        (Requirement::Configured, 404) => Finding::warned(format!(
-            "{plural} are not installed ({reason}), but the configuration needs them: install the Multi-Cluster Services API"
+        (Requirement::Configured { api }, 404) => Finding::warned(format!(
+            "{plural} are not installed ({reason}), but the configuration needs them: install {api}"
         )),
         (Requirement::Directives, 403 | 404) => Finding::warned(format!(
             "{plural}{scope} may not be listed ({reason}): directives in this cluster have no effect; apply config/rbac"

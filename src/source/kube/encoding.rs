@@ -10,7 +10,7 @@ use super::list::{JsonListDecoder, ListError, ListHead};
 use super::protobuf::{self, FrameBuffer};
 use super::watch::{EventError, EventKind, LineBuffer, WatchEvent, resource_version};
 use crate::source::protobuf::decode_metadata;
-use crate::source::raw;
+use crate::source::{convert, raw};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
@@ -21,12 +21,12 @@ pub enum Encoding {
 impl Encoding {
     pub const JSON: &str = "application/json";
 
-    /// Returns the `Accept` header for requests of a kind. Services and EndpointSlices are nearly all of the
-    /// data, so they are requested in Protocol Buffers. A server without support for it responds in JSON.
+    /// Returns the `Accept` header for requests of a kind. A server without Protocol Buffers responds in JSON.
     pub fn accept_header(kind: ObjectKind) -> &'static str {
-        match kind {
-            ObjectKind::Service | ObjectKind::EndpointSlice => "application/vnd.kubernetes.protobuf, application/json",
-            _ => Encoding::JSON,
+        if convert::supports_protobuf(kind) {
+            "application/vnd.kubernetes.protobuf, application/json"
+        } else {
+            Encoding::JSON
         }
     }
 

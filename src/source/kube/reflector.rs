@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::select_all;
-use signpost_core::index::{ObjectKey, ObjectKind, Update};
+use signpost_core::index::{ObjectKey, ObjectKind, Requirement, Update};
 use signpost_core::model::Label;
 use signpost_core::model::directive::DirectiveNamespace;
-use signpost_core::settings::Namespaces;
 use tokio::sync::{Notify, watch as watch_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -19,11 +18,11 @@ use self::watching::{Scope, WatchFailure};
 use super::client::ApiError;
 use super::encoding::EncodedObject;
 use super::idle_watch::IdleWatch;
-use super::resource::{Requirement, Resource};
+use super::resource::collection_path;
 use super::vote_list;
 use crate::source::convert::{self, Converted, ObjectProblem};
+use crate::source::raw::JsonObject;
 use crate::source::status::ErrorReason;
-use crate::source::{protobuf, raw};
 
 mod cluster;
 mod listing;
@@ -47,8 +46,7 @@ const DELETION_CHECK_DELAY: Duration = Duration::from_secs(3);
 struct KindContext<'l> {
     cluster: &'l ClusterContext,
     kind: ObjectKind,
-    resource: &'static Resource,
-    /// Index of the group version that the API server has, in [`Resource::versions`].
+    /// Index of the group version that the API server has, among the versions of the kind's group.
     version_index: AtomicUsize,
     /// True after the first list. If the kind is missing later, the API server is faulty, and the objects
     /// stay in use.
@@ -98,14 +96,9 @@ impl<'l> Reflector<'l> {
         kind: ObjectKind,
         relist_requests: watch_channel::Receiver<u64>,
     ) -> Reflector<'l> {
-        let resource = Resource::for_kind(kind);
-        let namespaces = match &cluster.feed.config.namespaces {
-            _ if kind.is_vote() => vec![cluster.feed.config.vote_namespace.clone()],
-            _ if kind == ObjectKind::Directive => vec![cluster.feed.config.directive_namespace.clone()],
-            Namespaces::Only(list) if resource.is_namespaced && (1..=MAX_SCOPES).contains(&list.len()) => {
-                list.iter().cloned().map(Some).collect()
-            }
-            Namespaces::Only(_) | Namespaces::All => vec![None],
+        let namespaces = match kind.namespaces(&cluster.feed.config) {
+            list if (1..=MAX_SCOPES).contains(&list.len()) => list.into_iter().cloned().map(Some).collect(),
+            _ => vec![None],
         };
         let first_id = kind as usize * MAX_SCOPES;
         let now = Instant::now();
@@ -123,7 +116,6 @@ impl<'l> Reflector<'l> {
             context: KindContext {
                 cluster,
                 kind,
-                resource,
                 version_index: AtomicUsize::new(0),
                 was_listed: AtomicBool::new(false),
                 logged_error: Mutex::default(),
@@ -183,7 +175,7 @@ impl<'l> Reflector<'l> {
             self.is_missing = true;
             cluster.feed.status.set_missing(kind, true);
             let (name, plural, error) = (cluster.cluster_name(), self.context.plural(), error.to_string());
-            match self.context.resource.requirement {
+            match self.context.kind.spec().requirement {
                 Requirement::Optional => {
                     tracing::info!(cluster = %name, kind = %plural, error, "optional resource type not available, continuing without it");
                 }
@@ -193,7 +185,7 @@ impl<'l> Reflector<'l> {
                 Requirement::Directives => {
                     tracing::warn!(cluster = %name, kind = %plural, error, "cannot read this cluster's directives, no new ones are applied");
                 }
-                Requirement::Configured | Requirement::Always => {
+                Requirement::Configured { .. } | Requirement::Always => {
                     tracing::warn!(cluster = %name, kind = %plural, error, "resource type (CRD) not installed, checking again regularly");
                 }
             }
@@ -326,21 +318,25 @@ impl KindContext<'_> {
     }
 
     fn plural(&self) -> &'static str {
-        self.resource.plural
+        self.kind.spec().resource
     }
 
     fn version_index(&self) -> usize {
         self.version_index.load(Ordering::Relaxed)
     }
 
+    fn api_version(&self) -> &'static str {
+        self.kind.spec().group.versions[self.version_index()]
+    }
+
     fn path(&self, namespace: Option<&Label>) -> String {
-        self.resource.path(self.version_index(), namespace.map(Label::as_str))
+        collection_path(self.kind, self.api_version(), namespace.map(Label::as_str))
     }
 
     /// Returns the path of one namespace's objects. Any namespace will do if the scope covers all of them.
     fn namespace_path(&self, namespace: Option<&Label>) -> String {
-        let any = self.resource.is_namespaced.then_some("kube-system");
-        self.resource.path(self.version_index(), namespace.map(Label::as_str).or(any))
+        let any = self.kind.is_namespaced().then_some("kube-system");
+        collection_path(self.kind, self.api_version(), namespace.map(Label::as_str).or(any))
     }
 
     /// Reports whether `error` means that the cluster does not have this kind, or does not allow reading
@@ -349,8 +345,8 @@ impl KindContext<'_> {
         if self.was_listed.load(Ordering::Relaxed) {
             return false;
         }
-        match (error, self.resource.requirement) {
-            (ApiError::Status(status), Requirement::Configured) => status.code == 404,
+        match (error, self.kind.spec().requirement) {
+            (ApiError::Status(status), Requirement::Configured { .. }) => status.code == 404,
             (ApiError::Status(status), Requirement::Optional | Requirement::Votes | Requirement::Directives) => {
                 matches!(status.code, 403 | 404)
             }
@@ -360,17 +356,10 @@ impl KindContext<'_> {
 
     fn convert(&self, raw: EncodedObject<'_>) -> Converted {
         let config = &self.cluster.feed.config;
-        let converted = match (raw, self.kind) {
-            (EncodedObject::Json(raw), _) => self.convert_json(raw),
-            (EncodedObject::Protobuf(raw), ObjectKind::Service) => {
-                protobuf::service(raw).map(|raw| convert::service(raw, config))
-            }
-            (EncodedObject::Protobuf(raw), ObjectKind::EndpointSlice) => {
-                protobuf::slice(raw).map(|raw| convert::slice(raw, config))
-            }
-            (EncodedObject::Protobuf(_), _) => Err(raw::Undecodable::without_key("the response is not in JSON")),
+        let converted = match raw {
+            EncodedObject::Json(raw) => convert::from_json(self.kind, JsonObject::Text(raw), config),
+            EncodedObject::Protobuf(raw) => convert::from_protobuf(self.kind, raw, config),
         };
-        let converted = converted.unwrap_or_else(|error| convert::undecodable(*error, config));
         match &converted {
             Converted::Object { object, omitted } => {
                 for problem in omitted {
@@ -383,21 +372,6 @@ impl KindContext<'_> {
             }
         }
         converted
-    }
-
-    fn convert_json(&self, raw: &[u8]) -> Result<Converted, Box<raw::Undecodable>> {
-        let config = &self.cluster.feed.config;
-        match self.kind {
-            ObjectKind::Service => raw::from_json(raw).map(|raw| convert::service(raw, config)),
-            ObjectKind::EndpointSlice => raw::from_json(raw).map(|raw| convert::slice(raw, config)),
-            ObjectKind::ServiceExport => raw::from_json(raw).map(|raw| convert::service_export(raw, config)),
-            ObjectKind::ServiceImport => raw::from_json(raw).map(|raw| convert::service_import(raw, config)),
-            ObjectKind::ServiceLoad => raw::from_json(raw).map(|raw| convert::service_load(raw, config)),
-            ObjectKind::ClusterLoad => raw::from_json(raw).map(|raw| convert::cluster_load(raw, config)),
-            ObjectKind::Lease => raw::from_json(raw).map(|raw| convert::heartbeat(raw, config)),
-            ObjectKind::HealthReport => raw::from_json(raw).map(|raw| convert::health_report(raw, config)),
-            ObjectKind::Directive => raw::from_json(raw).map(|raw| convert::directive(raw, config)),
-        }
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 use signpost_core::health::{HEARTBEAT_TIMEOUT, OwnReport};
+use signpost_core::index::VOTE_LABEL;
 use signpost_core::model::Label;
 use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent, VoteReport};
 use signpost_core::settings;
@@ -238,7 +239,7 @@ impl ReportWriter {
     fn metadata<'a>(&'a self, name: &'a str, annotations: BTreeMap<&'static str, String>) -> WrittenMeta<'a> {
         let ReporterConfig { replica, pod_uid, .. } = &self.config;
         let owner = |uid: &'a String| OwnerReference { api_version: "v1", kind: "Pod", name: replica, uid };
-        let labels = BTreeMap::from([("app.kubernetes.io/managed-by", "signpost"), ("signpost.dev/health", "")]);
+        let labels = BTreeMap::from([("app.kubernetes.io/managed-by", "signpost"), (VOTE_LABEL, "")]);
         WrittenMeta { name, labels, annotations, owner_references: pod_uid.iter().map(owner).collect() }
     }
 

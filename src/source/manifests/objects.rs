@@ -2,15 +2,13 @@
 
 use std::collections::hash_map;
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::settings::ClusterConfig;
 
 use super::types::{ManifestType, manifest_type};
 use super::{DirectoryReader, DocumentLocation, LocatedProblem, MAX_PROBLEMS};
 use crate::source::convert::{self, Converted, FieldFault, ObjectProblem};
-use crate::source::raw;
+use crate::source::raw::JsonObject;
 
 /// Namespace of objects that name none, as with kubectl.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -62,25 +60,14 @@ impl DocumentReader<'_, '_> {
             None => return,
         };
         if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut)
-            && kind != ObjectKind::ClusterLoad
+            && kind.is_namespaced()
         {
             let namespace = metadata.entry("namespace").or_insert(Value::Null);
             if namespace.is_null() || namespace == "" {
                 *namespace = DEFAULT_NAMESPACE.into();
             }
         }
-        let cluster = self.reader.cluster;
-        let converted = match kind {
-            ObjectKind::Service => convert_value(&value, cluster, convert::service),
-            ObjectKind::EndpointSlice => convert_value(&value, cluster, convert::slice),
-            ObjectKind::ServiceExport => convert_value(&value, cluster, convert::service_export),
-            ObjectKind::ServiceImport => convert_value(&value, cluster, convert::service_import),
-            ObjectKind::ServiceLoad => convert_value(&value, cluster, convert::service_load),
-            ObjectKind::ClusterLoad => convert_value(&value, cluster, convert::cluster_load),
-            ObjectKind::Directive => convert_value(&value, cluster, convert::directive),
-            // API servers hold the votes. A directory cannot contain any.
-            ObjectKind::Lease | ObjectKind::HealthReport => return,
-        };
+        let converted = convert::from_json(kind, JsonObject::Parsed(&value), self.reader.cluster);
         self.store(kind, converted, path);
     }
 
@@ -170,12 +157,7 @@ impl DocumentReader<'_, '_> {
         };
         let (api_version, kind) = (text("apiVersion")?, text("kind")?);
         let labels = value.pointer("/metadata/labels").and_then(Value::as_object);
-        if (api_version, kind) == ("v1", "ConfigMap")
-            && labels.is_some_and(|labels| labels.contains_key(raw::DIRECTIVE_LABEL))
-        {
-            return Some(ManifestType::Object(ObjectKind::Directive));
-        }
-        Some(manifest_type(api_version, kind))
+        Some(manifest_type(api_version, kind, |label| labels.is_some_and(|labels| labels.contains_key(label))))
     }
 
     /// Reports a problem of an object that cannot be identified.
@@ -198,17 +180,6 @@ impl DocumentReader<'_, '_> {
         } else {
             self.reader.contents.more_problems += 1;
         }
-    }
-}
-
-fn convert_value<T: DeserializeOwned>(
-    value: &Value,
-    cluster: &ClusterConfig,
-    convert: fn(T, &ClusterConfig) -> Converted,
-) -> Converted {
-    match raw::from_value(value) {
-        Ok(raw) => convert(raw, cluster),
-        Err(error) => convert::undecodable(*error, cluster),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Recognition of the kind of a manifest.
 
-use signpost_core::index::ObjectKind;
+use signpost_core::index::{KindSelector, ObjectKind};
 
 /// Meaning of a document's `apiVersion` and `kind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,46 +15,49 @@ pub(super) enum ManifestType {
     Unknown,
 }
 
-pub(super) fn manifest_type(api_version: &str, kind: &str) -> ManifestType {
-    /// Kinds of `v1` other than Service.
-    const CORE: [&str; 16] = [
-        "Binding",
-        "ComponentStatus",
-        "ConfigMap",
-        "Endpoints",
-        "Event",
-        "LimitRange",
-        "Namespace",
-        "Node",
-        "PersistentVolume",
-        "PersistentVolumeClaim",
-        "Pod",
-        "PodTemplate",
-        "ReplicationController",
-        "ResourceQuota",
-        "Secret",
-        "ServiceAccount",
-    ];
-    const MCS_GROUP: &str = "multicluster.x-k8s.io/v1beta1";
-    const MCS_ALPHA_GROUP: &str = "multicluster.x-k8s.io/v1alpha1";
-    const LOAD_GROUP: &str = "signpost.dev/v1alpha1";
-    match (api_version, kind) {
-        ("v1", "Service") => ManifestType::Object(ObjectKind::Service),
-        ("discovery.k8s.io/v1", "EndpointSlice") => ManifestType::Object(ObjectKind::EndpointSlice),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceExport") => ManifestType::Object(ObjectKind::ServiceExport),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceImport") => ManifestType::Object(ObjectKind::ServiceImport),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceExportList") => ManifestType::List(Some(ObjectKind::ServiceExport)),
-        (MCS_GROUP | MCS_ALPHA_GROUP, "ServiceImportList") => ManifestType::List(Some(ObjectKind::ServiceImport)),
-        (LOAD_GROUP, "ServiceLoad") => ManifestType::Object(ObjectKind::ServiceLoad),
-        (LOAD_GROUP, "ClusterLoad") => ManifestType::Object(ObjectKind::ClusterLoad),
-        (LOAD_GROUP, "ServiceLoadList") => ManifestType::List(Some(ObjectKind::ServiceLoad)),
-        (LOAD_GROUP, "ClusterLoadList") => ManifestType::List(Some(ObjectKind::ClusterLoad)),
-        ("v1", "List") => ManifestType::List(None),
-        ("v1", "ServiceList") => ManifestType::List(Some(ObjectKind::Service)),
-        ("discovery.k8s.io/v1", "EndpointSliceList") => ManifestType::List(Some(ObjectKind::EndpointSlice)),
-        ("v1", kind) if CORE.contains(&kind) => ManifestType::Other,
-        ("v1" | "discovery.k8s.io/v1" | MCS_GROUP | MCS_ALPHA_GROUP | LOAD_GROUP, _) => ManifestType::Unknown,
-        // Other groups may have kinds with the same names, such as Knative's Service.
-        _ => ManifestType::Other,
+/// Returns the type of a manifest whose `kind` is `name`.
+pub(super) fn manifest_type(api_version: &str, name: &str, has_label: impl Fn(&str) -> bool) -> ManifestType {
+    if (api_version, name) == ("v1", "List") {
+        return ManifestType::List(None);
+    }
+    // Only API servers hold votes. Other groups may have kinds with the same names, such as Knative's Service.
+    let is_candidate = |kind: &ObjectKind| !kind.is_vote() && kind.spec().group.versions.contains(&api_version);
+    let candidates = || ObjectKind::ALL.into_iter().filter(is_candidate);
+    for kind in candidates() {
+        let marker = match kind.spec().selector {
+            KindSelector::Marker(label) => Some(label),
+            KindSelector::All | KindSelector::Prefilter(_) => None,
+        };
+        match name.strip_prefix(kind.name()) {
+            Some("") if marker.is_none_or(&has_label) => return ManifestType::Object(kind),
+            Some("List") if marker.is_none() => return ManifestType::List(Some(kind)),
+            Some(_) | None => {}
+        }
+    }
+    let is_unknown = candidates().any(|kind| !kind.spec().group.other_kinds.contains(&name));
+    if is_unknown { ManifestType::Unknown } else { ManifestType::Other }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_is_recognised_by_group_kind_and_label() {
+        for (api_version, name, label, expected) in [
+            ("v1", "Service", "", ManifestType::Object(ObjectKind::Service)),
+            ("v1", "ServiceList", "", ManifestType::List(Some(ObjectKind::Service))),
+            ("v1", "ServiceAccount", "", ManifestType::Other),
+            ("v1", "Services", "", ManifestType::Unknown),
+            ("v1", "EndpointSlice", "", ManifestType::Unknown),
+            ("v1", "ConfigMap", "signpost.dev/directive", ManifestType::Object(ObjectKind::Directive)),
+            ("v1", "ConfigMap", "signpost.dev/health", ManifestType::Other),
+            ("coordination.k8s.io/v1", "Lease", "signpost.dev/health", ManifestType::Other),
+            ("discovery.k8s.io/v1", "EndpointSlice", "", ManifestType::Object(ObjectKind::EndpointSlice)),
+            ("multicluster.x-k8s.io/v1alpha1", "ServiceExport", "", ManifestType::Object(ObjectKind::ServiceExport)),
+            ("serving.knative.dev/v1", "Service", "", ManifestType::Other),
+        ] {
+            assert_eq!(manifest_type(api_version, name, |key| key == label), expected, "{name} of {api_version}");
+        }
     }
 }

@@ -11,6 +11,23 @@ use signpost_core::index::ObjectKey;
 use super::Undecodable;
 use crate::source::problem::ObjectProblem;
 
+/// Undecoded object from an API server or a manifest.
+#[derive(Debug, Clone, Copy)]
+pub enum JsonObject<'a> {
+    Text(&'a [u8]),
+    /// Part of a JSON or YAML document.
+    Parsed(&'a serde_json::Value),
+}
+
+impl JsonObject<'_> {
+    pub fn decode<T: DeserializeOwned>(self) -> Result<T, Box<Undecodable>> {
+        match self {
+            JsonObject::Text(text) => from_json(text),
+            JsonObject::Parsed(value) => from_value(value),
+        }
+    }
+}
+
 /// Decodes one JSON object. After a failure, it is decoded again to find the path of the invalid field.
 /// Tracking paths allocates for each key, which would be too expensive for the valid objects of a long list.
 pub fn from_json<T: DeserializeOwned>(raw: &[u8]) -> Result<T, Box<Undecodable>> {

@@ -19,9 +19,9 @@ use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
 use super::packed::{EntryKey, EntryTable, PREFETCH_BATCH, PackedEntry};
 use super::readiness_losses::{HoldChanges, ReadinessLosses};
-use super::{ClusterPolicy, LimitExceeded, ObjectKey, ObjectKind, ServiceObjects, SlicePolicy};
+use super::{ClusterPolicy, LimitExceeded, ObjectKey, ObjectKind, ServiceObjects, SlicePolicy, Update, sorted_unique};
 use crate::model::{EndpointSlice, Label, Moment, ServiceExport, ServiceImport, ServiceKey};
-use crate::pacing::{paced, yield_if_due};
+use crate::pacing::{paced, sort_paced, yield_if_due};
 
 /// Kubernetes objects of one cluster.
 #[derive(Debug)]
@@ -238,6 +238,38 @@ impl ClusterObjects {
     /// Returns the number of services that count as ready because of a mass loss of readiness.
     pub fn held_readiness(&self) -> usize {
         self.readiness_losses.held_count()
+    }
+
+    pub fn apply(&mut self, update: Update, now: Moment) -> ClusterChanges {
+        let mut pending = self.begin_update(now);
+        match update {
+            Update::Apply(object) => self.put(object, &mut pending),
+            Update::Delete(kind, key) => self.delete(kind, &key, &mut pending),
+            Update::Reset { kind, objects, keep } => self.reset(kind, objects, keep, &mut pending),
+        }
+        let rules = self.readiness_rules();
+        if pending.rules != rules {
+            self.mark_services_without_slices(&mut pending);
+        }
+        let hold_changes = self.readiness_losses.update(now);
+        self.apply_hold_changes(hold_changes, &mut pending);
+        let mut readiness = Vec::new();
+        let (first, others) = pending.previous_readiness;
+        for (key, before) in first.into_iter().chain(others) {
+            let entry = self.entries.get(&EntryKey::new(&key));
+            let now = entry.map(|entry| entry.readiness(self.rules_for(&key, rules))).unwrap_or_default();
+            // The readiness of single ports changes the records, not only their state.
+            if now.unready_ports != before.unready_ports {
+                pending.changed.push(key);
+            } else if now.ready != before.ready {
+                readiness.push((key, now.ready));
+            }
+            yield_if_due();
+        }
+        let services = sorted_unique(pending.changed);
+        readiness.retain(|(key, _)| services.binary_search(key).is_err());
+        sort_paced(&mut readiness, Ord::cmp);
+        ClusterChanges { services, readiness, limit_exceeded: pending.limit_exceeded }
     }
 
     fn begin_update(&self, now: Moment) -> PendingUpdate {

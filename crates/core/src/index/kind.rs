@@ -1,92 +1,345 @@
-//! Kinds of Kubernetes objects that Signpost reads.
+//! Kinds of Kubernetes objects that Signpost reads, each described once.
+//!
+//! Requests to API servers, the recognition of manifests, `signpost diagnose`, messages and metrics follow from a
+//! kind's [`KindSpec`]. For a new kind, add a line to `object_kinds!`, its description, and a variant of
+//! [`Object`](super::Object). The compiler then asks for its conversion and its storage.
 
-/// Kind of Kubernetes objects that Signpost lists and watches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ObjectKind {
-    Service,
-    EndpointSlice,
-    /// ServiceExport of the MCS API.
-    ServiceExport,
-    /// ServiceImport of the MCS API.
-    ServiceImport,
-    /// `ServiceLoad` of `signpost.dev`.
-    ServiceLoad,
-    /// `ClusterLoad` of `signpost.dev`.
-    ClusterLoad,
+use crate::model::Label;
+use crate::settings::{ClusterConfig, ExportRule, Namespaces};
+
+/// Defines [`ObjectKind`] together with [`ObjectKind::ALL`], so that this list cannot lack a kind.
+macro_rules! object_kinds {
+    ($($(#[$doc:meta])* $kind:ident => $spec:ident,)*) => {
+        /// Kind of Kubernetes objects that Signpost lists and watches.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum ObjectKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ObjectKind {
+            /// Kinds in the order of their discriminants, so that `ALL[kind as usize]` is `kind`.
+            pub const ALL: [ObjectKind; [$(ObjectKind::$kind),*].len()] = [$(ObjectKind::$kind),*];
+
+            /// Returns the description of the kind.
+            #[inline]
+            pub fn spec(self) -> &'static KindSpec {
+                match self {
+                    $(ObjectKind::$kind => &$spec,)*
+                }
+            }
+        }
+    };
+}
+
+object_kinds! {
+    Service => SERVICE,
+    EndpointSlice => ENDPOINT_SLICE,
+    ServiceExport => SERVICE_EXPORT,
+    ServiceImport => SERVICE_IMPORT,
+    ServiceLoad => SERVICE_LOAD,
+    ClusterLoad => CLUSTER_LOAD,
     /// Heartbeat of a voter's replica.
-    Lease,
+    Lease => LEASE,
     /// ConfigMap with the votes of a voter's replica.
-    HealthReport,
+    HealthReport => HEALTH_REPORT,
     /// ConfigMap with an operator's instruction for the cluster or one of its services.
-    Directive,
+    Directive => DIRECTIVE,
 }
 
 impl ObjectKind {
-    pub const ALL: [ObjectKind; 9] = [
-        ObjectKind::Service,
-        ObjectKind::EndpointSlice,
-        ObjectKind::ServiceExport,
-        ObjectKind::ServiceImport,
-        ObjectKind::ServiceLoad,
-        ObjectKind::ClusterLoad,
-        ObjectKind::Lease,
-        ObjectKind::HealthReport,
-        ObjectKind::Directive,
-    ];
     /// Kinds of objects that must be listed for every cluster with services.
     pub const CORE: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::EndpointSlice];
 
     /// Returns the name of the kind in Kubernetes.
     pub fn name(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "Service",
-            ObjectKind::EndpointSlice => "EndpointSlice",
-            ObjectKind::ServiceExport => "ServiceExport",
-            ObjectKind::ServiceImport => "ServiceImport",
-            ObjectKind::ServiceLoad => "ServiceLoad",
-            ObjectKind::ClusterLoad => "ClusterLoad",
-            ObjectKind::Lease => "Lease",
-            ObjectKind::HealthReport | ObjectKind::Directive => "ConfigMap",
-        }
+        self.spec().name
     }
 
     /// Returns the name of the objects in messages.
     pub fn plural(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "Services",
-            ObjectKind::EndpointSlice => "EndpointSlices",
-            ObjectKind::ServiceExport => "ServiceExports",
-            ObjectKind::ServiceImport => "ServiceImports",
-            ObjectKind::ServiceLoad => "ServiceLoads",
-            ObjectKind::ClusterLoad => "ClusterLoads",
-            ObjectKind::Lease => "heartbeats of voters",
-            ObjectKind::HealthReport => "reports of voters",
-            ObjectKind::Directive => "directives",
-        }
+        self.spec().plural
     }
 
-    /// Returns the value of the metric label `kind`.
+    /// Returns the value of the metric label `kind`. Snapshots contain it, too.
     pub fn label(self) -> &'static str {
-        match self {
-            ObjectKind::Service => "service",
-            ObjectKind::EndpointSlice => "endpointslice",
-            ObjectKind::ServiceExport => "serviceexport",
-            ObjectKind::ServiceImport => "serviceimport",
-            ObjectKind::ServiceLoad => "serviceload",
-            ObjectKind::ClusterLoad => "clusterload",
-            ObjectKind::Lease => "lease",
-            ObjectKind::HealthReport => "healthreport",
-            ObjectKind::Directive => "directive",
-        }
+        self.spec().label
     }
 
     /// Reports whether the load tracker stores this kind instead of the index.
     pub fn is_load(self) -> bool {
-        matches!(self, ObjectKind::ServiceLoad | ObjectKind::ClusterLoad)
+        self.spec().store == Store::Loads
     }
 
     /// Reports whether the vote counter stores this kind instead of the index.
     pub fn is_vote(self) -> bool {
-        matches!(self, ObjectKind::Lease | ObjectKind::HealthReport)
+        self.spec().store == Store::Votes
     }
+
+    /// Returns `None` if the index does not store this kind.
+    #[inline]
+    pub fn indexed(self) -> Option<IndexedKind> {
+        match self.spec().store {
+            Store::Index(kind) => Some(kind),
+            Store::Loads | Store::Votes | Store::Directives => None,
+        }
+    }
+
+    pub fn is_namespaced(self) -> bool {
+        self.spec().scope != KindScope::Cluster
+    }
+
+    /// Reports whether the source of the cluster reads this kind.
+    pub fn is_read_from(self, cluster: &ClusterConfig) -> bool {
+        (self.spec().is_read)(cluster)
+    }
+
+    /// Returns the namespaces of the cluster's API server in which this kind is needed; empty: the whole cluster.
+    pub fn namespaces(self, cluster: &ClusterConfig) -> Vec<&Label> {
+        match (self.spec().scope, &cluster.namespaces) {
+            (KindScope::Cluster, _) | (KindScope::ExportedNamespaces, Namespaces::All) => Vec::new(),
+            (KindScope::ExportedNamespaces, Namespaces::Only(list)) => list.iter().collect(),
+            (KindScope::VoteNamespace, _) => cluster.vote_namespace.iter().collect(),
+            (KindScope::DirectiveNamespace, _) => cluster.directive_namespace.iter().collect(),
+        }
+    }
+}
+
+/// Description of an [`ObjectKind`], whose methods explain the private fields.
+#[derive(Debug)]
+pub struct KindSpec {
+    name: &'static str,
+    plural: &'static str,
+    label: &'static str,
+    pub group: &'static ApiGroup,
+    /// Name of the resource in API paths and RBAC rules.
+    pub resource: &'static str,
+    scope: KindScope,
+    pub selector: KindSelector,
+    pub requirement: Requirement,
+    pub store: Store,
+    is_read: fn(&ClusterConfig) -> bool,
+}
+
+/// API group of a kind.
+#[derive(Debug)]
+pub struct ApiGroup {
+    /// Supported values of `apiVersion`, the preferred one first. The fields that Signpost uses must be the same in
+    /// all of them. An API server needs only one.
+    pub versions: &'static [&'static str],
+    /// Further kinds of the group, which manifests may contain. Any other name is reported as a mistake.
+    pub other_kinds: &'static [&'static str],
+}
+
+/// Part of a cluster in which a kind is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KindScope {
+    /// The objects have no namespace.
+    Cluster,
+    ExportedNamespaces,
+    VoteNamespace,
+    DirectiveNamespace,
+}
+
+/// Selection of a resource's objects by the key of a label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KindSelector {
+    All,
+    /// The conversion ignores objects without this label, so an API server need not send them.
+    Prefilter(&'static str),
+    /// Only objects with this label are of the kind. The others belong to other kinds or programs.
+    Marker(&'static str),
+}
+
+/// Handling of a kind that the API server does not have or does not allow to be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requirement {
+    /// Kind that every API server has. Its absence is an error.
+    Always,
+    /// Kind that the configuration uses, but that may not be installed yet. Its absence means no objects, and
+    /// causes a warning.
+    Configured {
+        /// Name of the API to install, for messages.
+        api: &'static str,
+    },
+    /// Kind that a cluster need not have. Its absence and missing permissions mean no objects.
+    Optional,
+    /// Directives, which the configuration enables for this cluster. Missing permissions mean no directives,
+    /// and cause a warning.
+    Directives,
+    /// Vote reports, which the configuration enables for this cluster. Missing permissions mean that the
+    /// cluster abstains, and cause a warning.
+    Votes,
+}
+
+/// Part of the control plane that stores the objects of a kind, with its own limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Store {
+    Index(IndexedKind),
+    Loads,
+    Votes,
+    Directives,
+}
+
+/// Kind that the [`Index`](super::Index) stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IndexedKind {
+    Service,
+    EndpointSlice,
+    ServiceExport,
+    ServiceImport,
+}
+
+/// Label of the Leases and ConfigMaps of voters.
+pub const VOTE_LABEL: &str = "signpost.dev/health";
+/// Label of the ConfigMaps with directives.
+pub const DIRECTIVE_LABEL: &str = "signpost.dev/directive";
+
+const SERVICE: KindSpec = KindSpec {
+    name: "Service",
+    plural: "Services",
+    label: "service",
+    group: &CORE_GROUP,
+    resource: "services",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Always,
+    store: Store::Index(IndexedKind::Service),
+    is_read: has_services,
+};
+
+const ENDPOINT_SLICE: KindSpec = KindSpec {
+    name: "EndpointSlice",
+    plural: "EndpointSlices",
+    label: "endpointslice",
+    group: &DISCOVERY_GROUP,
+    resource: "endpointslices",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::Prefilter("kubernetes.io/service-name"),
+    requirement: Requirement::Always,
+    store: Store::Index(IndexedKind::EndpointSlice),
+    is_read: has_services,
+};
+
+const SERVICE_EXPORT: KindSpec = KindSpec {
+    name: "ServiceExport",
+    plural: "ServiceExports",
+    label: "serviceexport",
+    group: &MCS_GROUP,
+    resource: "serviceexports",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Configured { api: MCS_API },
+    store: Store::Index(IndexedKind::ServiceExport),
+    is_read: |cluster| has_services(cluster) && cluster.uses_service_exports(),
+};
+
+const SERVICE_IMPORT: KindSpec = KindSpec {
+    name: "ServiceImport",
+    plural: "ServiceImports",
+    label: "serviceimport",
+    group: &MCS_GROUP,
+    resource: "serviceimports",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Configured { api: MCS_API },
+    store: Store::Index(IndexedKind::ServiceImport),
+    is_read: |cluster| has_services(cluster) && cluster.mcs,
+};
+
+const SERVICE_LOAD: KindSpec = KindSpec {
+    name: "ServiceLoad",
+    plural: "ServiceLoads",
+    label: "serviceload",
+    group: &SIGNPOST_GROUP,
+    resource: "serviceloads",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Optional,
+    store: Store::Loads,
+    is_read: has_services,
+};
+
+const CLUSTER_LOAD: KindSpec = KindSpec {
+    name: "ClusterLoad",
+    plural: "ClusterLoads",
+    label: "clusterload",
+    group: &SIGNPOST_GROUP,
+    resource: "clusterloads",
+    scope: KindScope::Cluster,
+    selector: KindSelector::All,
+    requirement: Requirement::Optional,
+    store: Store::Loads,
+    is_read: has_services,
+};
+
+const LEASE: KindSpec = KindSpec {
+    name: "Lease",
+    plural: "heartbeats of voters",
+    label: "lease",
+    group: &COORDINATION_GROUP,
+    resource: "leases",
+    scope: KindScope::VoteNamespace,
+    selector: KindSelector::Marker(VOTE_LABEL),
+    requirement: Requirement::Votes,
+    store: Store::Votes,
+    is_read: |cluster| cluster.vote_namespace.is_some(),
+};
+
+const HEALTH_REPORT: KindSpec = KindSpec {
+    name: "ConfigMap",
+    plural: "reports of voters",
+    label: "healthreport",
+    group: &CORE_GROUP,
+    resource: "configmaps",
+    scope: KindScope::VoteNamespace,
+    selector: KindSelector::Marker(VOTE_LABEL),
+    requirement: Requirement::Votes,
+    store: Store::Votes,
+    is_read: |cluster| cluster.vote_namespace.is_some(),
+};
+
+const DIRECTIVE: KindSpec = KindSpec {
+    name: "ConfigMap",
+    plural: "directives",
+    label: "directive",
+    group: &CORE_GROUP,
+    resource: "configmaps",
+    scope: KindScope::DirectiveNamespace,
+    selector: KindSelector::Marker(DIRECTIVE_LABEL),
+    requirement: Requirement::Directives,
+    store: Store::Directives,
+    // A cluster without exported Services can have the directive `release`.
+    is_read: |cluster| cluster.directive_namespace.is_some() || !cluster.source.is_api_server(),
+};
+
+const CORE_GROUP: ApiGroup = ApiGroup {
+    versions: &["v1"],
+    other_kinds: &[
+        "Binding",
+        "ComponentStatus",
+        "ConfigMap",
+        "Endpoints",
+        "Event",
+        "LimitRange",
+        "Namespace",
+        "Node",
+        "PersistentVolume",
+        "PersistentVolumeClaim",
+        "Pod",
+        "PodTemplate",
+        "ReplicationController",
+        "ResourceQuota",
+        "Secret",
+        "ServiceAccount",
+    ],
+};
+const DISCOVERY_GROUP: ApiGroup = ApiGroup { versions: &["discovery.k8s.io/v1"], other_kinds: &[] };
+const COORDINATION_GROUP: ApiGroup = ApiGroup { versions: &["coordination.k8s.io/v1"], other_kinds: &["Lease"] };
+const SIGNPOST_GROUP: ApiGroup = ApiGroup { versions: &["signpost.dev/v1alpha1"], other_kinds: &[] };
+const MCS_GROUP: ApiGroup =
+    ApiGroup { versions: &["multicluster.x-k8s.io/v1beta1", "multicluster.x-k8s.io/v1alpha1"], other_kinds: &[] };
+const MCS_API: &str = "the Multi-Cluster Services API";
+
+fn has_services(cluster: &ClusterConfig) -> bool {
+    cluster.export != ExportRule::Nothing
 }

@@ -6,7 +6,9 @@ use std::mem;
 
 use cluster::{ClusterChanges, ClusterObjects};
 
-pub use self::kind::ObjectKind;
+pub use self::kind::{
+    ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store, VOTE_LABEL,
+};
 pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
 use crate::model::{ClusterId, EndpointSlice, Moment, Service, ServiceExport, ServiceImport, ServiceKey};
 use crate::pacing::{dedup_paced, paced, sort_paced};
@@ -194,13 +196,10 @@ impl Index {
         slices_overdue: &[ServiceKey],
         now: Moment,
     ) -> Vec<IndexChanges> {
-        let mut lists: [(ObjectKind, Vec<Object>); 4] = [
-            (ObjectKind::ServiceExport, Vec::new()),
-            (ObjectKind::ServiceImport, Vec::new()),
-            (ObjectKind::Service, Vec::new()),
-            // Last, because the cluster becomes visible with this list.
-            (ObjectKind::EndpointSlice, Vec::new()),
-        ];
+        let kinds = ObjectKind::ALL.into_iter().filter(|kind| kind.indexed().is_some());
+        let mut lists: Vec<(ObjectKind, Vec<Object>)> = kinds.map(|kind| (kind, Vec::new())).collect();
+        // Services and EndpointSlices come last, because the cluster becomes visible with their lists.
+        lists.sort_by_key(|(kind, _)| ObjectKind::CORE.contains(kind));
         for object in objects {
             let kind = object.kind();
             if let Some((_, list)) =
@@ -269,21 +268,6 @@ impl From<SlicePolicy> for ClusterPolicy {
             honor_service_exports: false,
             needs_exports: false,
             needs_imports: false,
-        }
-    }
-}
-
-impl ClusterPolicy {
-    fn needs(self, kind: ObjectKind) -> bool {
-        match kind {
-            ObjectKind::Service | ObjectKind::EndpointSlice => self.has_services,
-            ObjectKind::ServiceExport => self.needs_exports,
-            ObjectKind::ServiceImport => self.needs_imports,
-            ObjectKind::ServiceLoad
-            | ObjectKind::ClusterLoad
-            | ObjectKind::Lease
-            | ObjectKind::HealthReport
-            | ObjectKind::Directive => false,
         }
     }
 }

@@ -38,16 +38,7 @@ impl ClusterScope {
 impl ClusterConfig {
     /// Returns the kinds that the cluster's source reads.
     pub fn kinds(&self) -> Vec<ObjectKind> {
-        let wants = |kind: &ObjectKind| match kind {
-            ObjectKind::Lease | ObjectKind::HealthReport => self.vote_namespace.is_some(),
-            // A cluster without exported Services can have the directive `release`.
-            ObjectKind::Directive => self.directive_namespace.is_some() || !self.source.is_api_server(),
-            _ if self.export == ExportRule::Nothing => false,
-            ObjectKind::ServiceExport => self.uses_service_exports(),
-            ObjectKind::ServiceImport => self.mcs,
-            ObjectKind::Service | ObjectKind::EndpointSlice | ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => true,
-        };
-        ObjectKind::ALL.into_iter().filter(wants).collect()
+        ObjectKind::ALL.into_iter().filter(|kind| kind.is_read_from(self)).collect()
     }
 
     /// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.

@@ -37,6 +37,8 @@ pub enum ApiError {
     Event(#[from] EventError),
     #[error("expected {expected}, got {got:?}")]
     Unexpected { expected: &'static str, got: String },
+    #[error("expected {expected}, got {got:?}")]
+    ListType { expected: String, got: String },
     #[error("the watch ended without an event or a bookmark")]
     EmptyWatch,
     #[error("resourceVersion {got} is older than the latest known ({known})")]
@@ -82,7 +84,9 @@ impl ApiError {
                 500..=599 => ErrorReason::Server,
                 _ => ErrorReason::Status,
             },
-            ApiError::List(_) | ApiError::Event(_) | ApiError::Unexpected { .. } => ErrorReason::Protocol,
+            ApiError::List(_) | ApiError::ListType { .. } | ApiError::Event(_) | ApiError::Unexpected { .. } => {
+                ErrorReason::Protocol
+            }
             ApiError::EmptyWatch => ErrorReason::Silent,
             ApiError::OlderVersion { .. } => ErrorReason::TimeTravel,
             ApiError::OtherCluster { .. } | ApiError::DuplicateCluster { .. } => ErrorReason::Identity,

@@ -13,6 +13,7 @@ use crate::source::convert::{Converted, ObjectProblem};
 use crate::source::kube::client::{ApiError, encode_query, shorten};
 use crate::source::kube::encoding::{EncodedObject, Encoding, ListDecoder};
 use crate::source::kube::list::ListHead;
+use crate::source::kube::resource::selector_parameter;
 use crate::source::kube::vote_list::{self, VoteList};
 
 /// Objects of one kind from all watched namespaces, collected during a list.
@@ -33,7 +34,7 @@ impl KindContext<'_> {
         page_size: Option<u32>,
         result: &mut ListResult,
     ) -> Result<ResourceVersion, ApiError> {
-        let versions = self.resource.versions.len();
+        let versions = self.kind.spec().group.versions.len();
         for _ in 1..versions {
             match self.list(namespace, page_size, result).await {
                 Err(ApiError::Status(status)) if status.code == 404 => {
@@ -63,7 +64,7 @@ impl KindContext<'_> {
             let next_page =
                 token.as_deref().map(|token| format!("&continue={}", encode_query(token))).unwrap_or_default();
             // Without a resourceVersion parameter, the server returns the current state instead of a cached one.
-            let query = format!("{next_page}{limit}{}", self.resource.selector);
+            let query = format!("{next_page}{limit}{}", selector_parameter(self.kind));
             let target = format!("{path}?{}", query.trim_start_matches('&'));
             let mut body =
                 api.get_accepting(&target, Encoding::accept_header(self.kind), "a list", timing.read_timeout).await?;
@@ -91,9 +92,9 @@ impl KindContext<'_> {
 
     /// Checks the type of a list. A misconfigured proxy can respond with status 200 and another list.
     fn check_list_type(&self, head: &ListHead) -> Result<(), ApiError> {
-        let expected = self.resource.list_types[self.version_index()];
+        let expected = format!("{}List of {}", self.kind.name(), self.api_version());
         let got = format!("{} of {}", head.kind, head.api_version);
-        if got == expected { Ok(()) } else { Err(ApiError::Unexpected { expected, got: shorten(&got) }) }
+        if got == expected { Ok(()) } else { Err(ApiError::ListType { expected, got: shorten(&got) }) }
     }
 
     /// Adds an object to the list result. Only an object that cannot be parsed at all makes the list invalid.

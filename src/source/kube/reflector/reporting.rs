@@ -4,12 +4,11 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use signpost_core::index::ObjectKey;
+use signpost_core::index::{ObjectKey, Requirement};
 
 use super::KindContext;
 use crate::source::convert::ObjectProblem;
 use crate::source::kube::client::{ApiError, shorten};
-use crate::source::kube::resource::Requirement;
 use crate::source::status::ErrorReason;
 
 /// Number of object problems that are remembered per kind, so that they are not logged again after each list.
@@ -111,6 +110,6 @@ impl KindContext<'_> {
 
     /// Reports whether errors are logged at debug level only: for optional kinds that were never listed.
     fn logs_quietly(&self) -> bool {
-        self.resource.requirement == Requirement::Optional && !self.was_listed.load(Ordering::Relaxed)
+        self.kind.spec().requirement == Requirement::Optional && !self.was_listed.load(Ordering::Relaxed)
     }
 }

@@ -13,6 +13,7 @@ use crate::source::kube::Timing;
 use crate::source::kube::client::{ApiError, encode_query, shorten, status_error};
 use crate::source::kube::encoding::{EncodedObject, Encoding, WatchDecoder};
 use crate::source::kube::idle_watch::IdleWatch;
+use crate::source::kube::resource::selector_parameter;
 use crate::source::kube::watch::EventKind;
 
 /// Watched part of a kind: one namespace, or all namespaces.
@@ -99,7 +100,7 @@ impl Scope {
             context.path(self.namespace.as_ref()),
             timing.watch_timeout.as_secs().max(1),
             encode_query(&self.version.0),
-            context.resource.selector,
+            selector_parameter(context.kind),
         );
         let mut body = cluster
             .api
@@ -195,6 +196,7 @@ fn needs_list(error: &ApiError, progress: &WatchProgress, silence: Duration, tim
         ApiError::EmptyWatch
         | ApiError::OlderVersion { .. }
         | ApiError::List(_)
+        | ApiError::ListType { .. }
         | ApiError::Event(_)
         | ApiError::Unexpected { .. }
         | ApiError::TooManyObjects { .. } => true,

@@ -1,112 +1,81 @@
 //! Operations that exist for each stored kind: applying an update, counting, and limiting the number of objects.
 
-use std::mem;
 use std::sync::Arc;
 
-use super::{ClusterChanges, ClusterObjects, SliceKey};
-use crate::index::packed::{EntryKey, text};
-use crate::index::{LIST_FACTOR, LimitExceeded, Object, ObjectKey, ObjectKind, Update, sorted_unique};
+use super::{ClusterObjects, PendingUpdate, SliceKey};
+use crate::index::packed::text;
+use crate::index::{ClusterPolicy, IndexedKind, LIST_FACTOR, LimitExceeded, Object, ObjectKey, ObjectKind, Update};
 use crate::model::{Moment, ServiceExport, ServiceImport, ServiceKey};
-use crate::pacing::{paced, sort_paced, yield_if_due};
+use crate::pacing::{paced, yield_if_due};
 
 impl ClusterObjects {
-    pub fn apply(&mut self, update: Update, now: Moment) -> ClusterChanges {
-        let mut pending = self.begin_update(now);
-        match update {
-            Update::Apply(Object::Service(service)) => self.apply_service(&service, &mut pending),
-            Update::Apply(Object::Slice(slice)) => self.apply_slice(slice, &mut pending),
-            Update::Delete(ObjectKind::Service, key) => self.delete_service(&key, &mut pending),
-            Update::Delete(ObjectKind::EndpointSlice, key) => self.delete_slice(&key, &mut pending),
-            Update::Apply(Object::Export(ServiceExport { key, created_at })) => {
+    /// Adds or replaces an object.
+    pub(super) fn put(&mut self, object: Object, pending: &mut PendingUpdate) {
+        match object {
+            Object::Service(service) => self.apply_service(&service, pending),
+            Object::Slice(slice) => self.apply_slice(slice, pending),
+            Object::Export(ServiceExport { key, created_at }) => {
                 if self.exports.put(key.clone(), created_at) {
                     pending.mark_changed(&key);
                 }
             }
-            Update::Apply(Object::Import(import)) => {
+            Object::Import(import) => {
                 let key = import.key.clone();
                 if self.imports.put(key.clone(), Arc::new(import)) {
                     pending.mark_changed(&key);
                 }
             }
-            Update::Delete(ObjectKind::ServiceExport, key) => pending.mark_all_changed(self.exports.delete(&key, now)),
-            Update::Delete(ObjectKind::ServiceImport, key) => pending.mark_all_changed(self.imports.delete(&key, now)),
-            Update::Reset { kind: ObjectKind::ServiceExport, objects, keep } => {
-                let objects = objects.into_iter().filter_map(export);
-                pending.mark_all_changed(self.exports.reset(objects, &keep, now));
-                self.listed[ObjectKind::ServiceExport as usize] = true;
-            }
-            Update::Reset { kind: ObjectKind::ServiceImport, objects, keep } => {
-                let objects = objects.into_iter().filter_map(import);
-                pending.mark_all_changed(self.imports.reset(objects, &keep, now));
-                self.listed[ObjectKind::ServiceImport as usize] = true;
-            }
-            // Other modules store objects of these kinds.
-            Update::Apply(Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..))
-            | Update::Delete(
-                ObjectKind::ServiceLoad
-                | ObjectKind::ClusterLoad
-                | ObjectKind::Lease
-                | ObjectKind::HealthReport
-                | ObjectKind::Directive,
-                _,
-            )
-            | Update::Reset {
-                kind:
-                    ObjectKind::ServiceLoad
-                    | ObjectKind::ClusterLoad
-                    | ObjectKind::Lease
-                    | ObjectKind::HealthReport
-                    | ObjectKind::Directive,
-                ..
-            } => {}
-            Update::Reset { kind: ObjectKind::Service, objects, keep } => {
-                self.reset_services(objects, keep, &mut pending);
-                self.listed[ObjectKind::Service as usize] = true;
-            }
-            Update::Reset { kind: ObjectKind::EndpointSlice, objects, keep } => {
+            // Other modules store these objects.
+            Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => {}
+        }
+    }
+
+    pub(super) fn delete(&mut self, kind: ObjectKind, key: &ObjectKey, pending: &mut PendingUpdate) {
+        let Some(kind) = kind.indexed() else { return };
+        match kind {
+            IndexedKind::Service => self.delete_service(key, pending),
+            IndexedKind::EndpointSlice => self.delete_slice(key, pending),
+            IndexedKind::ServiceExport => pending.mark_all_changed(self.exports.delete(key, pending.now)),
+            IndexedKind::ServiceImport => pending.mark_all_changed(self.imports.delete(key, pending.now)),
+        }
+    }
+
+    /// Applies a complete list, see [`Update::Reset`].
+    pub(super) fn reset(
+        &mut self,
+        kind: ObjectKind,
+        objects: Vec<Object>,
+        keep: Vec<ObjectKey>,
+        pending: &mut PendingUpdate,
+    ) {
+        let Some(indexed) = kind.indexed() else { return };
+        match indexed {
+            IndexedKind::Service => self.reset_services(objects, keep, pending),
+            IndexedKind::EndpointSlice => {
                 self.cut_services.clear();
-                self.reset_slices(objects, keep, &mut pending);
-                if !mem::replace(&mut self.listed[ObjectKind::EndpointSlice as usize], true) {
-                    self.start_waiting(now);
+                self.reset_slices(objects, keep, pending);
+                if !self.listed[kind as usize] {
+                    self.start_waiting(pending.now);
                 }
             }
-        }
-        let rules = self.readiness_rules();
-        if pending.rules != rules {
-            self.mark_services_without_slices(&mut pending);
-        }
-        let hold_changes = self.readiness_losses.update(now);
-        self.apply_hold_changes(hold_changes, &mut pending);
-        let mut readiness = Vec::new();
-        let (first, others) = pending.previous_readiness;
-        for (key, before) in first.into_iter().chain(others) {
-            let entry = self.entries.get(&EntryKey::new(&key));
-            let now = entry.map(|entry| entry.readiness(self.rules_for(&key, rules))).unwrap_or_default();
-            // The readiness of single ports changes the records, not only their state.
-            if now.unready_ports != before.unready_ports {
-                pending.changed.push(key);
-            } else if now.ready != before.ready {
-                readiness.push((key, now.ready));
+            IndexedKind::ServiceExport => {
+                let objects = objects.into_iter().filter_map(export);
+                pending.mark_all_changed(self.exports.reset(objects, &keep, pending.now));
             }
-            yield_if_due();
+            IndexedKind::ServiceImport => {
+                let objects = objects.into_iter().filter_map(import);
+                pending.mark_all_changed(self.imports.reset(objects, &keep, pending.now));
+            }
         }
-        let services = sorted_unique(pending.changed);
-        readiness.retain(|(key, _)| services.binary_search(key).is_err());
-        sort_paced(&mut readiness, Ord::cmp);
-        ClusterChanges { services, readiness, limit_exceeded: pending.limit_exceeded }
+        self.listed[kind as usize] = true;
     }
 
     pub fn held(&self, kind: ObjectKind) -> Option<(usize, Moment)> {
-        match kind {
-            ObjectKind::Service => self.service_losses.held(),
-            ObjectKind::EndpointSlice => self.slice_losses.held(),
-            ObjectKind::ServiceExport => self.exports.held(),
-            ObjectKind::ServiceImport => self.imports.held(),
-            ObjectKind::ServiceLoad
-            | ObjectKind::ClusterLoad
-            | ObjectKind::Lease
-            | ObjectKind::HealthReport
-            | ObjectKind::Directive => None,
+        match kind.indexed()? {
+            IndexedKind::Service => self.service_losses.held(),
+            IndexedKind::EndpointSlice => self.slice_losses.held(),
+            IndexedKind::ServiceExport => self.exports.held(),
+            IndexedKind::ServiceImport => self.imports.held(),
         }
     }
 
@@ -119,7 +88,7 @@ impl ClusterObjects {
             Update::Delete(..) => false,
             Update::Reset { objects, keep, .. } => {
                 self.is_cut[kind as usize] = false;
-                let is_exceeded = objects.len() > limit && kind_is_stored(kind);
+                let is_exceeded = objects.len() > limit && kind.indexed().is_some();
                 if is_exceeded {
                     // The source may have cut the list, so objects that it lacks are not deleted.
                     let is_partial = objects.len() + keep.len() >= limit.saturating_mul(LIST_FACTOR);
@@ -153,16 +122,12 @@ impl ClusterObjects {
 
     /// Returns the number of stored objects of a kind.
     pub(super) fn count(&self, kind: ObjectKind) -> usize {
+        let Some(kind) = kind.indexed() else { return 0 };
         match kind {
-            ObjectKind::Service => self.service_count,
-            ObjectKind::EndpointSlice => self.slice_count,
-            ObjectKind::ServiceExport => self.exports.len(),
-            ObjectKind::ServiceImport => self.imports.len(),
-            ObjectKind::ServiceLoad
-            | ObjectKind::ClusterLoad
-            | ObjectKind::Lease
-            | ObjectKind::HealthReport
-            | ObjectKind::Directive => 0,
+            IndexedKind::Service => self.service_count,
+            IndexedKind::EndpointSlice => self.slice_count,
+            IndexedKind::ServiceExport => self.exports.len(),
+            IndexedKind::ServiceImport => self.imports.len(),
         }
     }
 
@@ -170,9 +135,10 @@ impl ClusterObjects {
     fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
         let key = |namespace: &str, name: &str| ObjectKey { namespace: namespace.into(), name: name.into() };
         let service_key = |service: &ServiceKey| key(service.namespace.as_str(), service.name.as_str());
+        let Some(kind) = kind.indexed() else { return Vec::new() };
         match kind {
-            ObjectKind::Service => self.service_keys().map(|service| service_key(&service)).collect(),
-            ObjectKind::EndpointSlice => {
+            IndexedKind::Service => self.service_keys().map(|service| service_key(&service)).collect(),
+            IndexedKind::EndpointSlice => {
                 let mut keys = Vec::with_capacity(self.slice_count);
                 for entry in paced(self.entries.iter()) {
                     let (namespace, _) = entry.labels();
@@ -180,13 +146,8 @@ impl ClusterObjects {
                 }
                 keys
             }
-            ObjectKind::ServiceExport => self.exports.iter().map(|(service, _)| service_key(service)).collect(),
-            ObjectKind::ServiceImport => self.imports.iter().map(|(service, _)| service_key(service)).collect(),
-            ObjectKind::ServiceLoad
-            | ObjectKind::ClusterLoad
-            | ObjectKind::Lease
-            | ObjectKind::HealthReport
-            | ObjectKind::Directive => Vec::new(),
+            IndexedKind::ServiceExport => self.exports.iter().map(|(service, _)| service_key(service)).collect(),
+            IndexedKind::ServiceImport => self.imports.iter().map(|(service, _)| service_key(service)).collect(),
         }
     }
 
@@ -203,9 +164,16 @@ impl ClusterObjects {
         }
     }
 }
-/// Reports whether the index stores objects of this kind. Other modules store the rest, with their own limits.
-fn kind_is_stored(kind: ObjectKind) -> bool {
-    !kind.is_load() && !kind.is_vote() && kind != ObjectKind::Directive
+impl ClusterPolicy {
+    /// Reports whether a cluster is synced only after a list of this kind.
+    #[inline]
+    pub(super) fn needs(self, kind: ObjectKind) -> bool {
+        kind.indexed().is_some_and(|kind| match kind {
+            IndexedKind::Service | IndexedKind::EndpointSlice => self.has_services,
+            IndexedKind::ServiceExport => self.needs_exports,
+            IndexedKind::ServiceImport => self.needs_imports,
+        })
+    }
 }
 
 fn export(object: Object) -> Option<(ServiceKey, u64)> {
