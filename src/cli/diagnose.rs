@@ -12,8 +12,9 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use ipnet::IpNet;
+use signpost_core::index::ObjectKind;
 use signpost_core::model::{View, ViewRule};
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
+use signpost_core::settings::{ClusterConfig, Config, Schema};
 use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
 use signpost_core::zonefile::ZoneData;
 
@@ -21,9 +22,9 @@ use super::EXIT_FAILURE;
 use super::explain::request;
 use crate::atomic_file::{self, FileReplacement};
 use crate::daemon::LoadedConfig;
+use crate::source::dispatch;
 use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::source::kube::secrets::list_once as list_secrets;
-use crate::source::manifests;
 use crate::source::registration::{LABEL, SecretError};
 use crate::status::{HealthSummary, ServerStatus, SyncState};
 
@@ -147,11 +148,10 @@ fn check_state_directory(config: &Config) -> Finding {
 }
 
 fn check_cluster(cluster: &ClusterConfig, config: &Config) -> Vec<Finding> {
-    match &cluster.source {
-        ClusterSource::Manifests { directory } => {
-            let read = manifests::read(directory, cluster, &config.limits);
+    match dispatch::read_once(cluster, &config.limits) {
+        Some(read) => {
             let count = read.problems.len();
-            let text = format!("{} in {}", count_of(read.services.len(), "Service"), directory.display());
+            let text = format!("{} in {}", count_of(read.of_kind(ObjectKind::Service).len(), "Service"), read.origin);
             let mut findings = vec![Finding::passed(text)];
             if count > 0 {
                 let text = format!("{} in the manifests: run `signpost check`", count_of(count, "problem"));
@@ -159,7 +159,7 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config) -> Vec<Finding> {
             }
             findings
         }
-        ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => match runtime() {
+        None => match runtime() {
             Ok(runtime) => runtime.block_on(diagnose_cluster(cluster)),
             Err(finding) => vec![finding],
         },

@@ -133,7 +133,7 @@ fn create(
         }
         _ => {}
     }
-    if !matches!(cluster.source, ClusterSource::Manifests { .. }) {
+    if cluster.source.is_api_server() {
         namespace(cluster)?;
     }
     let known = confirmation.ask()?;
@@ -160,9 +160,7 @@ fn delete(
     if remove(cluster, name)? {
         return Ok(None);
     }
-    let is_lost = |directive: &&NamedDirective| {
-        directive.name == name && !matches!(cluster.source, ClusterSource::Manifests { .. })
-    };
+    let is_lost = |directive: &&NamedDirective| directive.name == name && cluster.source.is_api_server();
     let lost = known.iter().flat_map(|known| &known.directives).find(is_lost);
     if let Some(NamedDirective { status, .. }) = lost {
         let revocation = revocation(status);
@@ -267,7 +265,7 @@ fn parse_time(option: &str, text: &str, now: Timestamp) -> Result<Timestamp, Str
 }
 
 fn write(cluster: &ClusterConfig, name: &str, data: &DirectiveData) -> Result<(), String> {
-    if let ClusterSource::Manifests { directory } = &cluster.source {
+    if let Some(directory) = cluster.source.manifest_directory() {
         let file = file(directory, name);
         let text = directive::config_map(None, name, data).to_string() + "\n";
         return replace(&file, &text).map_err(|error| format!("{}: cannot be written: {error}", file.display()));
@@ -278,7 +276,7 @@ fn write(cluster: &ClusterConfig, name: &str, data: &DirectiveData) -> Result<()
 
 /// Deletes the directive. Returns whether there was one.
 fn remove(cluster: &ClusterConfig, name: &str) -> Result<bool, String> {
-    if let ClusterSource::Manifests { directory } = &cluster.source {
+    if let Some(directory) = cluster.source.manifest_directory() {
         let file = file(directory, name);
         return match fs::remove_file(&file) {
             Ok(()) => Ok(true),

@@ -153,14 +153,12 @@ pub enum ConfigFault {
     DuplicateCluster { name: String, first: usize },
     #[error("clusters[{first}] already reads this source; a cluster has only one name")]
     DuplicateSource { first: usize },
-    #[error("exactly one of `manifests`, `kubeconfig` and `inCluster: true` is needed, found {}", found(.0))]
-    Sources(Vec<&'static str>),
+    #[error("exactly one of {expected} is needed, found {}", found(.given))]
+    Sources { expected: &'static str, given: Vec<&'static str> },
     #[error("an empty list would export nothing; leave the key out to export all namespaces")]
     NoNamespaces,
     #[error("an empty list would export nothing; write `all` to export all namespaces")]
     NoRegisteredNamespaces,
-    #[error("exactly one of `kubeconfig` and `inCluster: true` is needed, found {}", found(.0))]
-    ApiSources(Vec<&'static str>),
     #[error("`none` is for clusters that only vote, and registered clusters cannot vote")]
     RegisteredWithoutExport,
     #[error(

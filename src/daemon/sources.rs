@@ -1,20 +1,21 @@
 //! Running sources of the clusters.
 
-use std::collections::{BTreeMap, HashMap};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use signpost_core::model::{ClusterId, Label};
-use signpost_core::settings::{ClusterSource, Config};
+use signpost_core::settings::Config;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::source_threads::SourceThreads;
 use super::{ClusterHandle, DaemonError};
-use crate::source::manifests::LastGoodObjects;
+use crate::source::dispatch::{PreparedSource, RetainedState};
 use crate::source::places::DiscoveredPlaces;
-use crate::source::{self, Feed, SourceMessage};
+use crate::source::{Feed, SourceMessage};
 
 /// Running sources, one for each cluster. A reload only restarts those that it affects.
 pub(super) struct Sources {
@@ -22,10 +23,8 @@ pub(super) struct Sources {
     threads: SourceThreads,
     stops: BTreeMap<Label, CancellationToken>,
     updates: mpsc::Sender<SourceMessage>,
-    identities: Arc<source::kube::Identities>,
+    retained: RetainedState,
     discovered: Arc<DiscoveredPlaces>,
-    /// Last valid objects of manifests by cluster and directory. They survive a restart of the source.
-    last_good_objects: HashMap<(Label, PathBuf), LastGoodObjects>,
 }
 
 impl Sources {
@@ -35,9 +34,8 @@ impl Sources {
             threads: SourceThreads::default(),
             stops: BTreeMap::new(),
             updates,
-            identities: Arc::default(),
+            retained: RetainedState::default(),
             discovered,
-            last_good_objects: HashMap::new(),
         }
     }
 
@@ -51,11 +49,7 @@ impl Sources {
         config: &Arc<Config>,
         handles: &[ClusterHandle],
     ) {
-        let is_configured = |(name, directory): &(Label, PathBuf)| {
-            let source = ClusterSource::Manifests { directory: directory.clone() };
-            config.clusters.iter().any(|cluster| cluster.name == *name && cluster.source == source)
-        };
-        self.last_good_objects.retain(|key, _| is_configured(key));
+        self.retained.retain(&config.clusters);
         for (id, source) in prepared {
             let stop = CancellationToken::new();
             let cluster = config.cluster(id).clone();
@@ -71,30 +65,8 @@ impl Sources {
                 stop,
                 limits: Arc::new(config.limits.clone()),
             };
-            match source {
-                PreparedSource::Manifests(directory) => {
-                    let key = (feed.config.name.clone(), directory.clone());
-                    let last_good_objects = self.last_good_objects.entry(key).or_default().clone();
-                    self.tasks.spawn(async move {
-                        source::manifests::run(directory, feed, last_good_objects).await;
-                        name
-                    });
-                }
-                PreparedSource::Pending => {
-                    self.tasks.spawn(async move {
-                        feed.stop.cancelled().await;
-                        name
-                    });
-                }
-                PreparedSource::Kube(prepared) => {
-                    let identities = self.identities.clone();
-                    let run = async move {
-                        source::kube::run(*prepared, feed, identities).await;
-                        name
-                    };
-                    self.tasks.spawn_on(run, &self.threads.next());
-                }
-            }
+            let runtime = if source.prefers_single_thread() { self.threads.next() } else { Handle::current() };
+            self.tasks.spawn_on(source.run(feed, &mut self.retained).map(|()| name), &runtime);
         }
     }
 
@@ -125,14 +97,6 @@ impl Sources {
     }
 }
 
-/// Source that is ready to start.
-pub(super) enum PreparedSource {
-    Manifests(PathBuf),
-    Kube(Box<source::kube::KubeSource>),
-    /// Registered cluster whose Secret has not been read yet.
-    Pending,
-}
-
 /// Prepares the sources of the clusters that `is_selected` selects.
 pub(super) async fn prepare_sources(
     config: &Config,
@@ -140,13 +104,7 @@ pub(super) async fn prepare_sources(
 ) -> Result<Vec<(ClusterId, PreparedSource)>, DaemonError> {
     let mut prepared = Vec::new();
     for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| is_selected(&cluster.name)) {
-        let source = match &cluster.source {
-            ClusterSource::Manifests { directory } => PreparedSource::Manifests(directory.clone()),
-            ClusterSource::Registered(None) => PreparedSource::Pending,
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(Some(_)) => {
-                PreparedSource::Kube(Box::new(source::kube::prepare(cluster).await.map_err(DaemonError::Source)?))
-            }
-        };
+        let source = PreparedSource::new(cluster).await.map_err(DaemonError::Source)?;
         prepared.push((id, source));
     }
     Ok(prepared)

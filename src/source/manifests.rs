@@ -20,6 +20,7 @@ use self::files::{Listing, digest_contents, list_files, open, read_limited, synt
 use self::objects::DocumentReader;
 use super::conditions::Conditions;
 use super::convert::ObjectProblem;
+use super::dispatch::{SourceContents, SourceProblem};
 
 mod document;
 mod files;
@@ -111,15 +112,31 @@ pub struct LocatedProblem {
 /// Reads a directory. Problems are part of the result.
 pub fn read(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {
     for _ in 0..MAX_ATTEMPTS {
-        let contents = read_once(directory, cluster, limits);
+        let contents = read_attempt(directory, cluster, limits);
         if contents.consistent {
             return contents;
         }
     }
-    read_once(directory, cluster, limits)
+    read_attempt(directory, cluster, limits)
 }
 
-fn read_once(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {
+/// Does the same as [`read`], with the result in the form that all kinds of sources share.
+pub(super) fn read_contents(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> SourceContents {
+    let mut contents = read(directory, cluster, limits);
+    let describe = |located: &LocatedProblem| SourceProblem {
+        message: located.to_string(),
+        is_harmless: located.problem.reason().is_harmless(),
+    };
+    SourceContents {
+        origin: directory.display().to_string(),
+        conditions: std::mem::take(&mut contents.conditions),
+        problems: contents.problems.iter().map(describe).collect(),
+        more_problems: contents.more_problems,
+        objects: contents.by_kind(),
+    }
+}
+
+fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {
     let contents = DirectoryContents { consistent: true, ..DirectoryContents::default() };
     let mut reader =
         DirectoryReader { directory, cluster, limits, contents, counts: Default::default(), seen: HashMap::new() };

@@ -3,6 +3,7 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`dispatch`] | selection of a cluster's source, and what every source must do |
 //! | [`raw`] | objects as written, reduced to the fields that Signpost uses |
 //! | [`convert`] | validation and conversion of raw objects into the model |
 //! | [`problem`] | problems of objects and files, with their messages |
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 pub mod conditions;
 pub mod convert;
 pub mod directive;
+pub mod dispatch;
 pub mod kube;
 pub mod manifests;
 pub mod places;

@@ -1,13 +1,14 @@
 //! Checks of a directive's target, with errors that name what exists instead.
 
+use signpost_core::index::{Object, ObjectKind};
 use signpost_core::model::ServiceKey;
 use signpost_core::model::directive::DirectiveAction;
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, Namespaces};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces};
 
 use super::in_api;
 use crate::explain::DirectiveStatus;
+use crate::source::dispatch;
 use crate::source::kube::directive::has_service;
-use crate::source::manifests;
 use crate::status::{ClusterDirectives, NamedDirective, ServiceTarget};
 
 /// Maximum number of existing names that an error about an unknown one lists.
@@ -24,15 +25,12 @@ pub fn check_service(
     if exported_by.iter().any(|name| name == cluster.name.as_str()) {
         return Ok(());
     }
-    let exists = match &cluster.source {
-        ClusterSource::Manifests { directory } => {
-            let all = ClusterConfig { export: ExportRule::All, namespaces: Namespaces::All, ..cluster.clone() };
-            manifests::read(directory, &all, &config.limits).services.iter().any(|other| other.key == *service)
-        }
+    let all = ClusterConfig { export: ExportRule::All, namespaces: Namespaces::All, ..cluster.clone() };
+    let is_target = |object: &Object| matches!(object, Object::Service(other) if other.key == *service);
+    let exists = match dispatch::read_once(&all, &config.limits) {
+        Some(contents) => contents.of_kind(ObjectKind::Service).iter().any(is_target),
         // An operator's account may have no permission to list Services.
-        ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => {
-            in_api(cluster, has_service(cluster, service)).unwrap_or_default()
-        }
+        None => in_api(cluster, has_service(cluster, service)).unwrap_or_default(),
     };
     let name = &cluster.name;
     if exists {

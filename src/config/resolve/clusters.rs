@@ -94,8 +94,8 @@ impl ConfigResolver<'_> {
         let ingress =
             self.resolve_ingress([raw.ingress_cidrs, raw.inside_ingress_cidrs, raw.global_ingress_cidrs], key);
         let source = source?;
-        // Manifests contain no nodes, and votes cannot be written to them.
-        let has_nodes = !matches!(source, ClusterSource::Manifests { .. });
+        // Only an API server has nodes and can hold votes.
+        let has_nodes = source.is_api_server();
         if let Some(raw) = raw.voter.as_ref().filter(|raw| raw.value && !has_nodes) {
             self.report(raw, format!("{key}.voter"), ConfigFault::VoterWithoutApi);
         }
@@ -129,25 +129,19 @@ impl ConfigResolver<'_> {
     fn resolve_source(&mut self, raw: &Spanned<RawCluster>, key: &str) -> Option<ClusterSource> {
         let RawCluster { manifests, kubeconfig, in_cluster, .. } = &raw.value;
         let in_cluster = in_cluster.as_ref().is_some_and(|given| given.value);
-        match (manifests, kubeconfig, in_cluster) {
-            (Some(manifests), None, false) => {
-                let directory =
-                    self.readable_directory(manifests, &format!("{key}.manifests"), "the manifest directory");
-                Some(ClusterSource::Manifests { directory })
-            }
-            (None, Some(kubeconfig), false) => Some(self.resolve_kubeconfig(kubeconfig, key)),
-            (None, None, true) => Some(ClusterSource::InCluster),
-            (manifests, kubeconfig, in_cluster) => {
-                let sources = [
-                    (manifests.is_some(), "manifests"),
-                    (kubeconfig.is_some(), "kubeconfig"),
-                    (in_cluster, "inCluster"),
-                ];
-                let given = sources.iter().filter(|(is_given, _)| *is_given).map(|(_, name)| *name).collect();
-                self.report(raw, key, ConfigFault::Sources(given));
-                None
-            }
+        let keys =
+            [("manifests", manifests.is_some()), ("kubeconfig", kubeconfig.is_some()), ("inCluster", in_cluster)];
+        let given: Vec<_> = keys.into_iter().filter_map(|(name, is_given)| is_given.then_some(name)).collect();
+        if given.len() != 1 {
+            let expected = "`manifests`, `kubeconfig` and `inCluster: true`";
+            self.report(raw, key, ConfigFault::Sources { expected, given });
+            return None;
         }
+        if let Some(manifests) = manifests {
+            let directory = self.readable_directory(manifests, &format!("{key}.manifests"), "the manifest directory");
+            return Some(ClusterSource::Manifests { directory });
+        }
+        self.resolve_api(kubeconfig, &raw.value.in_cluster, position(raw.referenced), key)
     }
 
     /// Resolves `kubeconfig` and `inCluster` of the object at `key`, which must be an API server.
@@ -158,13 +152,13 @@ impl ConfigResolver<'_> {
         position: Option<Position>,
         key: &str,
     ) -> Option<ClusterSource> {
-        let found = match (kubeconfig, in_cluster.as_ref().is_some_and(|given| given.value)) {
+        let given = match (kubeconfig, in_cluster.as_ref().is_some_and(|given| given.value)) {
             (Some(kubeconfig), false) => return Some(self.resolve_kubeconfig(kubeconfig, key)),
             (None, true) => return Some(ClusterSource::InCluster),
             (None, false) => Vec::new(),
             (Some(_), true) => vec!["kubeconfig", "inCluster"],
         };
-        self.report_at(position, key, ConfigFault::ApiSources(found));
+        self.report_at(position, key, ConfigFault::Sources { expected: "`kubeconfig` and `inCluster: true`", given });
         None
     }
 

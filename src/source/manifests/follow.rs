@@ -15,9 +15,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
-use crate::source::Feed;
 use super::files::{self, FileDigests};
 use super::{DirectoryContents, LocatedProblem};
+use crate::source::Feed;
 use crate::source::status::ErrorReason;
 
 /// Time without events after which the directory is read. An editor causes 3 to 6 events within a few

@@ -9,6 +9,7 @@ mod location;
 mod location_warning;
 mod registered;
 mod scope;
+mod source;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,7 @@ pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
+pub use self::source::{ApiAccess, ClusterSource};
 use crate::health::ProbeThresholds;
 use crate::model::{
     AvailabilityZone, ClusterId, CookieSecrets, Label, ListenerPolicy, Network, Region, ServiceKey, View, ViewRule,
@@ -286,31 +288,6 @@ impl Schema {
         match self {
             Schema::Federation | Schema::Mcs => true,
             Schema::Static => false,
-        }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum ClusterSource {
-    Manifests {
-        directory: PathBuf,
-    },
-    Kubeconfig {
-        file: PathBuf,
-        context: Option<String>,
-    },
-    /// Service account of the pod that this process runs in.
-    InCluster,
-    /// Credentials from a Secret. `None`: the cluster is known only from the snapshot of an earlier process.
-    Registered(Option<Credentials>),
-}
-
-impl ClusterSource {
-    /// Reports whether the objects come from an API server, which sends regular events and has EndpointSlices.
-    pub fn is_api_server(&self) -> bool {
-        match self {
-            ClusterSource::Manifests { .. } => false,
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => true,
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterConfig, ClusterSource, ExportRule, Namespaces};
+use super::{ClusterConfig, ExportRule, Namespaces};
 use crate::index::ObjectKind;
 
 /// Settings that determine which objects of a cluster are used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterScope {
+    /// True if the objects do not come from an API server.
     pub manifests: bool,
     pub export: ExportRule,
     pub namespaces: Namespaces,
@@ -17,7 +18,7 @@ pub struct ClusterScope {
 impl ClusterScope {
     pub fn new(cluster: &ClusterConfig) -> ClusterScope {
         ClusterScope {
-            manifests: matches!(cluster.source, ClusterSource::Manifests { .. }),
+            manifests: !cluster.source.is_api_server(),
             export: cluster.export,
             namespaces: cluster.namespaces.clone(),
         }

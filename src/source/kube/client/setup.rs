@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::kube::client::{AuthError, ClientBuilder};
 use ::kube::config::{Config, InClusterError, KubeConfigOptions, Kubeconfig, KubeconfigError};
-use signpost_core::settings;
+use signpost_core::settings::{self, ApiAccess};
 use tokio::time::timeout;
 
 use super::ClientState;
@@ -36,7 +36,7 @@ pub enum SourceError {
     RegisteredKubeconfig { cluster: String },
     #[error("cluster {cluster}: its Secret has not been read yet")]
     SecretNotRead { cluster: String },
-    #[error("cluster {cluster} is read from manifests and has no API server")]
+    #[error("cluster {cluster} has no API server")]
     NoApi { cluster: String },
 }
 
@@ -104,14 +104,12 @@ fn is_plugin_error(error: &AuthError) -> bool {
 type ClientConfig = (Config, Box<dyn Fn(String) -> SourceError + Send>);
 
 pub(super) async fn load_config(cluster: &str, source: &settings::ClusterSource) -> Result<ClientConfig, SourceError> {
-    match source {
-        settings::ClusterSource::Kubeconfig { file, context } => {
-            load_kubeconfig(cluster, file, context.as_deref()).await
-        }
-        settings::ClusterSource::InCluster => load_in_cluster(cluster),
-        settings::ClusterSource::Registered(Some(credentials)) => load_registered(cluster, credentials).await,
-        settings::ClusterSource::Registered(None) => Err(SourceError::SecretNotRead { cluster: cluster.to_owned() }),
-        settings::ClusterSource::Manifests { .. } => Err(SourceError::NoApi { cluster: cluster.to_owned() }),
+    match source.api_access() {
+        Some(ApiAccess::Kubeconfig { file, context }) => load_kubeconfig(cluster, file, context).await,
+        Some(ApiAccess::InCluster) => load_in_cluster(cluster),
+        Some(ApiAccess::Registered(Some(credentials))) => load_registered(cluster, credentials).await,
+        Some(ApiAccess::Registered(None)) => Err(SourceError::SecretNotRead { cluster: cluster.to_owned() }),
+        None => Err(SourceError::NoApi { cluster: cluster.to_owned() }),
     }
 }
 

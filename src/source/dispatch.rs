@@ -1,0 +1,113 @@
+//! Selection of the module that implements a [`ClusterSource`]. The server and the commands use sources through it.
+//!
+//! A source is a future that sends updates into its [`Feed`] until `feed.stop` is cancelled. It must not end earlier.
+//! It sends an `Update::Reset` for each of [`ClusterConfig::kinds`] at the start and after `feed.relist`, because
+//! the cluster is not synced without these lists. It reports contacts and errors to `feed.status`.
+//! [`convert::from_json`](super::convert::from_json) validates objects of every kind.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use signpost_core::index::{Object, ObjectKind};
+use signpost_core::model::Label;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Limits};
+
+use super::conditions::Conditions;
+use super::kube::{self, SourceError};
+use super::{Feed, manifests};
+
+/// Source that is ready to start. A reload prepares all new sources before it stops an old one.
+pub enum PreparedSource {
+    Manifests(PathBuf),
+    Kube(Box<kube::KubeSource>),
+    /// Registered cluster whose Secret has not been read yet.
+    Pending,
+}
+
+impl PreparedSource {
+    /// Loads and checks everything that the cluster's source needs, such as credentials. No request is sent.
+    pub async fn new(cluster: &ClusterConfig) -> Result<PreparedSource, SourceError> {
+        Ok(match &cluster.source {
+            ClusterSource::Manifests { directory } => PreparedSource::Manifests(directory.clone()),
+            ClusterSource::Registered(None) => PreparedSource::Pending,
+            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(Some(_)) => {
+                PreparedSource::Kube(Box::new(kube::prepare(cluster).await?))
+            }
+        })
+    }
+
+    /// Reports whether the source receives large responses in many parts, which is faster on a single thread.
+    pub fn prefers_single_thread(&self) -> bool {
+        match self {
+            PreparedSource::Kube(_) => true,
+            PreparedSource::Manifests(_) | PreparedSource::Pending => false,
+        }
+    }
+
+    /// Returns the future that runs the source until `feed.stop` is cancelled.
+    pub fn run(self, feed: Feed, retained: &mut RetainedState) -> BoxFuture<'static, ()> {
+        match self {
+            PreparedSource::Manifests(directory) => {
+                let key = (feed.config.name.clone(), feed.config.source.clone());
+                Box::pin(manifests::run(directory, feed, retained.last_good_objects.entry(key).or_default().clone()))
+            }
+            PreparedSource::Kube(source) => Box::pin(kube::run(*source, feed, retained.identities.clone())),
+            PreparedSource::Pending => Box::pin(feed.stop.cancelled_owned()),
+        }
+    }
+}
+
+/// State that outlives the sources when a reload restarts them.
+#[derive(Default)]
+pub struct RetainedState {
+    identities: Arc<kube::Identities>,
+    /// Last valid objects of manifests, by the name and the source of their cluster.
+    last_good_objects: HashMap<(Label, ClusterSource), manifests::LastGoodObjects>,
+}
+
+impl RetainedState {
+    /// Drops the state of sources that none of these clusters has.
+    pub fn retain(&mut self, clusters: &[ClusterConfig]) {
+        self.last_good_objects.retain(|(name, source), _| {
+            clusters.iter().any(|cluster| cluster.name == *name && cluster.source == *source)
+        });
+    }
+}
+
+/// Reads a cluster once, for commands that work without a server. Returns `None` if it has an API server.
+pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceContents> {
+    match &cluster.source {
+        ClusterSource::Manifests { directory } => Some(manifests::read_contents(directory, cluster, limits)),
+        ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
+    }
+}
+
+/// Result of [`read_once`].
+#[derive(Debug, Default)]
+pub struct SourceContents {
+    /// Place that was read, for messages.
+    pub origin: String,
+    pub objects: BTreeMap<ObjectKind, Vec<Object>>,
+    /// Problems for `signpost explain`, and Services that are not exported.
+    pub conditions: Conditions,
+    pub problems: Vec<SourceProblem>,
+    /// Number of problems beyond the source's limit for `problems`.
+    pub more_problems: u64,
+}
+
+impl SourceContents {
+    pub fn of_kind(&self, kind: ObjectKind) -> &[Object] {
+        self.objects.get(&kind).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Problem that a source found in its data.
+#[derive(Debug)]
+pub struct SourceProblem {
+    /// Description that starts with the location, such as `FILE:LINE`.
+    pub message: String,
+    /// True if the problem only deserves a warning.
+    pub is_harmless: bool,
+}
