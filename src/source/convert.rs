@@ -11,6 +11,7 @@ pub use self::mcs::{service_export, service_import};
 pub use self::services::{MAX_CLUSTER_IPS, MAX_HOSTNAMES, MAX_INGRESS, missing_export, service};
 pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS, slice};
 pub use self::votes::{health_report, heartbeat};
+pub use super::problem::{FieldFault, ObjectProblem};
 use super::{directive, protobuf, raw};
 
 mod fields;
@@ -19,8 +20,6 @@ mod mcs;
 mod services;
 mod slices;
 mod votes;
-
-pub use super::problem::{FieldFault, ObjectProblem};
 
 /// Result of converting a Kubernetes object into the model.
 #[derive(Debug, Clone, PartialEq, Eq)]

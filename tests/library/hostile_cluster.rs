@@ -115,18 +115,7 @@ impl HostileFederation {
     /// Converts an object in JSON like a source.
     fn convert(&self, id: ClusterId, kind: ObjectKind, json: &[u8]) -> Converted {
         let cluster = self.config.cluster(id);
-        let converted = match kind {
-            ObjectKind::Service => raw::from_json(json).map(|raw| convert::service(raw, cluster)),
-            ObjectKind::EndpointSlice => raw::from_json(json).map(|raw| convert::slice(raw, cluster)),
-            ObjectKind::ServiceExport => raw::from_json(json).map(|raw| convert::service_export(raw, cluster)),
-            ObjectKind::ServiceImport => raw::from_json(json).map(|raw| convert::service_import(raw, cluster)),
-            ObjectKind::ServiceLoad => raw::from_json(json).map(|raw| convert::service_load(raw, cluster)),
-            ObjectKind::ClusterLoad => raw::from_json(json).map(|raw| convert::cluster_load(raw, cluster)),
-            ObjectKind::Lease => raw::from_json(json).map(|raw| convert::heartbeat(raw, cluster)),
-            ObjectKind::HealthReport => raw::from_json(json).map(|raw| convert::health_report(raw, cluster)),
-            ObjectKind::Directive => raw::from_json(json).map(|raw| convert::directive(raw, cluster)),
-        };
-        converted.unwrap_or_else(|error| convert::undecodable(*error, cluster))
+        convert::from_json(kind, raw::JsonObject::Text(json), cluster)
     }
 
     /// Processes an object in JSON like a source. Returns false if it is rejected.

@@ -117,25 +117,8 @@ pub fn convert_objects<'a>(
     objects
         .filter_map(|object| {
             let raw = object.to_string();
-            let converted = match kind {
-                SERVICE => raw::from_json(raw.as_bytes()).map(|raw| convert::service(raw, config)),
-                SLICE => raw::from_json(raw.as_bytes()).map(|raw| convert::slice(raw, config)),
-                ObjectKind::ServiceExport => {
-                    raw::from_json(raw.as_bytes()).map(|raw| convert::service_export(raw, config))
-                }
-                ObjectKind::ServiceImport => {
-                    raw::from_json(raw.as_bytes()).map(|raw| convert::service_import(raw, config))
-                }
-                ObjectKind::ServiceLoad => raw::from_json(raw.as_bytes()).map(|raw| convert::service_load(raw, config)),
-                ObjectKind::ClusterLoad => raw::from_json(raw.as_bytes()).map(|raw| convert::cluster_load(raw, config)),
-                ObjectKind::Lease => raw::from_json(raw.as_bytes()).map(|raw| convert::heartbeat(raw, config)),
-                ObjectKind::HealthReport => {
-                    raw::from_json(raw.as_bytes()).map(|raw| convert::health_report(raw, config))
-                }
-                ObjectKind::Directive => raw::from_json(raw.as_bytes()).map(|raw| convert::directive(raw, config)),
-            };
-            match converted {
-                Ok(Converted::Object { object, .. }) => Some((object.key(), object)),
+            match convert::from_json(kind, raw::JsonObject::Text(raw.as_bytes()), config) {
+                Converted::Object { object, .. } => Some((object.key(), object)),
                 _ => None,
             }
         })

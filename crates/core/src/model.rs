@@ -6,15 +6,17 @@ use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::time::Duration;
 
-use probe_spec::ProbeSpec;
 use serde::{Deserialize, Serialize};
 
+pub use self::cookie_secrets::{CookieSecret, CookieSecrets};
 pub use self::label::{
     ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
 };
 pub use self::objects::{
     AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport,
 };
+pub use self::obstacle::Obstacle;
+use self::probe_spec::ProbeSpec;
 
 mod cookie_secrets;
 pub mod directive;
@@ -24,9 +26,6 @@ mod obstacle;
 pub mod probe_spec;
 pub mod text;
 pub mod votes;
-
-pub use cookie_secrets::{CookieSecret, CookieSecrets};
-pub use obstacle::Obstacle;
 
 /// Monotonic time since the start of the process. Most modules receive it as an argument and read no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

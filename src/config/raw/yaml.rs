@@ -70,7 +70,7 @@ fn fault(error: &YamlError, key: &mut String) -> ConfigFault {
     }
 }
 
-/// Returns the key's path, for example `clusters[1].name`. `serde_path_to_error` shows a [`Spanned`] value as
+/// Returns the key's path, for example `clusters[1].name`. `serde_path_to_error` shows a [`Spanned`](super::Spanned) value as
 /// a map with the key `value`, which no struct of this module has.
 fn key_of(path: &KeyPath) -> String {
     let mut key = String::new();

@@ -8,25 +8,30 @@ use crate::model::Moment;
 pub(super) struct PackedReader<'a>(pub &'a [u8]);
 
 impl<'a> PackedReader<'a> {
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    #[inline]
     pub(super) fn read_bytes(&mut self, length: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(length);
         self.0 = rest;
         taken
     }
 
+    #[inline]
     pub(super) fn array<const N: usize>(&mut self) -> [u8; N] {
         self.read_bytes(N).try_into().expect("`read_bytes` returns the requested length")
     }
 
+    #[inline]
     pub(super) fn byte(&mut self) -> u8 {
         let [byte] = self.array();
         byte
     }
 
+    #[inline]
     pub(super) fn moment(&mut self) -> Moment {
         let seconds = u64::from_le_bytes(self.array());
         Moment(Duration::new(seconds, u32::from_le_bytes(self.array())))
