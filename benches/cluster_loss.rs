@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use signpost::daemon::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES};
+use signpost::daemon::{ClusterHandle, Driver, MAX_QUEUED_UPDATES};
 use signpost::metrics::Metrics;
 use signpost::net::connections::Connections;
 use signpost::net::{self, udp};
@@ -276,14 +276,10 @@ impl TestDaemon {
             .build()?;
         let (started, stop) = (Instant::now(), CancellationToken::new());
         let (publisher, reader) = Publisher::new(config.clone(), &[zone], 1);
-        let members: Vec<ClusterHandle> =
-            (0..federation.clusters).map(|id| ClusterHandle::new(ClusterId(id), started)).collect();
-        let lost = members[usize::from(LOST_CLUSTER)].clone();
-        let resolver = signpost::daemon::hostname_resolver(&config);
-        let publishing =
-            Federation::new(started, publisher, members, Arc::new(FederationStatus::default()), resolver, 1);
+        let (driver, _) = Driver::new(started, publisher, 1);
+        let lost = driver.handles()[usize::from(LOST_CLUSTER)].clone();
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
-        runtime.spawn(publishing.run(queue, stop.clone()));
+        runtime.spawn(driver.run(queue, stop.clone()));
         let server = runtime.block_on(async {
             let bound = net::bind(&listener, &config.limits, "listeners")?;
             let address = bound.address();

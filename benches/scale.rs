@@ -23,9 +23,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use signpost_core::answer::{AnswerOutcome, Client, RcodeClass, Responder, ResponseAction, Transport};
-use signpost_core::index::{Index, IndexChanges, Object, ObjectKey, ObjectKind, SlicePolicy, Update};
+use signpost_core::control::{Control, Environment, Event};
+use signpost_core::index::{Object, ObjectKey, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::model::{ClusterId, Moment, ServiceKey, View, ViewRule};
+use signpost_core::settings::ClusterSource;
 use signpost_core::table::{Publisher, Random, TableReader};
 use signpost_core::test_support::{self, ZONE, ZONE_FILE};
 use signpost_core::zonefile;
@@ -216,11 +218,10 @@ impl Cpu {
     }
 }
 
-/// Index and publisher, used like in the daemon but with a simulated clock.
+/// State machine of the server with a simulated clock.
 struct Bench {
     federation: LargeFederation,
-    index: Index,
-    publisher: Publisher,
+    control: Control,
     reader: TableReader,
     now: Moment,
     random: Random,
@@ -254,37 +255,52 @@ impl Bench {
     fn new(federation: LargeFederation) -> Result<Bench, Box<dyn Error>> {
         let clusters =
             (0..federation.clusters).map(|i| test_support::cluster(&format!("cluster-{i}"), &format!("region-{i}")));
-        let config = Arc::new(test_support::config(clusters.collect()));
+        let mut config = test_support::config(clusters.collect());
+        config.clusters.iter_mut().for_each(|cluster| cluster.source = ClusterSource::InCluster);
+        config.limits.objects_per_cluster = federation.services;
         let zone = zonefile::parse(ZONE_FILE, &config.zones[0].name, "scale.zone".as_ref())
             .map_err(|problem| problem.to_string())?;
-        let (publisher, reader) = Publisher::new(config, &[zone], 1);
-        let index = Index::new(vec![SlicePolicy::Expected; federation.clusters.into()]);
+        let (publisher, reader) = Publisher::new(Arc::new(config), &[zone], 1);
+        let control = Control::new(publisher, Environment::default());
         let (now, random, figures) = (Moment::default(), Random::new(1), Vec::new());
-        Ok(Bench { federation, index, publisher, reader, now, random, figures })
+        Ok(Bench { federation, control, reader, now, random, figures })
     }
 
     fn figure(&mut self, name: &str, value: f64) {
         self.figures.push((name.to_owned(), value));
     }
 
-    fn apply(&mut self, cluster: u16, update: Update) -> IndexChanges {
-        self.index.apply(ClusterId(cluster), update, self.now)
+    fn apply(&mut self, cluster: u16, update: Update) {
+        self.control.handle(self.now, Event::ClusterUpdate(ClusterId(cluster), update));
     }
 
-    /// Applies an update and publishes changes of the readiness immediately. Returns their number and the
-    /// services that must be compiled.
-    fn apply_readiness(&mut self, cluster: u16, update: Update) -> (usize, Vec<ServiceKey>) {
-        let IndexChanges { services, readiness, .. } = self.apply(cluster, update);
-        readiness.iter().for_each(|(key, ready)| self.publisher.set_ready(key, ClusterId(cluster), *ready));
-        (readiness.len(), services)
+    fn compile(&mut self) {
+        self.control.handle(self.now, Event::Compile);
+        while self.control.pending_work().is_some() {
+            self.control.handle(self.now, Event::Compile);
+        }
     }
 
-    /// Compiles and publishes each service once. Returns the number of services.
-    fn publish(&mut self, mut keys: Vec<ServiceKey>) -> usize {
-        keys.sort();
-        keys.dedup();
-        self.index.services(&keys, |key, service| drop(self.publisher.publish(key, service)));
-        keys.len()
+    /// Applies updates in batches like the server. Returns the CPU time in seconds until the table contains all of them.
+    fn measure(&mut self, cluster: u16, updates: Vec<Update>) -> f64 {
+        let from = Cpu::now();
+        for (n, update) in (1..).zip(updates) {
+            self.apply(cluster, update);
+            if n % UPDATE_BATCH == 0 {
+                self.compile();
+            }
+        }
+        self.compile();
+        from.elapsed().as_secs_f64()
+    }
+
+    /// Returns the number of services with ready endpoints in the first cluster.
+    fn ready_services(&self) -> u32 {
+        let (index, mut count) = (self.control.index(), 0);
+        index.all_services().for_each(|service| {
+            count += service.backends.iter().filter(|backend| backend.cluster.0 == 0 && backend.ready).count();
+        });
+        (count - index.held_readiness(ClusterId(0))) as u32
     }
 
     fn build(&mut self) -> Result<(), Box<dyn Error>> {
@@ -296,41 +312,30 @@ impl Bench {
             for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
                 let list = federation.list(cluster, kind, 0..federation.services);
                 let from = Cpu::now();
-                let changes = self.apply(cluster, list);
+                self.apply(cluster, list);
                 apply += from.elapsed();
-                drop(changes);
             }
         }
-        let index = Memory::now()?;
         let from = Cpu::now();
-        let services = self.index.all_services();
-        self.publisher.reserve(services.count());
-        let mut published = 0;
-        services.for_each(|service| {
-            self.publisher.publish(&service.key, Some(service));
-            published += 1;
-        });
+        self.compile();
         let publish = from.elapsed();
-        assert_eq!(published, federation.services, "expected every service to be published");
-        for cluster in 0..federation.clusters {
-            self.publisher.set_synced(ClusterId(cluster));
-        }
+        assert!(
+            self.control.publisher().name_count() >= federation.services as usize,
+            "expected every service in the table"
+        );
         let table = Memory::now()?;
         let each = |after: usize, before: usize| (after as f64 - before as f64) / backends;
         self.figure("build: lists into the index, CPU s", apply.as_secs_f64());
         self.figure("build: index into the table, CPU s", publish.as_secs_f64());
         self.figure("build: both, CPU s", (apply + publish).as_secs_f64());
-        self.figure("resident: index, B per service and cluster", each(index.resident, start.resident));
-        self.figure("resident: table, B per service and cluster", each(table.resident, index.resident));
-        self.figure("resident: both, B per service and cluster", each(table.resident, start.resident));
-        self.figure("allocated: index, B per service and cluster", each(index.allocated, start.allocated));
-        self.figure("allocated: table, B per service and cluster", each(table.allocated, index.allocated));
+        self.figure("resident, B per service and cluster", each(table.resident, start.resident));
+        self.figure("allocated, B per service and cluster", each(table.allocated, start.allocated));
         self.figure("resident: peak, with one list in memory, MiB", table.peak as f64 / f64::from(1 << 20));
         let from = Cpu::now();
         memory::return_freed_memory();
         let trim_time = from.elapsed();
         let left = Memory::now()?;
-        self.figure("resident: both, after malloc_trim, B", each(left.resident, start.resident));
+        self.figure("resident, after malloc_trim, B", each(left.resident, start.resident));
         self.figure("malloc_trim, CPU s", trim_time.as_secs_f64());
         Ok(())
     }
@@ -345,13 +350,10 @@ impl Bench {
             let mut times = Vec::new();
             for &number in &numbers {
                 let slice = federation.slice(0, number, ready, generation);
-                let from = Cpu::now();
-                let (_, changed) = self.apply_readiness(0, Update::Apply(Object::Slice(slice)));
-                self.publish(changed);
-                times.push(from.elapsed());
+                times.push(self.measure(0, vec![Update::Apply(Object::Slice(slice))]));
             }
-            times.sort();
-            let median = times[times.len() / 2].as_secs_f64() * 1e6;
+            times.sort_by(f64::total_cmp);
+            let median = times[times.len() / 2] * 1e6;
             self.figure(&format!("update to answer: {name}, CPU µs (median)"), median);
         }
     }
@@ -360,60 +362,31 @@ impl Bench {
         let federation = self.federation;
         let lost = LOST_SERVICES.min(federation.services);
 
-        let slices: Vec<_> = (0..lost).map(|number| federation.slice(0, number, false, 0)).collect();
-        let from = Cpu::now();
-        let mut published = 0;
-        let mut changed = Vec::new();
-        for (n, slice) in (1..).zip(slices) {
-            let (updated, others) = self.apply_readiness(0, Update::Apply(Object::Slice(slice)));
-            published += updated;
-            changed.extend(others);
-            if n % UPDATE_BATCH == 0 || n == lost {
-                published += self.publish(std::mem::take(&mut changed));
-            }
-        }
-        self.figure("all endpoints become unready, one by one, CPU s", from.elapsed().as_secs_f64());
-        assert_eq!(published, lost as usize, "expected every service to lose a candidate");
+        let slices = (0..lost).map(|number| Update::Apply(Object::Slice(federation.slice(0, number, false, 0))));
+        let time = self.measure(0, slices.collect());
+        self.figure("all endpoints become unready, one by one, CPU s", time);
+        assert_eq!(self.ready_services(), federation.services - lost, "expected every service to lose a candidate");
 
-        let list = federation.list(0, ObjectKind::EndpointSlice, 0..federation.services);
-        let from = Cpu::now();
-        // The daemon also compiles the changes of long lists in batches.
-        let changes = self.apply(0, list).merge_readiness();
-        published = self.publish(changes.services);
-        self.figure("all endpoints become ready, in a list, CPU s", from.elapsed().as_secs_f64());
-        assert_eq!(published, lost as usize, "expected every service to regain a candidate");
+        let time = self.measure(0, vec![federation.list(0, ObjectKind::EndpointSlice, 0..federation.services)]);
+        self.figure("all endpoints become ready, in a list, CPU s", time);
+        assert_eq!(self.ready_services(), federation.services, "expected every service to regain a candidate");
 
-        // The first list removes more than half of the Services, so the index waits for a second list.
-        self.now = self.now + CONFIRMATION_TIME;
-        let list = federation.list(0, ObjectKind::Service, lost..federation.services);
-        let from = Cpu::now();
-        let changes = self.apply(0, list);
-        published = self.publish(changes.services.into_iter().collect());
-        let mut slowest = from.elapsed();
-        self.now = self.now + CONFIRMATION_TIME;
-        if published == 0 {
+        // If the first list removes more than half of the Services, the index waits for a second list.
+        let mut slowest = 0.0;
+        while self.ready_services() == federation.services {
+            self.now = self.now + CONFIRMATION_TIME;
             let list = federation.list(0, ObjectKind::Service, lost..federation.services);
-            let from = Cpu::now();
-            let changes = self.apply(0, list);
-            published = self.publish(changes.services.into_iter().collect());
-            slowest = slowest.max(from.elapsed());
+            slowest = self.measure(0, vec![list]).max(slowest);
         }
-        self.figure("all Services are deleted, in a list, CPU s", slowest.as_secs_f64());
-        assert_eq!(published, lost as usize, "expected every service to lose a backend");
+        self.figure("all Services are deleted, in a list, CPU s", slowest);
+        assert_eq!(self.ready_services(), federation.services - lost, "expected every service to lose a backend");
 
         // Single deletions in another cluster. The index would hold the deletion of more than half of the
         // Services.
-        let deleted: Vec<ObjectKey> = (0..lost / 2).map(|number| object_key(&federation.key(number))).collect();
-        let from = Cpu::now();
-        let mut changed = Vec::new();
-        let count = deleted.len() as u32;
-        for (n, key) in (1..).zip(deleted) {
-            changed.extend(self.apply(1 % federation.clusters, Update::Delete(ObjectKind::Service, key)).services);
-            if n % UPDATE_BATCH == 0 || n == count {
-                self.publish(std::mem::take(&mut changed));
-            }
-        }
-        self.figure("half of all Services are deleted, one by one, CPU s", from.elapsed().as_secs_f64());
+        let deletions =
+            (0..lost / 2).map(|number| Update::Delete(ObjectKind::Service, object_key(&federation.key(number))));
+        let time = self.measure(1 % federation.clusters, deletions.collect());
+        self.figure("half of all Services are deleted, one by one, CPU s", time);
     }
 
     /// Measures the CPU time per query without sockets, in batches like those of a worker.

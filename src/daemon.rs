@@ -3,13 +3,15 @@
 //! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
 //! its name.
 
-mod federation;
+mod driver;
+mod inspector;
 mod loaded_config;
 mod location_files;
 mod offline;
 mod prober;
 mod registered_clusters;
 mod reload;
+mod resolver;
 mod signals;
 mod snapshot_writer;
 mod source_threads;
@@ -24,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use federation::{ClusterHandle, Federation, FederationStatus, MAX_QUEUED_UPDATES, hostname_resolver, new_index};
+pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
 pub use loaded_config::LoadedConfig;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
 pub use offline::Offline;
@@ -38,7 +40,7 @@ use signpost_core::zonefile::{ZoneData, ZoneFileError};
 use snapshot_writer::SnapshotTask;
 use sources::Sources;
 use successor::{Predecessor, Program, Successor};
-use tasks::{ActiveListener, AdminTask, BackgroundTask, FederationTask, first_ended_task};
+use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, first_ended_task};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -126,9 +128,9 @@ struct Daemon {
     started: Instant,
     config: Arc<Config>,
     reader: TableReader,
-    federation_status: Arc<FederationStatus>,
+    driver_status: Arc<DriverStatus>,
     sources: Sources,
-    federation_task: FederationTask,
+    driver_task: DriverTask,
     snapshot_task: SnapshotTask,
     location_watcher: BackgroundTask,
     /// Locations of clusters according to their nodes.
@@ -169,7 +171,7 @@ impl Daemon {
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
-            let status = self.federation_status.clone();
+            let status = self.driver_status.clone();
             let synced = status.synced.notified();
             if self.sync_deadline.is_some() {
                 let unsynced = self.unsynced();
@@ -231,7 +233,7 @@ impl Daemon {
                 () = synced, if sync_deadline.is_some() => {}
                 task = first_ended_task(
                     &mut self.sources,
-                    &mut self.federation_task,
+                    &mut self.driver_task,
                     [Some(&mut self.location_watcher), self.secrets_watcher.as_mut()],
                     &mut self.listeners,
                     &mut self.admin,
@@ -258,7 +260,7 @@ impl Daemon {
     /// Returns the names of the unsynced clusters, and `clusterSecrets` until the Secrets are listed.
     fn unsynced(&self) -> Vec<String> {
         let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
-        let clusters = self.federation_status.unsynced_clusters().into_iter();
+        let clusters = self.driver_status.unsynced_clusters().into_iter();
         clusters.chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use signpost_core::control::ChangeKind;
 use signpost_core::model::ServiceKey;
 
 /// Services per request to the publisher, which answers other requests in between.
@@ -255,18 +256,6 @@ fn contains(key: &ServiceKey, part: &str) -> bool {
     name.contains(part)
         || namespace.contains(part)
         || (part.contains('.') && format!("{name}.{namespace}").contains(part))
-}
-
-/// Subject of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum ChangeKind {
-    /// Connection to the cluster's API server.
-    Cluster,
-    Service,
-    Health,
-    Directive,
-    Configuration,
 }
 
 /// Entry of the [`ChangeLog`].

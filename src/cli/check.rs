@@ -4,17 +4,17 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::index::{Index, ObjectKind, Update};
-use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Moment};
+use signpost_core::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService};
 use signpost_core::names::{Name, service_name};
 use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
-use signpost_core::table::Publisher;
 use signpost_core::zonefile::{self, ZoneData};
 
 use super::diagnose::count_of;
 use crate::daemon;
+use crate::daemon::{LoadedConfig, Offline};
 use crate::source;
+use crate::source::manifests::DirectoryContents;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
@@ -42,14 +42,33 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
     for warning in config.location_warnings() {
         writeln!(out, "warning: {warning}")?;
     }
-    for problem in &daemon::read_location_files(config).1.errors {
+    let (geo_map, location_files) = daemon::read_location_files(config);
+    for problem in &location_files.errors {
         let (severity, count) = if problem.is_warning() { ("warning", 0) } else { ("problem", 1) };
         writeln!(out, "{severity}: {problem}")?;
         problems += count;
     }
-    let mut index = daemon::new_index(config);
-    for (i, cluster) in config.clusters.iter().enumerate() {
-        let id = ClusterId(i as u16);
+    let contents = read_sources(config, &mut problems, out)?;
+    // An invalid zone file could hide or add names in all zones, so the list would be wrong.
+    if invalid_zones.is_empty() {
+        let loaded = LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files };
+        let Offline { control, .. } = Offline::new(loaded, contents);
+        for (service, omission) in control.omissions().all() {
+            writeln!(out, "warning: {}", omission.sentence(service, config))?;
+        }
+        print_services(config, &control.services(), out)?;
+    }
+    Ok(if problems == 0 { CheckResult::Valid } else { CheckResult::HasProblems })
+}
+
+/// Reads manifests and credentials, and prints their problems. Returns the objects of each cluster, if they are known.
+fn read_sources(
+    config: &Config,
+    problems: &mut usize,
+    out: &mut impl Write,
+) -> io::Result<Vec<Option<DirectoryContents>>> {
+    let mut all = Vec::new();
+    for cluster in &config.clusters {
         match &cluster.source {
             ClusterSource::Manifests { directory } => {
                 let contents = source::manifests::read(directory, cluster, &config.limits);
@@ -57,20 +76,21 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
                     let (severity, count) =
                         if problem.problem.reason().is_harmless() { ("warning", 0) } else { ("problem", 1) };
                     writeln!(out, "{severity}: {}: {problem}", cluster.name)?;
-                    problems += count;
+                    *problems += count;
                 }
                 if contents.more_problems > 0 {
                     writeln!(out, "problem: {}: {} more problems", cluster.name, contents.more_problems)?;
-                    problems += 1;
+                    *problems += 1;
                 }
-                apply_manifests(&mut index, id, contents);
+                all.push(Some(contents));
             }
             ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => {
+                all.push(None);
                 match check_credentials(source::kube::prepare(cluster)) {
                     Ok(()) => writeln!(out, "{}: services unknown, API servers are not queried", cluster.name)?,
                     Err(problem) => {
                         writeln!(out, "problem: {problem}")?;
-                        problems += 1;
+                        *problems += 1;
                     }
                 }
             }
@@ -81,23 +101,11 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
             Ok(()) => writeln!(out, "clusterSecrets: registered clusters unknown, API servers are not queried")?,
             Err(problem) => {
                 writeln!(out, "problem: {problem}")?;
-                problems += 1;
+                *problems += 1;
             }
         }
     }
-    let services: Vec<FederatedService> = index.keys().iter().filter_map(|key| index.service(key)).collect();
-    // An invalid zone file could hide or add names in all zones, so the list would be wrong.
-    if invalid_zones.is_empty() {
-        // A temporary table yields the warnings of the compiler. The seed has no influence on them.
-        let (mut publisher, _reader) = Publisher::new(config.clone(), &zones, 0);
-        for service in &services {
-            for omission in publisher.publish(&service.key, Some(service)) {
-                writeln!(out, "warning: {}", omission.sentence(&service.key, config))?;
-            }
-        }
-        print_services(config, &services, out)?;
-    }
-    Ok(if problems == 0 { CheckResult::Valid } else { CheckResult::HasProblems })
+    Ok(all)
 }
 
 /// Loads all zone files and prints their problems. Returns the valid zones and the names of the others.
@@ -129,15 +137,6 @@ fn check_credentials<T>(loading: impl Future<Output = Result<T, source::kube::So
     let loaded = runtime.block_on(loading);
     runtime.shutdown_background();
     loaded.map(drop).map_err(|problem| problem.to_string())
-}
-
-fn apply_manifests(index: &mut Index, cluster: ClusterId, contents: source::manifests::DirectoryContents) {
-    let mut objects = contents.by_kind();
-    // EndpointSlices come first, so that each service is complete when it is added.
-    for kind in [ObjectKind::EndpointSlice, ObjectKind::Service, ObjectKind::ServiceExport, ObjectKind::ServiceImport] {
-        let objects = objects.remove(&kind).unwrap_or_default();
-        index.apply(cluster, Update::Reset { kind, objects, keep: Vec::new() }, Moment::default());
-    }
 }
 
 /// Prints each service of each zone, with one line for each cluster that has it. The services of clusters

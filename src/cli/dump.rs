@@ -22,10 +22,10 @@ pub fn run(path: &Path, dump: &DumpRequest, offline: bool) -> Result<String, Str
 }
 
 fn dump_files(path: &Path, request: &DumpRequest) -> Result<String, String> {
-    let Offline { config, zones, federation, reader } = Offline::read(path).map_err(|error| error.to_string())?;
+    let Offline { config, zones, control, reader, .. } = Offline::read(path).map_err(|error| error.to_string())?;
     let (mut dump, mut text) = Dump::begin(&config, reader, &zones, request).map_err(|error| error.to_string())?;
     if dump.has_services() {
-        text += &dump.services(&federation.services());
+        text += &dump.services(&control.services());
     }
     Ok(text + &dump.end())
 }

@@ -88,12 +88,12 @@ fn get(address: SocketAddr, target: &str, max_bytes: u64) -> io::Result<String> 
 }
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {
-    let Offline { config, federation, reader, .. } = Offline::read(path).map_err(|error| error.to_string())?;
+    let offline = Offline::read(path).map_err(|error| error.to_string())?;
     let seed = getrandom::u64().map_err(|error| error.to_string())?;
-    let explained = explain(&config, &reader, request, seed, &location_lookup());
+    let explained = explain(&offline.config, &offline.reader, request, seed, &location_lookup());
     let mut explanation = explained.map_err(|error| error.to_string())?;
-    if let Some((key, schema)) = explanation.service_key(&config) {
-        explanation.add_details(federation.service_details(&key, schema));
+    if let Some((key, schema)) = explanation.service_key(&offline.config) {
+        explanation.add_details(offline.inspector().service_details(&key, schema));
     }
     Ok(explanation)
 }

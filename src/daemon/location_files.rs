@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::federation::drop_when_unused;
+use super::driver::drop_when_unused;
 use crate::explain::{LocationLookup, LocationMatch};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
 use crate::source::FileStamp;

@@ -1,86 +1,68 @@
-//! Federation built from files only, for commands that explain or dump answers without a running server.
+//! State built from files only, for commands that check, explain or dump answers without a running server.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use signpost_core::index::{Object, ObjectKind, Update};
-use signpost_core::model::ClusterId;
-use signpost_core::settings::{ClusterSource, Config};
+use jiff::Timestamp;
+use signpost_core::control::{Control, Environment};
+use signpost_core::model::Moment;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
 use signpost_core::table::{Publisher, TableReader};
 use signpost_core::zonefile::ZoneData;
-use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
-use super::federation::{ClusterHandle, Federation, FederationStatus, HostnameResolver, failing_resolver};
-use super::{DaemonError, LoadedConfig};
-use crate::source::{self, SourceMessage};
+use super::inspector::Inspector;
+use super::{ClusterHandle, DaemonError, LoadedConfig};
+use crate::source::manifests::{self, DirectoryContents};
 
-/// Returns a lookup that fails for all hostnames of load balancers.
-fn no_resolver() -> HostnameResolver {
-    failing_resolver("hostnames are not resolved without a server")
-}
-
-/// Federation of all clusters with manifests. Clusters behind an API server have no services.
+/// State of all clusters with manifests. Clusters behind an API server have no services, nothing is probed, and no
+/// hostname is resolved.
 pub struct Offline {
     pub config: Arc<Config>,
     pub zones: Arc<Vec<ZoneData>>,
-    pub federation: Federation,
+    pub control: Control,
     pub reader: TableReader,
+    handles: Vec<ClusterHandle>,
 }
 
 impl Offline {
     /// Reads the configuration at `path` and all files that it names. An invalid manifest is skipped.
     pub fn read(path: &Path) -> Result<Offline, DaemonError> {
-        let LoadedConfig { mut config, zones, geo_map, .. } = LoadedConfig::load(path)?;
+        let loaded = LoadedConfig::load(path)?;
+        let read = |cluster: &ClusterConfig| match &cluster.source {
+            ClusterSource::Manifests { directory } => Some(manifests::read(directory, cluster, &loaded.config.limits)),
+            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
+        };
+        let contents = loaded.config.clusters.iter().map(read).collect();
+        Ok(Offline::new(loaded, contents))
+    }
+
+    /// Builds the state. `contents` has one entry for each cluster, which is `None` if its objects are unknown.
+    pub fn new(loaded: LoadedConfig, contents: Vec<Option<DirectoryContents>>) -> Offline {
+        let LoadedConfig { mut config, zones, geo_map, .. } = loaded;
         let offline_config = Arc::make_mut(&mut config);
         if let Some(secrets) = &mut offline_config.cluster_secrets {
             secrets.listed = true;
         }
         offline_config.health = None;
-        let started = Instant::now();
-        let handles: Vec<ClusterHandle> =
-            config.clusters_with_ids().map(|(id, _)| ClusterHandle::new(id, started)).collect();
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, 0);
         publisher.set_geo_map(geo_map);
-        let messages: Vec<SourceMessage> =
-            config.clusters_with_ids().flat_map(|(id, _)| read_lists(&config, id, &handles[id.index()])).collect();
-        let (updates, queue) = mpsc::channel(messages.len().max(1));
-        messages
-            .into_iter()
-            .for_each(|message| updates.try_send(message).expect("the queue has room for all messages"));
-        // `run` applies all queued updates before it stops.
-        let stop = CancellationToken::new();
-        stop.cancel();
-        let federation =
-            Federation::new(started, publisher, handles, Arc::new(FederationStatus::default()), no_resolver(), 0);
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(DaemonError::Runtime)?;
-        let (mut federation, _) = runtime.block_on(federation.run(queue, stop));
-        federation.settle_loads();
-        Ok(Offline { config, zones, federation, reader })
+        let mut control = Control::new(publisher, Environment { started: Timestamp::now(), ..Environment::default() });
+        let mut handles = Vec::new();
+        for ((id, _), contents) in config.clusters_with_ids().zip(contents) {
+            let handle = ClusterHandle::new(id, Instant::now());
+            let objects = contents.map(|mut contents| {
+                *handle.status.conditions() = std::mem::take(&mut contents.conditions);
+                contents.by_kind().into_values().flatten().collect()
+            });
+            control.set_objects(id, objects.unwrap_or_default());
+            handles.push(handle);
+        }
+        control.settle();
+        Offline { config, zones, control, reader, handles }
     }
-}
 
-/// Returns one list for each kind of the cluster's objects.
-fn read_lists(config: &Config, id: ClusterId, handle: &ClusterHandle) -> Vec<SourceMessage> {
-    let cluster = config.cluster(id);
-    let mut objects = match &cluster.source {
-        ClusterSource::Manifests { directory } => {
-            let mut contents = source::manifests::read(directory, cluster, &config.limits);
-            *handle.status.conditions() = std::mem::take(&mut contents.conditions);
-            contents.by_kind()
-        }
-        ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => {
-            Default::default()
-        }
-    };
-    let mut kinds: Vec<ObjectKind> = cluster.kinds().into_iter().filter(|kind| !kind.is_vote()).collect();
-    // EndpointSlices come first, because Services without them are held back.
-    kinds.sort_by_key(|kind| *kind != ObjectKind::EndpointSlice);
-    let list = |kind| {
-        let objects: Vec<Object> = objects.remove(&kind).unwrap_or_default();
-        (handle.number.clone(), Update::Reset { kind, objects, keep: Vec::new() })
-    };
-    kinds.into_iter().map(list).collect()
+    pub fn inspector(&self) -> Inspector<'_> {
+        Inspector::new(&self.control, &self.handles, Moment::default())
+    }
 }

@@ -16,15 +16,14 @@ use attempt::{TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use signpost_core::health::{Probe, ProbeHistory, ProbeThresholds, Vote, may_be_probed};
-use signpost_core::model::Label;
+use signpost_core::control::{ProbeUpdate, ProberCommand};
+use signpost_core::health::{Probe, ProbeHistory, ProbeThresholds, may_be_probed};
+use signpost_core::metrics::Scrape;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use signpost_core::table::Random;
 use tokio::sync::mpsc;
 use tracing::warn;
-
-use crate::metrics::HealthSample;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
@@ -32,25 +31,6 @@ const MAX_RUNNING: usize = 16_384;
 const MAX_ATTEMPTS: usize = 64;
 /// Limit of open files that the process requests from the kernel. Probes use half of them.
 const MAX_OPEN_FILES: u64 = 2 * MAX_RUNNING as u64;
-
-/// Command from the health monitor.
-#[derive(Debug)]
-pub enum ProberCommand {
-    Start(Probe),
-    /// Adds a cluster whose Services ask for a started probe. The probe counts for the limits of one of its clusters.
-    AddCluster(Probe, Label),
-    Stop(Probe),
-    Configure(HealthConfig),
-}
-
-/// Change of the vote on a target, or of its field `failing`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProbeUpdate {
-    pub probe: Probe,
-    pub vote: Vote,
-    /// True if the last probe failed, regardless of the vote.
-    pub failing: bool,
-}
 
 /// Results of all probes since the start, for metrics.
 #[derive(Debug, Default)]
@@ -69,20 +49,23 @@ pub struct ProbeCounters {
 }
 
 impl ProbeCounters {
-    pub fn add_to(&self, sample: HealthSample) -> HealthSample {
-        HealthSample {
-            successful_probes: self.succeeded.load(Relaxed),
-            failed_probes: ProbeFailure::ALL
-                .map(|failure| (failure.label(), self.failed[failure as usize].load(Relaxed)))
-                .to_vec(),
-            success_duration: Duration::from_micros(self.success_micros.load(Relaxed)),
-            probe_interval: Duration::from_millis(self.interval.load(Relaxed)),
-            probe_delays: ProbeLimit::ALL
-                .map(|limit| (limit.label(), self.delays[limit as usize].load(Relaxed)))
-                .to_vec(),
-            probe_delay_duration: Duration::from_micros(self.delay_micros.load(Relaxed)),
-            ..sample
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
+        let failed = ProbeFailure::ALL.map(|failure| (failure.label(), &self.failed[failure as usize]));
+        for (result, count) in failed.into_iter().chain([("good", &self.succeeded)]) {
+            let help = "Finished probes by result: good, or the reason of the failure.";
+            scrape.counter("signpost_probes_total", help, &[("result", result)], count.load(Relaxed));
         }
+        for (limit, count) in ProbeLimit::ALL.map(|limit| (limit.label(), &self.delays[limit as usize])) {
+            let help = "Probes started late because too many have the same destination or run at once, by limit.";
+            scrape.counter("signpost_probe_delays_total", help, &[("limit", limit)], count.load(Relaxed));
+        }
+        let micros = |total: &AtomicU64| Duration::from_micros(total.load(Relaxed));
+        let help = "Total duration of all successful probes in seconds.";
+        scrape.counter("signpost_probe_success_duration_seconds_total", help, &[], micros(&self.success_micros));
+        let help = "Total duration of all delays of probes in seconds.";
+        scrape.counter("signpost_probe_delay_duration_seconds_total", help, &[], micros(&self.delay_micros));
+        let help = "Seconds between two probes of one endpoint.";
+        scrape.gauge("signpost_probe_interval_seconds", help, &[], Duration::from_millis(self.interval.load(Relaxed)));
     }
 }
 
@@ -328,6 +311,9 @@ mod tests {
     use std::net::IpAddr;
     use std::num::NonZeroU16;
 
+    use signpost_core::health::Vote;
+    use signpost_core::model::Label;
+
     use super::*;
 
     const CONFIG: HealthConfig = HealthConfig {
@@ -432,9 +418,10 @@ mod tests {
         }
         let (probes, seconds) = (counters.succeeded.load(Relaxed), started.elapsed().as_secs_f64());
         assert!(probes as f64 <= 60.0 * (seconds + 1.0), "{probes} probes in {seconds} s");
-        let sample = counters.add_to(HealthSample::default());
-        assert!(sample.probe_delays[0].0 == "address" && sample.probe_delays[0].1 > 0, "{:?}", sample.probe_delays);
-        assert!(!sample.probe_delay_duration.is_zero());
+        let mut scrape = Scrape::default();
+        counters.write_metrics(&mut scrape);
+        assert!(scrape.get("signpost_probe_delays_total", &[("limit", "address")]) > Some(0.0), "{scrape:?}");
+        assert!(scrape.get("signpost_probe_delay_duration_seconds_total", &[]) > Some(0.0), "{scrape:?}");
     }
 
     #[tokio::test]

@@ -6,12 +6,14 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use signpost_core::metrics::Scrape;
 use signpost_core::model::{Label, Region};
 use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
 use crate::atomic_file::{self, FileReplacement};
 use crate::source::registrations::Registrations;
+use crate::source::status::ErrorReason;
 
 /// Name of the file in the state directory. Snapshots of clusters have another suffix, so no cluster can have
 /// this name.
@@ -92,6 +94,28 @@ fn write(directory: &Path, registered: BTreeMap<Label, Registration>) -> io::Res
     let mut file = FileReplacement::begin(temporary, file_path(directory), atomic_file::PRIVATE)?;
     file.write_all(&text)?;
     file.finish()
+}
+
+/// Adds the metrics of the Secrets that register clusters, if the configuration uses them.
+pub fn write_registration_metrics(registrations: &Registrations, scrape: &mut Scrape) {
+    let Some(counts) = registrations.counts() else { return };
+    let help = "Clusters registered by Secrets.";
+    scrape.gauge("signpost_registered_clusters", help, &[], counts.registered);
+    let help = "Deletions of cluster Secrets held until a list confirms them.";
+    scrape.gauge("signpost_cluster_secrets_held_deletions", help, &[], counts.held_deletions);
+    for (reason, count) in counts.rejected {
+        let help = "Secrets that cannot register a cluster, by reason.";
+        scrape.gauge("signpost_cluster_secrets_rejected", help, &[("reason", reason)], count);
+    }
+    let status = &registrations.status;
+    if let Some(at) = status.last_contact() {
+        let help = "Seconds since the last event or bookmark of the watch on cluster Secrets.";
+        scrape.gauge("signpost_cluster_secrets_contact_age_seconds", help, &[], status.now() - at);
+    }
+    for (reason, count) in ErrorReason::ALL.iter().map(|&reason| (reason.label(), status.errors(reason))) {
+        let help = "Failed lists and watches of cluster Secrets.";
+        scrape.counter("signpost_cluster_secrets_errors_total", help, &[("reason", reason)], count);
+    }
 }
 
 #[cfg(test)]

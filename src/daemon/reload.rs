@@ -8,14 +8,13 @@ use signpost_core::model::{ClusterId, Label, View, ViewRule};
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Limits, Listener};
 use tracing::{error, info, warn};
 
-use super::federation::HostnameResolver;
 use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::store_registrations;
 use super::snapshot_writer::restore_snapshots;
 use super::sources::prepare_sources;
-use super::tasks::{ActiveListener, BackgroundTask, FederationTask, configure_query_log};
-use super::{Daemon, DaemonError, LISTENERS, federation, hostname_resolver, notify_supervisor, read_location_files};
+use super::tasks::{ActiveListener, BackgroundTask, DriverTask, configure_query_log};
+use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files};
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
 use crate::source::dispatch::PreparedSource;
@@ -35,7 +34,6 @@ pub(super) struct PreparedReload {
     secrets: Option<secrets::SecretSource>,
     /// New listeners with their sockets, which are already bound.
     bound: Vec<(Listener, BoundListener)>,
-    resolver: HostnameResolver,
 }
 
 impl Daemon {
@@ -95,9 +93,8 @@ impl Daemon {
         for warning in config.location_warnings().iter().filter(|warning| !known.contains(warning)) {
             warn!("{warning}");
         }
-        let resolver = hostname_resolver(&config);
         let loaded = LoadedConfig { config, zones: self.zones.clone(), geo_map, location_files };
-        self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), resolver }).await
+        self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new() }).await
     }
 
     /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
@@ -120,8 +117,7 @@ impl Daemon {
                 bound.push((listener.clone(), socket));
             }
         }
-        let resolver = hostname_resolver(&loaded.config);
-        Ok(PreparedReload { loaded, sources, secrets, bound, resolver })
+        Ok(PreparedReload { loaded, sources, secrets, bound })
     }
 
     /// Reports whether the source of a cluster can keep running with the new configuration. The cluster's
@@ -131,7 +127,7 @@ impl Daemon {
         let (old, new) = (self.config.find_cluster(name), config.find_cluster(name));
         same_limits
             && old.zip(new).is_some_and(|((_, old), (_, new))| {
-                federation::is_same_source(old, new) && has_same_kubeconfig(&self.config, config, &new.source)
+                is_same_source(old, new) && has_same_kubeconfig(&self.config, config, &new.source)
             })
     }
 
@@ -149,7 +145,7 @@ impl Daemon {
 
     /// Switches to a prepared configuration.
     async fn apply(&mut self, prepared: PreparedReload) -> Result<(), DaemonError> {
-        let PreparedReload { loaded, sources, secrets, bound, resolver } = prepared;
+        let PreparedReload { loaded, sources, secrets, bound } = prepared;
         let LoadedConfig { config, zones, geo_map, location_files } = loaded;
         for key in keys_for_next_start(&self.config, &config) {
             warn!(key, "changed key takes effect at the next start");
@@ -171,16 +167,16 @@ impl Daemon {
         let removed = self.config.clusters.iter().filter(is_removed);
         self.snapshot_task.delete_snapshots(&config, removed.map(|old| &old.name));
         store_registrations(&config, &self.registrations);
-        let (mut federation, queue) = self.federation_task.stop().await?;
+        let (mut driver, queue) = self.driver_task.stop().await?;
         // A geo map belongs to the clusters of one configuration, so the watcher must not publish another
         // one.
         self.location_watcher.stop().await;
-        let geo_map_publisher = federation.reconfigure(config.clone(), &zones, geo_map, resolver);
+        let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);
         let listed = |config: &Config| config.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
         if listed(&config) && self.config.cluster_secrets.is_some() && !listed(&self.config) {
             // The first list of Secrets may contain clusters that only an earlier process knew.
             let is_new = |cluster: &ClusterConfig| self.config.find_cluster(&cluster.name).is_none();
-            restore_snapshots(&config, &mut federation, is_new).await;
+            restore_snapshots(&config, &mut driver, is_new).await;
         }
         self.admin_state.explainer.set_config(config.clone());
         self.admin_state.control_plane.set_address(config.control_plane);
@@ -189,8 +185,8 @@ impl Daemon {
         let metrics = self.admin_state.metrics.clone();
         let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
         self.location_watcher = BackgroundTask::start(|stop| location_watcher.run(stop));
-        self.sources.start(sources, &config, federation.handles());
-        self.federation_task = FederationTask::start(federation, queue);
+        self.sources.start(sources, &config, driver.handles());
+        self.driver_task = DriverTask::start(driver, queue);
         self.snapshot_task.start(&config);
         self.replace_secrets_watcher(secrets, &config).await;
         self.config = config.clone();
@@ -297,4 +293,34 @@ fn add_discovered(config: &mut Config, discovered: &DiscoveredPlaces, registrati
         warn!(secret = %name, reason = error.reason(), error = error.to_string(), "Secret is unusable, its cluster is not registered");
     }
     discovered.apply_to(&mut config.clusters);
+}
+
+/// Reports whether the source of a cluster can keep running with the new configuration.
+fn is_same_source(old: &ClusterConfig, new: &ClusterConfig) -> bool {
+    // All fields are listed, so that a new one needs a decision.
+    let ClusterConfig {
+        name,
+        source,
+        location_from_nodes,
+        export,
+        namespaces,
+        vote_namespace,
+        directive_namespace,
+        mcs,
+        // A reload applies these without the source: the index and the table are built again.
+        region: _,
+        availability_zones: _,
+        network: _,
+        client_cidrs: _,
+        ingress: _,
+        weight: _,
+    } = old;
+    *name == new.name
+        && *source == new.source
+        && *location_from_nodes == new.location_from_nodes
+        && *export == new.export
+        && *namespaces == new.namespaces
+        && *vote_namespace == new.vote_namespace
+        && *directive_namespace == new.directive_namespace
+        && *mcs == new.mcs
 }

@@ -9,15 +9,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
+use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::daemon::federation::{Federation, FederationRequest, send_request};
+use super::driver::Driver;
+use super::inspector::{Inspector, InspectorClient};
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
 /// Minimum time between two snapshots of one cluster.
@@ -27,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after writing a snapshot, as a multiple of the time that the writing took. Writing uses at most 5 %
 /// of the time, even with a million services.
 const PAUSE_FACTOR: u32 = 20;
-/// Maximum number of services in one request to the federation task.
+/// Maximum number of services in one request to the driver.
 const SERVICES_PER_REQUEST: usize = 256;
 
 /// Clusters with changes since their last snapshot, and the results of writing snapshots.
@@ -52,13 +55,21 @@ impl DirtyClusters {
         self.added.notify_one();
     }
 
-    /// Returns the numbers of successful and failed writes.
-    pub fn write_counts(&self) -> (u64, u64) {
-        (self.written.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
-    }
-
-    pub fn last_written(&self) -> BTreeMap<Label, i64> {
-        lock(&self.last_written).clone()
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
+        for (result, count) in [("written", &self.written), ("failed", &self.failed)] {
+            let help = "Writes of cluster snapshots to disk, by result.";
+            scrape.counter(
+                "signpost_snapshot_writes_total",
+                help,
+                &[("result", result)],
+                count.load(Ordering::Relaxed),
+            );
+        }
+        for (cluster, time) in lock(&self.last_written).iter() {
+            let labels = &[("cluster", cluster.as_str())];
+            let help = "Time of a cluster's last snapshot in seconds since 1970.";
+            scrape.gauge("signpost_snapshot_last_write_timestamp_seconds", help, labels, *time);
+        }
     }
 
     /// Records the time of a snapshot that an earlier process wrote.
@@ -76,11 +87,38 @@ pub struct SnapshotStart {
     pub services: Vec<ServiceKey>,
 }
 
+impl Inspector<'_> {
+    /// Returns the first part of a cluster's snapshot, or `None` if the cluster is unknown or not synced.
+    fn snapshot_start(&self, cluster: ClusterId) -> Option<SnapshotStart> {
+        let config = self.control.config();
+        if !config.has_cluster(cluster) || !self.control.index().is_synced(cluster) {
+            return None;
+        }
+        let sync_point = self.handles[cluster.index()].status.sync_point();
+        let head = SnapshotHeader::new(config.cluster(cluster), Timestamp::now(), sync_point);
+        let mut lines = Vec::new();
+        self.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
+        self.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
+        for (key, directive, namespace_uid) in self.control.directives().directives(cluster) {
+            snapshot::write_directive(&mut lines, key.clone(), directive.clone(), namespace_uid.map(|uid| &**uid));
+        }
+        Some(SnapshotStart { head, lines, services: self.control.index().stored_keys(cluster) })
+    }
+
+    /// Returns the snapshot lines of these services.
+    fn snapshot_lines(&self, cluster: ClusterId, keys: &[ServiceKey]) -> Vec<u8> {
+        let mut lines = Vec::new();
+        let services = keys.iter().filter_map(|key| self.control.index().service_objects(cluster, key));
+        services.for_each(|service| snapshot::write_service(&mut lines, service));
+        lines
+    }
+}
+
 /// State of the snapshot task.
 struct SnapshotWriter {
     directory: PathBuf,
     dirty_clusters: Arc<DirtyClusters>,
-    requests: mpsc::Sender<FederationRequest>,
+    inspector: InspectorClient,
 }
 
 /// Times at which the clusters' next snapshots are due.
@@ -137,7 +175,7 @@ impl SnapshotWriter {
         // Changes from now on may be missing in this snapshot, so they must mark the cluster as changed
         // again.
         lock(&self.dirty_clusters.clusters).remove(&cluster);
-        let start = send_request(&self.requests, |reply| FederationRequest::SnapshotStart { cluster, reply }).await;
+        let start = self.inspector.inspect(move |state| state.snapshot_start(cluster)).await;
         let Some(start) = start.flatten() else { return true };
         let (name, written) = (start.head.cluster.clone(), start.head.written);
         match self.write(cluster, start).await {
@@ -176,9 +214,9 @@ impl SnapshotWriter {
         .await?;
         for keys in services.chunks(SERVICES_PER_REQUEST) {
             let keys = keys.to_vec();
-            let request = |reply| FederationRequest::SnapshotLines { cluster, keys, reply };
-            // Without a reply, the federation task has ended and this task is about to be stopped.
-            let lines = send_request(&self.requests, request).await.ok_or(io::ErrorKind::Interrupted)?;
+            let lines = self.inspector.inspect(move |state| state.snapshot_lines(cluster, &keys)).await;
+            // Without a reply, the driver has ended and this task is about to be stopped.
+            let lines = lines.ok_or(io::ErrorKind::Interrupted)?;
             draft = run_blocking(move || draft.append(&lines).map(|()| draft)).await?;
         }
         run_blocking(move || draft.finish()).await
@@ -192,7 +230,7 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 
 /// Restores the clusters that `wanted` selects from the snapshots of an earlier process. An unusable snapshot
 /// is logged and moved aside, and its cluster starts without one.
-pub async fn restore_snapshots(config: &Config, federation: &mut Federation, wanted: impl Fn(&ClusterConfig) -> bool) {
+pub async fn restore_snapshots(config: &Config, driver: &mut Driver, wanted: impl Fn(&ClusterConfig) -> bool) {
     let Some(directory) = config.state_directory.clone() else { return };
     snapshot::remove_abandoned_drafts(&directory, SystemTime::now());
     for (id, cluster) in
@@ -202,7 +240,7 @@ pub async fn restore_snapshots(config: &Config, federation: &mut Federation, wan
         let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
         let error = match read {
             Ok(Ok(None)) => continue,
-            Ok(Ok(Some(snapshot))) => match federation.restore(id, snapshot) {
+            Ok(Ok(Some(snapshot))) => match driver.restore(id, snapshot) {
                 true => continue,
                 false => "contains objects that the cluster's export, namespaces or source exclude".to_owned(),
             },
@@ -227,21 +265,21 @@ pub async fn restore_snapshots(config: &Config, federation: &mut Federation, wan
 
 /// Handle of the snapshot task.
 pub struct SnapshotTask {
-    requests: mpsc::Sender<FederationRequest>,
-    pub dirty_clusters: Arc<DirtyClusters>,
+    inspector: InspectorClient,
+    dirty_clusters: Arc<DirtyClusters>,
     /// `None` if the configuration has no state directory.
     running: Option<(CancellationToken, JoinHandle<()>)>,
 }
 
 impl SnapshotTask {
-    pub fn new(requests: mpsc::Sender<FederationRequest>) -> SnapshotTask {
-        SnapshotTask { requests, dirty_clusters: Arc::default(), running: None }
+    pub fn new(inspector: InspectorClient, dirty_clusters: Arc<DirtyClusters>) -> SnapshotTask {
+        SnapshotTask { inspector, dirty_clusters, running: None }
     }
 
     pub fn start(&mut self, config: &Config) {
         let Some(directory) = config.state_directory.clone() else { return };
         let dirty_clusters = self.dirty_clusters.clone();
-        let writer = SnapshotWriter { directory, dirty_clusters, requests: self.requests.clone() };
+        let writer = SnapshotWriter { directory, dirty_clusters, inspector: self.inspector.clone() };
         let stop = CancellationToken::new();
         self.running = Some((stop.clone(), tokio::spawn(writer.run(stop))));
     }

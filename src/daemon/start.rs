@@ -1,6 +1,7 @@
 //! Start of the server, up to the first answer.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,23 +9,26 @@ use std::time::Instant;
 
 use sd_notify::NotifyState;
 use signpost_core::answer::Transport;
+use signpost_core::settings::Config;
 use signpost_core::table::Publisher;
+use signpost_core::table::TableReader;
+use signpost_core::zonefile::ZoneData;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::federation::FederationMetrics;
+use super::inspector::InspectorClient;
 use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::restore_registrations;
+use super::registered_clusters::write_registration_metrics;
 use super::reload::{prepare_secrets, watch_secrets};
 use super::snapshot_writer::{SnapshotTask, restore_snapshots};
 use super::sources::{Sources, prepare_sources};
 use super::successor::{Predecessor, Program};
-use super::tasks::{AdminTask, BackgroundTask, FederationTask, configure_query_log};
+use super::tasks::{AdminTask, BackgroundTask, DriverTask, configure_query_log};
 use super::{
-    ClusterHandle, Daemon, DaemonError, Federation, FederationStatus, LISTENERS, MAX_QUEUED_UPDATES, federation,
-    hostname_resolver, location_lookup, notify_supervisor,
+    Daemon, DaemonError, Driver, DriverStatus, LISTENERS, MAX_QUEUED_UPDATES, location_lookup, notify_supervisor,
 };
 use crate::admin::{self, AdminLimits, AdminState, AllowedHosts, Readiness};
 use crate::dump::Dumper;
@@ -36,9 +40,6 @@ use crate::net::{self, BindError};
 use crate::query_log::QueryLog;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
-
-/// Capacity of the queue of requests to the federation task.
-const MAX_QUEUED_REQUESTS: usize = 16;
 
 impl Daemon {
     pub(super) async fn start(
@@ -55,74 +56,31 @@ impl Daemon {
         let LoadedConfig { config, zones, geo_map, location_files } = loaded;
         let prepared = prepare_sources(&config, |_| true).await?;
         let secrets = prepare_secrets(&config, None).await?;
-        // Each listener is opened briefly as a test. An occupied port is thus reported before the wait for
-        // clusters to sync.
-        for listener in
-            config.listeners.iter().filter(|listener| !inherited.contains(SocketRole::Udp, listener.address))
-        {
-            drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
-        }
+        check_listeners(&config, &inherited)?;
         let metrics = Metrics::new();
         let query_log = QueryLog::new(metrics.clone());
         let mut query_log_writer = None;
         configure_query_log(&query_log, &mut query_log_writer, config.query_log).map_err(DaemonError::QueryLog)?;
-        let federation_status = Arc::new(FederationStatus::default());
-        metrics.set_federation(Box::new(FederationMetrics {
-            status: federation_status.clone(),
-            registrations: registrations.clone(),
-        }));
         let connections = Connections::new(config.limits.tcp_connections, config.limits.tcp_connections_per_client);
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
         publisher.set_geo_map(geo_map);
         let labels = metrics.clone();
         publisher.label_zones(move |zone| labels.zone_label(zone));
-        let (requests, received_requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let details_lookup = federation::details_lookup(requests.clone());
-        let explainer = Explainer::new(config.clone(), reader.clone(), details_lookup, location_lookup());
-        let catalog = federation::service_catalog(requests.clone());
-        let dumper = Dumper::new(config.clone(), zones.clone(), reader.clone(), catalog);
-        let status = Arc::new(federation::status_lookup(requests.clone()));
-        let directives = Arc::new(federation::directives_lookup(requests.clone()));
-        let admin_state = AdminState {
-            hosts: Arc::new(AllowedHosts::new(config.admin_hosts.clone())),
-            metrics: metrics.clone(),
-            readiness: Readiness::new(),
-            explainer,
-            dumper,
-            status,
-            control_plane: Arc::default(),
-            directives,
-            overview: Arc::new(federation::overview(requests.clone())),
-            changes: Arc::default(),
-        };
-        admin_state.control_plane.set_address(config.control_plane);
-        let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
-        let (admin, pending_admin_socket) = match (config.admin, inherited_admin) {
-            (Some(_), Some(socket)) => (None, Some(std::net::TcpListener::from(socket))),
-            (Some(address), None) => {
-                let failed = |source| {
-                    let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
-                    DaemonError::Bind(BindError { address, transport, key, source })
-                };
-                (Some(std::net::TcpListener::bind(address).map_err(failed)?), None)
-            }
-            (None, _) => (None, None),
-        };
         let location_watcher =
             LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
-        let handles = config.clusters_with_ids().map(|(id, _)| ClusterHandle::new(id, started)).collect();
-        let resolver = hostname_resolver(&config);
-        let mut snapshot_task = SnapshotTask::new(requests);
-        let mut federation = Federation::new(started, publisher, handles, federation_status.clone(), resolver, seed)
-            .with_requests(received_requests)
-            .with_change_log(admin_state.changes.clone())
-            .with_dirty_clusters(snapshot_task.dirty_clusters.clone());
-        restore_snapshots(&config, &mut federation, |_| true).await;
+        let (mut driver, inspector) = Driver::new(started, publisher, seed);
+        let driver_status = driver.status().clone();
+        add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
+        let admin_state = admin_state(&config, &zones, &reader, &inspector, metrics, &driver_status);
+        let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
+        let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
+        let mut snapshot_task = SnapshotTask::new(inspector, driver_status.dirty_clusters.clone());
+        restore_snapshots(&config, &mut driver, |_| true).await;
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
         let discovered = Arc::<DiscoveredPlaces>::default();
         let mut sources = Sources::new(updates, discovered.clone());
-        sources.start(prepared, &config, federation.handles());
+        sources.start(prepared, &config, driver.handles());
         let sync_deadline = Some(Instant::now() + config.limits.sync_wait);
         snapshot_task.start(&config);
         let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
@@ -131,9 +89,9 @@ impl Daemon {
             started,
             config,
             reader,
-            federation_status,
+            driver_status,
             sources,
-            federation_task: FederationTask::start(federation, queue),
+            driver_task: DriverTask::start(driver, queue),
             snapshot_task,
             location_watcher: BackgroundTask::start(|stop| location_watcher.run(stop)),
             discovered,
@@ -148,7 +106,7 @@ impl Daemon {
             connections,
             listeners: HashMap::new(),
             admin: None,
-            pending_admin_socket,
+            pending_admin_socket: inherited_admin.map(Into::into),
             inherited,
             predecessor,
             program,
@@ -210,4 +168,55 @@ impl Daemon {
         }
         Ok(())
     }
+}
+
+/// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
+fn check_listeners(config: &Config, inherited: &InheritedSockets) -> Result<(), DaemonError> {
+    for listener in config.listeners.iter().filter(|listener| !inherited.contains(SocketRole::Udp, listener.address)) {
+        drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
+    }
+    Ok(())
+}
+
+fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {
+    let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
+    std::net::TcpListener::bind(address)
+        .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
+}
+
+fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registrations: Arc<Registrations>) {
+    metrics.set_cluster_metrics(status.update_durations.clone(), move || {
+        let mut scrape = status.scrape();
+        write_registration_metrics(&registrations, &mut scrape);
+        scrape
+    });
+}
+
+fn admin_state(
+    config: &Arc<Config>,
+    zones: &Arc<Vec<ZoneData>>,
+    reader: &TableReader,
+    inspector: &InspectorClient,
+    metrics: Arc<Metrics>,
+    status: &DriverStatus,
+) -> AdminState {
+    let state = AdminState {
+        hosts: Arc::new(AllowedHosts::new(config.admin_hosts.clone())),
+        metrics,
+        readiness: Readiness::new(),
+        explainer: Explainer::new(
+            config.clone(),
+            reader.clone(),
+            inspector.clone().details_lookup(),
+            location_lookup(),
+        ),
+        dumper: Dumper::new(config.clone(), zones.clone(), reader.clone(), inspector.clone().service_catalog()),
+        status: Arc::new(inspector.clone().status_lookup()),
+        control_plane: Arc::default(),
+        directives: Arc::new(inspector.clone().directives_lookup()),
+        overview: Arc::new(inspector.clone().overview()),
+        changes: status.changes.clone(),
+    };
+    state.control_plane.set_address(config.control_plane);
+    state
 }

@@ -91,8 +91,8 @@ impl Daemon {
         } else if tokio::time::timeout(STOP_TIMEOUT, self.snapshot_task.finish()).await.is_err() {
             warn!("last snapshots not written in time");
         }
-        if tokio::time::timeout(STOP_TIMEOUT, self.federation_task.stop()).await.is_err() {
-            warn!("federation task not stopped in time");
+        if tokio::time::timeout(STOP_TIMEOUT, self.driver_task.stop()).await.is_err() {
+            warn!("driver not stopped in time");
         }
         self.location_watcher.stop().await;
         if let Some(mut watcher) = self.secrets_watcher.take() {

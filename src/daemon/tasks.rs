@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::sources::Sources;
-use super::{DaemonError, Federation, STOP_TIMEOUT};
+use super::{DaemonError, Driver, STOP_TIMEOUT};
 use crate::admin::ServerEnd;
 use crate::net::{RunningListener, TaskExit};
 use crate::query_log::{QueryLog, QueryLogWriter};
@@ -65,23 +65,23 @@ impl BackgroundTask {
 }
 
 /// Task that applies cluster updates to the index and the table.
-pub(super) struct FederationTask {
+pub(super) struct DriverTask {
     pub stop: CancellationToken,
-    pub task: JoinHandle<(Federation, mpsc::Receiver<SourceMessage>)>,
+    pub task: JoinHandle<(Driver, mpsc::Receiver<SourceMessage>)>,
 }
 
-impl FederationTask {
-    pub(super) fn start(federation: Federation, queue: mpsc::Receiver<SourceMessage>) -> FederationTask {
+impl DriverTask {
+    pub(super) fn start(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
         let stop = CancellationToken::new();
-        let task = tokio::spawn(federation.run(queue, stop.clone()));
-        FederationTask { stop, task }
+        let task = tokio::spawn(driver.run(queue, stop.clone()));
+        DriverTask { stop, task }
     }
 
     /// Stops the task. Returns its state, which contains all updates received so far, and the queue of
     /// updates.
-    pub(super) async fn stop(&mut self) -> Result<(Federation, mpsc::Receiver<SourceMessage>), DaemonError> {
+    pub(super) async fn stop(&mut self) -> Result<(Driver, mpsc::Receiver<SourceMessage>), DaemonError> {
         self.stop.cancel();
-        (&mut self.task).await.map_err(|_| DaemonError::TaskEnded { task: "the federation task".to_owned() })
+        (&mut self.task).await.map_err(|_| DaemonError::TaskEnded { task: "the driver".to_owned() })
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn configure_query_log(
 /// Waits until any of these tasks ends and returns its name.
 pub(super) async fn first_ended_task(
     sources: &mut Sources,
-    federation_task: &mut FederationTask,
+    driver_task: &mut DriverTask,
     watchers: [Option<&mut BackgroundTask>; 2],
     listeners: &mut HashMap<Listener, ActiveListener>,
     admin: &mut Option<AdminTask>,
@@ -135,7 +135,7 @@ pub(super) async fn first_ended_task(
     let [location_watcher, secrets_watcher] = watchers;
     tokio::select! {
         name = sources.next_ended() => name,
-        _ = &mut federation_task.task => "the federation task".to_owned(),
+        _ = &mut driver_task.task => "the driver".to_owned(),
         () = background_task_ended(location_watcher) => "the watcher of the location files".to_owned(),
         () = background_task_ended(secrets_watcher) => "the watcher of the Secrets in clusterSecrets".to_owned(),
         name = listener => name,

@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Bucket, Histogram as Shape, LabelPair, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Bucket, Histogram as Shape};
 
 /// Number of buckets. The first one counts durations up to 1 µs, and each further one counts up to twice as
 /// long. The last one counts all durations above 2^19 µs (0.5 s).
@@ -41,7 +40,8 @@ impl Histogram {
         self.nanoseconds.fetch_add(other.nanoseconds.load(Relaxed), Relaxed);
     }
 
-    fn metric(&self, label: Option<(&str, &str)>) -> Metric {
+    /// Returns a copy with cumulative buckets.
+    pub(super) fn shape(&self) -> Shape {
         let mut shape = Shape::default();
         let mut count = 0;
         let mut buckets = Vec::with_capacity(BUCKET_COUNT - 1);
@@ -57,52 +57,7 @@ impl Histogram {
         shape.set_bucket(buckets);
         shape.set_sample_count(count);
         shape.set_sample_sum(self.nanoseconds.load(Relaxed) as f64 / 1e9);
-        let mut metric = Metric::default();
-        metric.set_histogram(shape);
-        if let Some((name, value)) = label {
-            let mut pair = LabelPair::default();
-            pair.set_name(name.to_owned());
-            pair.set_value(value.to_owned());
-            metric.set_label(vec![pair]);
-        }
-        metric
-    }
-}
-
-/// Copy of one or more histograms with the same metric name.
-pub struct HistogramFamily {
-    desc: Desc,
-    family: MetricFamily,
-}
-
-impl HistogramFamily {
-    /// Creates the metric `name`. `members` are the label's values with their histograms; without a label,
-    /// the value is ignored.
-    pub fn new(
-        name: &str,
-        help: &str,
-        label: Option<&str>,
-        members: &[(&str, &Histogram)],
-    ) -> Result<HistogramFamily, prometheus::Error> {
-        let labels = label.iter().map(|label| (*label).to_owned()).collect();
-        let desc = Desc::new(name.to_owned(), help.to_owned(), labels, Default::default())?;
-        let mut family = MetricFamily::default();
-        family.set_name(name.to_owned());
-        family.set_help(help.to_owned());
-        family.set_field_type(MetricType::HISTOGRAM);
-        let metric = |(value, histogram): &(&str, &Histogram)| histogram.metric(label.map(|label| (label, *value)));
-        family.set_metric(members.iter().map(metric).collect());
-        Ok(HistogramFamily { desc, family })
-    }
-}
-
-impl Collector for HistogramFamily {
-    fn desc(&self) -> Vec<&Desc> {
-        vec![&self.desc]
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        vec![self.family.clone()]
+        shape
     }
 }
 

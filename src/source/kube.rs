@@ -40,7 +40,7 @@ pub use self::client::SourceError;
 pub use self::identity::Identities;
 pub use self::plugin::kill_plugins;
 use self::reflector::{ClusterContext, Reflector};
-pub use self::report_writer::{ReporterConfig, VoteUpdate, WriteCounters, write_reports};
+pub use self::report_writer::{ReporterConfig, WriteCounters, write_reports};
 use super::Feed;
 
 pub mod backoff;

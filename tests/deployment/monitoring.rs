@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
+use signpost_testkit::source_code::source_files;
 
 fn repository_file(relative_path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(relative_path)
@@ -29,16 +30,15 @@ struct ExportedMetrics {
 }
 
 impl ExportedMetrics {
-    /// Reads the names from the source, in which each of them is a string literal. A unit test in the same
-    /// file compares them with the text that the program exports.
+    /// Reads the names from the source, in which each of them is a string literal.
     fn read() -> ExportedMetrics {
-        let source = read("src/metrics.rs");
-        let code = source.split("#[cfg(test)]").next().expect("the code comes before the tests");
+        let code: String =
+            ["src", "crates/core/src"].into_iter().flat_map(source_files).map(|file| file.code).collect();
         let names = |code: &str| -> Vec<String> {
             code.split('"').filter(|literal| literal.starts_with("signpost_")).map(str::to_owned).collect()
         };
-        let histograms = code.split("HistogramFamily::new(").skip(1).filter_map(|rest| names(rest).into_iter().next());
-        ExportedMetrics { all: names(code).into_iter().collect(), histograms: histograms.collect() }
+        let histograms = code.split("encoding::histogram(").skip(1).filter_map(|rest| names(rest).into_iter().next());
+        ExportedMetrics { all: names(&code).into_iter().collect(), histograms: histograms.collect() }
     }
 
     /// Reports whether `name` is a metric, or a sample of a histogram.

@@ -16,19 +16,19 @@ use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use serde::Deserialize;
-use signpost::daemon::{LoadedConfig, location_lookup, new_index};
+use signpost::daemon::{LoadedConfig, location_lookup};
 use signpost::explain::{self, explain};
 use signpost::source::convert::{self, Converted};
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
 use signpost::source::{Feed, SharedClusterId, kube, manifests, raw};
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::control::{Control, Environment, Event};
 use signpost_core::health::Health;
-use signpost_core::index::{Index, Object, ObjectKind, Update};
-use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
+use signpost_core::index::{Object, Update};
 use signpost_core::model::{ClusterId, Moment, View, ViewRule};
 use signpost_core::settings::{self, ClusterSource, Config};
-use signpost_core::table::{Publisher, RuntimeOverrides, TableReader};
+use signpost_core::table::{Publisher, TableReader};
 use signpost_testkit::bulk::{self, Etcd};
 use signpost_testkit::cluster::{Cluster, Controllers, testbed_directory};
 use signpost_testkit::wait_for;
@@ -157,10 +157,8 @@ fn default_rcode() -> String {
     "NOERROR".to_owned()
 }
 
-/// Age of the objects. Services without EndpointSlices count as ready for the first 30 s.
-const OBJECT_AGE: Duration = Duration::from_secs(31);
-/// Time for which the load is constant. Reports that expire earlier are ignored, all others are still valid.
-const LOAD_AGE: Duration = Duration::from_secs(120);
+/// Age of the objects. The grace period for missing EndpointSlices is over then, and so are short load reports.
+const OBJECT_AGE: Duration = Duration::from_secs(120);
 
 const ZONE: &str = "example.com";
 
@@ -185,7 +183,7 @@ struct TestResponder {
     config: Arc<Config>,
     reader: TableReader,
     responder: Responder,
-    _publisher: Publisher,
+    _control: Control,
 }
 
 impl CaseFederation {
@@ -224,65 +222,43 @@ impl CaseFederation {
     /// Publishes the objects and returns a responder for them.
     fn publish(&self, loaded: &LoadedConfig, source: ObjectSource<'_>) -> TestResponder {
         let config = &loaded.config;
-        let (atlas, places) = signpost::daemon::read_location_files(config);
+        let (geo_map, places) = signpost::daemon::read_location_files(config);
         assert!(places.errors.is_empty(), "{}: {:?}", self.title, places.errors);
-        let mut index = new_index(&self.with_api_servers(config));
-        let mut loads = LoadTracker::new(SheddingRules::new(Duration::from_secs(1)));
+        let (mut publisher, reader) = Publisher::new(Arc::new(self.simulated_config(config)), &loaded.zones, 1);
+        publisher.set_geo_map(geo_map);
+        let mut control = Control::new(publisher, Environment::default());
+        self.suspect.iter().for_each(|address| control.assume_health(*address, Health::Suspect));
+        self.down.iter().for_each(|address| control.assume_health(*address, Health::Down));
         for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {
             let objects = match source {
                 ObjectSource::Manifests => self.read_manifests(config, id),
                 ObjectSource::Json => convert_json(config, id, &cluster.manifests),
                 ObjectSource::ApiServer(server) => server.list_objects(config, id, &cluster.manifests),
             };
-            apply_objects(&mut index, &mut loads, id, objects);
+            control.set_objects(id, objects);
         }
-        index.tick(Moment(OBJECT_AGE));
-        let (mut publisher, reader) = Publisher::new(config.clone(), &loaded.zones, 1);
-        publisher.set_geo_map(atlas);
-        for key in index.keys() {
-            for backend in index.service(&key).into_iter().flat_map(|service| service.backends) {
-                let subject = LoadSubject::Service(backend.cluster, key.clone());
-                loads.record(&subject, backend.overrides.load, LoadSource::Annotation, Moment::default());
+        let now = Moment(OBJECT_AGE);
+        control.handle(now, Event::Timeout);
+        for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters) {
+            control.handle(now, Event::Contact(id, (!cluster.unresponsive).then_some(now)));
+            if cluster.mass_unready {
+                control.assume_mass_unready(id);
             }
         }
-        while let Some(next) = loads.next_deadline().filter(|next| *next < Moment(LOAD_AGE)) {
-            loads.tick(next);
-        }
-        for key in index.keys() {
-            let shedding = |cluster| loads.shedding(&LoadSubject::Service(cluster, key.clone()));
-            publisher.publish_with(
-                &key,
-                index.service(&key).as_ref(),
-                &RuntimeOverrides { shedding: &shedding, health: &|_, address| self.health(address) },
-            );
-        }
-        for (id, _) in config.clusters_with_ids() {
-            publisher.set_cluster_shedding(id, loads.shedding(&LoadSubject::Cluster(id)));
-            publisher.set_unresponsive(id, self.clusters[id.index()].unresponsive);
-            publisher.set_mass_unready(id, self.clusters[id.index()].mass_unready);
-        }
-        for (id, _) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {
-            publisher.set_synced(id);
-        }
-        TestResponder { config: config.clone(), reader, responder: Responder::new(7), _publisher: publisher }
+        control.settle();
+        TestResponder { config: config.clone(), reader, responder: Responder::new(7), _control: control }
     }
 
-    /// Returns the configuration with API servers as the sources of the clusters with `apiServer`.
-    fn with_api_servers(&self, config: &Config) -> Config {
+    /// Returns the configuration of a server that still waits for unsynced clusters, and reads some clusters from API servers.
+    fn simulated_config(&self, config: &Config) -> Config {
         let mut config = config.clone();
-        for (cluster, data) in config.clusters.iter_mut().zip(&self.clusters).filter(|(_, data)| data.api_server) {
-            assert_eq!(cluster.name.as_str(), data.name);
-            cluster.source = ClusterSource::InCluster;
+        config.limits.sync_wait = OBJECT_AGE;
+        for (cluster, data) in config.clusters.iter_mut().zip(&self.clusters) {
+            if data.api_server || data.unresponsive {
+                cluster.source = ClusterSource::InCluster;
+            }
         }
         config
-    }
-
-    fn health(&self, address: IpAddr) -> Health {
-        match () {
-            () if self.down.contains(&address) => Health::Down,
-            () if self.suspect.contains(&address) => Health::Suspect,
-            () => Health::Fine,
-        }
     }
 
     fn read_manifests(&self, config: &Config, id: ClusterId) -> Vec<Object> {
@@ -293,18 +269,6 @@ impl CaseFederation {
         let reading = manifests::read(directory, cluster, &config.limits);
         assert!(reading.problems.is_empty(), "{}: {:?}", self.title, reading.problems);
         reading.by_kind().into_values().flatten().collect()
-    }
-}
-
-fn apply_objects(index: &mut Index, loads: &mut LoadTracker, id: ClusterId, objects: Vec<Object>) {
-    for object in &objects {
-        let Object::Load(report) = object else { continue };
-        let subject = report.service.clone().map_or(LoadSubject::Cluster(id), |key| LoadSubject::Service(id, key));
-        loads.record(&subject, report.load, LoadSource::Object { until: Moment(report.valid_for) }, Moment::default());
-    }
-    for kind in ObjectKind::ALL {
-        let objects = objects.iter().filter(|object| object.kind() == kind).cloned().collect();
-        index.apply(id, Update::Reset { kind, objects, keep: Vec::new() }, Moment::default());
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use signpost_testkit::source_code::source_files;
 
 /// Modules that each module may import. A new entry is a design change and needs its own commit.
 const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
@@ -104,39 +106,6 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("siphasher", &["answer/cookie.rs"]),
 ];
 
-struct SourceFile {
-    /// Path relative to `src`.
-    path: String,
-    /// Source code without comments and without the tests at the end.
-    code: String,
-}
-
-fn sources() -> Vec<SourceFile> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = Vec::new();
-    collect(&root, &mut files);
-    assert!(files.len() > 20, "only {} source files in {}", files.len(), root.display());
-    let read = |file: PathBuf| {
-        let text = fs::read_to_string(&file).unwrap();
-        let text = text.split("\n#[cfg(test)]\nmod ").next().unwrap_or_default();
-        let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
-        SourceFile { path: file.strip_prefix(&root).unwrap().to_str().unwrap().to_owned(), code: code.join("\n") }
-    };
-    let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/") || path.contains("/simulator");
-    files.into_iter().map(read).filter(|file| !is_test(&file.path)).collect()
-}
-
-fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            collect(&path, files);
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            files.push(path);
-        }
-    }
-}
-
 /// Returns the module of a path: `table` for `table/compile.rs`.
 fn module(path: &str) -> &str {
     let first = path.split('/').next().unwrap_or(path);
@@ -165,7 +134,7 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
 #[test]
 fn modules_import_only_what_the_design_allows() {
     let mut violations = Vec::new();
-    for file in sources() {
+    for file in source_files("src") {
         let own = module(&file.path);
         if own == "lib" || own == "main" {
             continue;
@@ -185,7 +154,7 @@ fn modules_import_only_what_the_design_allows() {
 #[test]
 fn crates_are_used_only_in_their_places() {
     let mut violations = Vec::new();
-    for file in sources() {
+    for file in source_files("src") {
         for (name, places) in CRATE_USERS {
             let is_whole_word = |(at, _): (usize, &str)| {
                 let before = file.code[..at].chars().next_back();
@@ -202,7 +171,7 @@ fn crates_are_used_only_in_their_places() {
 #[test]
 fn no_task_handle_is_dropped() {
     // Nothing would notice the end of such a task.
-    for file in sources() {
+    for file in source_files("src") {
         for (n, line) in file.code.lines().enumerate() {
             let line = line.trim_start();
             let detached = line.starts_with("tokio::spawn(") || line.starts_with("std::thread::spawn(");

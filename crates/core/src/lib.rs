@@ -9,6 +9,7 @@ pub mod index;
 pub mod load;
 pub mod location;
 pub mod memory;
+pub mod metrics;
 pub mod model;
 pub mod names;
 pub mod pacing;

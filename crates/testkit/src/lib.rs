@@ -20,6 +20,7 @@ pub mod resolvers;
 pub mod scripted_api;
 pub mod shared;
 pub mod signpost;
+pub mod source_code;
 pub mod tunnel;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
+use signpost_core::control::VoteUpdate;
 use signpost_core::health::{HEARTBEAT_TIMEOUT, OwnReport};
 use signpost_core::index::VOTE_LABEL;
 use signpost_core::model::Label;
-use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent, VoteReport};
+use signpost_core::model::votes::{EndpointVote, ReportContent, VoteReport};
 use signpost_core::settings;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -55,15 +56,6 @@ pub struct WriteCounters {
     pub leases: AtomicU64,
     pub reports: AtomicU64,
     pub failed: AtomicU64,
-}
-
-/// Change of this instance's votes on endpoint health.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VoteUpdate {
-    /// New vote on an endpoint: up, down, or `None` to withdraw the vote.
-    Vote(ProbedEndpoint, Option<bool>),
-    /// Request to write all votes again, because the written objects were deleted or changed.
-    Republish,
 }
 
 /// Writes votes and heartbeats until the channel of updates is closed.

@@ -1,0 +1,108 @@
+//! Services changed by long lists that wait for compilation.
+
+use std::collections::VecDeque;
+
+use crate::model::{ClusterId, ServiceKey};
+
+/// Queue of services to compile. Clusters that sync at the same time mostly have the same services: each of
+/// them is compiled once, with the state of all clusters.
+#[derive(Default)]
+pub struct Backlog {
+    lists: VecDeque<PendingList>,
+}
+
+struct PendingList {
+    /// Sorted and without duplicates. Services that are still pending in an earlier list are left out.
+    services: Vec<ServiceKey>,
+    /// Number of services already taken.
+    taken: usize,
+    /// Cluster that is synced once all these services are compiled.
+    synced: Option<ClusterId>,
+}
+
+impl PendingList {
+    fn rest(&self) -> &[ServiceKey] {
+        &self.services[self.taken..]
+    }
+}
+
+impl Backlog {
+    pub fn is_empty(&self) -> bool {
+        self.lists.is_empty()
+    }
+
+    /// Returns the number of lists with services left to compile.
+    pub fn len(&self) -> usize {
+        self.lists.len()
+    }
+
+    /// Adds a list of services to compile. `services` must be sorted and free of duplicates.
+    pub fn add(&mut self, mut services: Vec<ServiceKey>, synced: Option<ClusterId>) {
+        for list in &self.lists {
+            let mut rest = list.rest();
+            services.retain(|key| {
+                let before = rest.iter().take_while(|pending| *pending < key).count();
+                rest = &rest[before..];
+                rest.first() != Some(key)
+            });
+        }
+        self.lists.push_back(PendingList { services, taken: 0, synced });
+    }
+
+    /// Returns the next services to compile, at most `count`. The result is empty at the end of a list, so
+    /// that [`finished`](Backlog::finished) can report its cluster.
+    pub fn next_services(&mut self, count: usize) -> &[ServiceKey] {
+        let Some(list) = self.lists.front_mut() else { return &[] };
+        let from = list.taken;
+        list.taken = list.services.len().min(from + count);
+        &list.services[from..list.taken]
+    }
+
+    /// Removes finished lists and returns their clusters. Call it once all taken services are compiled.
+    pub fn finished(&mut self) -> Vec<ClusterId> {
+        let mut synced = Vec::new();
+        while let Some(list) = self.lists.pop_front_if(|list| list.rest().is_empty()) {
+            synced.extend(list.synced);
+        }
+        synced
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Label;
+
+    fn keys(numbers: impl IntoIterator<Item = u32>) -> Vec<ServiceKey> {
+        let label = |text: &str| Label::parse(text).unwrap();
+        numbers.into_iter().map(|n| ServiceKey { namespace: label("ns"), name: label(&format!("s{n:03}")) }).collect()
+    }
+
+    #[test]
+    fn a_service_is_compiled_once_and_its_cluster_syncs_after_its_last_service() {
+        let mut backlog = Backlog::default();
+        assert!(backlog.is_empty());
+        backlog.add(keys(0..10), Some(ClusterId(0)));
+        assert_eq!(backlog.next_services(4), keys(0..4));
+        assert_eq!(backlog.finished(), []);
+        // Services 1 to 3 were already compiled without the new cluster. The others are still pending.
+        backlog.add(keys([1, 2, 3, 4, 9, 10]), Some(ClusterId(1)));
+        backlog.add(keys(3..12), None);
+        backlog.add(keys(5..8), Some(ClusterId(2)));
+        assert_eq!(backlog.next_services(100), keys(4..10));
+        assert_eq!(backlog.finished(), [ClusterId(0)]);
+        assert_eq!(backlog.next_services(3), keys(1..4));
+        assert_eq!(backlog.finished(), []);
+        assert_eq!(backlog.next_services(3), keys([10]));
+        assert_eq!(backlog.finished(), [ClusterId(1)]);
+        // Service 10 is not pending any longer, so it is compiled again.
+        backlog.add(keys(10..12), Some(ClusterId(3)));
+        assert_eq!(backlog.next_services(3), keys([11]));
+        // An earlier list contained all services of the third cluster.
+        assert_eq!(backlog.finished(), [ClusterId(2)]);
+        assert_eq!(backlog.next_services(3), keys([10]));
+        assert_eq!(backlog.finished(), [ClusterId(3)]);
+        assert!(backlog.is_empty());
+        assert_eq!(backlog.next_services(3), []);
+    }
+}

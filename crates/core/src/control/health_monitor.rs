@@ -1,0 +1,436 @@
+//! Health checks of external addresses: the monitor requests probes of the endpoints that services use, exchanges votes,
+//! and reports which services need new answers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::vote_exchange::{ReportChange, Reporter, apply_change, report_changes};
+use super::{Action, Change, ChangeKind, ProbeUpdate, ProberCommand, ReplicaIdentity, ReporterSettings, VoteUpdate};
+use crate::health::{
+    Effects, EndpointStatus, Health, HealthTracker, Probe, ProbeTargets, StatusCounts, Vote, VoteChanges, VoteCounter,
+    VoterStatus, may_be_probed,
+};
+use crate::index::{Object, Update};
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
+use crate::model::votes::{EndpointHost, ProbedEndpoint};
+use crate::model::{ClusterBackend, ClusterId, Exposure, Label, Moment, Protocol, ServiceKey};
+use crate::routing::IngressAddresses;
+use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
+
+/// Maximum number of refused addresses that are logged and counted.
+const MAX_REFUSED_ADDRESSES: usize = 100;
+
+/// Health checks of one configuration, with all state that they need.
+pub struct HealthMonitor {
+    config: HealthConfig,
+    tracker: HealthTracker,
+    /// `None` if the instance does not vote.
+    reporter: Option<Reporter>,
+    /// Probed endpoints of each service that has any.
+    endpoints_by_service: HashMap<ServiceKey, Vec<ProbedEndpoint>>,
+    /// Services that use each endpoint, and depend on its health.
+    services_by_endpoint: HashMap<ProbedEndpoint, BTreeSet<ServiceKey>>,
+    /// Addresses that must not be probed, with their clusters.
+    refused_addresses: BTreeSet<(Label, IpAddr)>,
+    /// Number of vote objects from clusters that are not voters, or have too many replicas.
+    rejected_objects: u64,
+    /// State at the last log message, to log changes only.
+    isolated: bool,
+    frozen: bool,
+    /// Actions since the last call of [`take_actions`](HealthMonitor::take_actions).
+    actions: Vec<Action>,
+}
+
+/// Maximum number of endpoints that one step adds to the events by name.
+const MAX_NAMED_ENDPOINTS: usize = 10;
+
+/// Function that returns the load balancer's host name that resolved to an address, or `None` if the Service
+/// names the address itself.
+pub type HostnameLookup<'a> = dyn Fn(&ClusterBackend, IpAddr) -> Option<Arc<str>> + 'a;
+
+/// Returns the port to probe: the one of the probe specification, or else the first TCP port. Returns `None`
+/// if the backend is not probed.
+fn probe_port(backend: &ClusterBackend) -> Option<NonZeroU16> {
+    let specified = match backend.probe.as_deref() {
+        Some(ProbeSpec { method: ProbeMethod::Disabled, .. }) => return None,
+        Some(spec) => spec.port,
+        None => None,
+    };
+    specified.or_else(|| backend.ports.iter().find(|port| port.protocol == Protocol::Tcp).map(|port| port.number))
+}
+
+/// Returns an empty vote counter, or `None` if this instance decides alone.
+fn new_vote_counter(config: &Config, health: &HealthConfig) -> Option<VoteCounter> {
+    match &health.quorum {
+        QuorumConfig::Local => None,
+        QuorumConfig::Majority(majority) => Some(VoteCounter::new(&config.voters(), majority.allow_single_voter)),
+    }
+}
+
+/// Returns the time for which few enough probes must fail before an isolation ends. It is sufficient for an
+/// Up vote.
+fn isolation_hold(health: &HealthConfig) -> Duration {
+    health.interval * u32::from(health.thresholds.rise.get())
+}
+
+/// Returns the service's key if it has its own probe specification. Its endpoints then share their verdicts
+/// with no other service.
+fn exclusive_service(key: &ServiceKey, backend: &ClusterBackend) -> Option<ServiceKey> {
+    backend.probe.is_some().then(|| key.clone())
+}
+
+impl HealthMonitor {
+    pub fn new(config: &Config, health: &HealthConfig, replica: ReplicaIdentity) -> HealthMonitor {
+        let reporter = ReporterSettings::new(config, health).map(|settings| Reporter::new(settings, replica));
+        let mut actions = vec![Action::Probe(ProberCommand::Configure(health.clone()))];
+        actions.extend(reporter.as_ref().map(Reporter::start_action));
+        let (own_voter, vote_counter) = (reporter.as_ref().map(Reporter::own_voter), new_vote_counter(config, health));
+        let monitor = HealthMonitor {
+            config: health.clone(),
+            tracker: HealthTracker::new(config.cluster_names(), own_voter, vote_counter, isolation_hold(health)),
+            reporter,
+            endpoints_by_service: HashMap::new(),
+            services_by_endpoint: HashMap::new(),
+            refused_addresses: BTreeSet::new(),
+            rejected_objects: 0,
+            isolated: false,
+            frozen: false,
+            actions,
+        };
+        monitor.log_quorum(health);
+        monitor
+    }
+
+    /// Logs settings that keep the votes from having an effect.
+    fn log_quorum(&self, health: &HealthConfig) {
+        let Some(vote_counter) = self.tracker.vote_counter() else { return };
+        let (voters, needed) = (vote_counter.voters().count(), vote_counter.quorum().removal_threshold());
+        if needed > voters {
+            warn!(voters, needed, "too few voters to remove addresses, the votes have no effect");
+        }
+        if let QuorumConfig::Majority(MajorityConfig { own_cluster: None, .. }) = &health.quorum {
+            info!("this instance counts votes but does not vote: set health.cluster to its cluster to change that");
+        }
+    }
+
+    /// Applies a new configuration. Call [`update_service`](HealthMonitor::update_service) for all services
+    /// afterwards, and then [`remove_unused`](HealthMonitor::remove_unused).
+    pub fn reconfigured(
+        mut self,
+        config: &Config,
+        health: &HealthConfig,
+        replica: ReplicaIdentity,
+        now: Moment,
+    ) -> HealthMonitor {
+        if std::mem::replace(&mut self.config, health.clone()) != *health {
+            self.actions.push(Action::Probe(ProberCommand::Configure(health.clone())));
+        }
+        let old = self.tracker.take_vote_counter();
+        let new = new_vote_counter(config, health);
+        let is_same =
+            |old: &VoteCounter, new: &VoteCounter| (old.electorate(), old.quorum()) == (new.electorate(), new.quorum());
+        let new = match (old, new, &health.quorum) {
+            (Some(old), Some(new), _) if is_same(&old, &new) => Some(old),
+            (Some(old), Some(_), QuorumConfig::Majority(majority)) => {
+                Some(old.reconfigured(&config.voters(), majority.allow_single_voter, now))
+            }
+            (_, new, _) => new,
+        };
+        let settings = ReporterSettings::new(config, health);
+        let is_new_report = self.reporter.as_ref().is_none_or(|reporter| Some(&reporter.settings) != settings.as_ref());
+        if is_new_report {
+            self.reporter = settings.map(|settings| Reporter::new(settings, replica));
+            self.actions.push(self.reporter.as_ref().map_or(Action::StopReporter, Reporter::start_action));
+        }
+        let (names, own_voter) = (config.cluster_names(), self.reporter.as_ref().map(Reporter::own_voter));
+        let (tracker, effects) =
+            self.tracker.reconfigured(names, own_voter, new, isolation_hold(health), is_new_report);
+        self.services_by_endpoint = tracker.endpoints().map(|endpoint| (endpoint.clone(), BTreeSet::new())).collect();
+        self.tracker = tracker;
+        self.endpoints_by_service.clear();
+        self.refused_addresses.clear();
+        self.apply_effects(effects);
+        self
+    }
+
+    /// Removes the endpoints that no service uses after a change of the configuration. Returns the services
+    /// that need new answers.
+    pub fn remove_unused(&mut self, now: Moment) -> Vec<ServiceKey> {
+        let unused = self.services_by_endpoint.iter().filter(|(_, services)| services.is_empty());
+        for endpoint in unused.map(|(endpoint, _)| endpoint.clone()).collect::<Vec<_>>() {
+            self.services_by_endpoint.remove(&endpoint);
+            let effects = self.tracker.untrack(&endpoint);
+            self.apply_effects(effects);
+        }
+        // The voters may have changed, and this instance may have to publish its votes again.
+        let mut effects = Effects::default();
+        self.tracker.evaluate_all(now, &mut effects);
+        self.apply_effects(effects)
+    }
+
+    /// Updates the endpoints of a service. Backends that are not exported are not probed.
+    pub fn update_service(
+        &mut self,
+        key: &ServiceKey,
+        backends: &[ClusterBackend],
+        clusters: &[ClusterConfig],
+        hostname: &HostnameLookup<'_>,
+    ) {
+        let mut endpoints: BTreeMap<ProbedEndpoint, ProbeTargets> = BTreeMap::new();
+        let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
+        for backend in exported.filter(|backend| backend.exposure == Exposure::LoadBalancer) {
+            let Some(port) = probe_port(backend) else { continue };
+            let cluster = &clusters[backend.cluster.index()];
+            for address in IngressAddresses::new(backend, cluster).internal {
+                if !may_be_probed(address) || belongs_to_another_cluster(address, backend.cluster, clusters) {
+                    let refused = (cluster.name.clone(), address);
+                    if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES && self.refused_addresses.insert(refused) {
+                        let cluster = &cluster.name;
+                        warn!(%cluster, service = %key, %address, "address must not be probed, answers contain it without health checks");
+                    }
+                    continue;
+                }
+                let host = hostname(backend, address).map_or(EndpointHost::Address(address), EndpointHost::Name);
+                let service = exclusive_service(key, backend);
+                let endpoint = ProbedEndpoint { cluster: cluster.name.clone(), host, port, service };
+                let new = || ProbeTargets { probes: Vec::new(), is_proxied: backend.ip_mode_proxy };
+                endpoints.entry(endpoint).or_insert_with(new).probes.push(Probe {
+                    address,
+                    port,
+                    spec: backend.probe.clone(),
+                });
+            }
+        }
+        if endpoints.is_empty() && !self.endpoints_by_service.contains_key(key) {
+            return;
+        }
+        let before = match endpoints.is_empty() {
+            true => self.endpoints_by_service.remove(key),
+            false => self.endpoints_by_service.insert(key.clone(), endpoints.keys().cloned().collect()),
+        };
+        for endpoint in before.unwrap_or_default().iter().filter(|endpoint| !endpoints.contains_key(endpoint)) {
+            let Some(services) = self.services_by_endpoint.get_mut(endpoint) else { continue };
+            services.remove(key);
+            if services.is_empty() {
+                self.services_by_endpoint.remove(endpoint);
+                let effects = self.tracker.untrack(endpoint);
+                self.apply_effects(effects);
+            }
+        }
+        for (endpoint, targets) in endpoints {
+            let before = self.tracker.probes(&endpoint).to_vec();
+            let effects = self.tracker.track(&endpoint, targets);
+            self.apply_effects(effects);
+            for probe in self.tracker.probes(&endpoint).iter().filter(|probe| !before.contains(probe)) {
+                self.actions.push(Action::Probe(ProberCommand::AddCluster(probe.clone(), endpoint.cluster.clone())));
+            }
+            self.services_by_endpoint.entry(endpoint).or_default().insert(key.clone());
+        }
+    }
+
+    /// Performs the effects of a step. Returns the services that need new answers.
+    fn apply_effects(&mut self, effects: Effects) -> Vec<ServiceKey> {
+        let Effects { changed, votes, rewrite_report, requested_reports, started_probes, ended_probes } = effects;
+        let id =
+            |name| (0..).zip(self.tracker.clusters()).find(|(_, other)| **other == name).map(|(id, _)| ClusterId(id));
+        self.actions.extend(requested_reports.into_iter().filter_map(id).map(Action::RelistReports));
+        self.actions.extend(started_probes.into_iter().map(ProberCommand::Start).map(Action::Probe));
+        self.actions.extend(ended_probes.into_iter().map(ProberCommand::Stop).map(Action::Probe));
+        if let Some(reporter) = &self.reporter {
+            for (endpoint, vote) in votes {
+                let up = (vote != Vote::Abstain).then_some(vote == Vote::Up);
+                self.actions.push(Action::WriteReport(VoteUpdate::Vote(endpoint, up)));
+            }
+            if rewrite_report {
+                let cluster = &reporter.settings.cluster.name;
+                info!(%cluster, "the API server returned other votes than this instance wrote, writing them again");
+                self.actions.push(Action::WriteReport(VoteUpdate::Republish));
+            }
+        }
+        self.record_changes(&changed);
+        let (isolated, frozen) = (self.tracker.is_isolated(), self.tracker.is_frozen());
+        match (std::mem::replace(&mut self.isolated, isolated), isolated) {
+            (false, true) => {
+                self.record_problem("probes fail in too many clusters, abstaining because this instance may be cut off")
+            }
+            (true, false) => self.record_recovery("probes reach enough clusters, voting again"),
+            (false, false) | (true, true) => {}
+        }
+        match (std::mem::replace(&mut self.frozen, frozen), frozen) {
+            (false, true) => {
+                self.record_problem("too many addresses went down at once, removing no more for 10 minutes")
+            }
+            (true, false) => self.record_recovery("addresses that are down are removed again"),
+            (false, false) | (true, true) => {}
+        }
+        let services: BTreeSet<&ServiceKey> =
+            changed.iter().filter_map(|endpoint| self.services_by_endpoint.get(endpoint)).flatten().collect();
+        services.into_iter().cloned().collect()
+    }
+
+    fn record_problem(&mut self, text: &str) {
+        warn!("{text}");
+        self.notify(None, text.to_owned());
+    }
+
+    fn record_recovery(&mut self, text: &str) {
+        info!("{text}");
+        self.notify(None, text.to_owned());
+    }
+
+    /// Adds an event for each changed endpoint, up to [`MAX_NAMED_ENDPOINTS`], and one event with the number
+    /// of further changes.
+    fn record_changes(&mut self, changed: &BTreeSet<ProbedEndpoint>) {
+        for endpoint in changed.iter().take(MAX_NAMED_ENDPOINTS) {
+            // An endpoint without a status has been removed together with its service.
+            let Some(status) = self.tracker.status(endpoint) else { continue };
+            let text = format!("{} is {}", endpoint.host_port(), status.label());
+            self.notify(Some(endpoint.cluster.clone()), text);
+        }
+        if let Some(more) = changed.len().checked_sub(MAX_NAMED_ENDPOINTS).filter(|more| *more > 0) {
+            let text = format!("{more} more addresses changed at the same time");
+            self.notify(None, text);
+        }
+    }
+
+    fn notify(&mut self, cluster: Option<Label>, text: String) {
+        self.actions.push(Action::Notify(Change { kind: ChangeKind::Health, cluster, service: None, text }));
+    }
+
+    /// Returns the actions since the last call.
+    pub fn take_actions(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Sets whether a release directive is in effect, which allows the removal of any number of addresses
+    /// from answers. Returns the services that need new answers.
+    pub fn set_released(&mut self, released: bool, now: Moment) -> Vec<ServiceKey> {
+        let effects = self.tracker.set_released(released, now);
+        self.apply_effects(effects)
+    }
+
+    /// Returns how answers treat an address of a backend.
+    pub fn health_of(
+        &self,
+        key: &ServiceKey,
+        backend: &ClusterBackend,
+        address: IpAddr,
+        hostname: &HostnameLookup<'_>,
+    ) -> Health {
+        let Some(port) = probe_port(backend) else { return Health::Fine };
+        let host = hostname(backend, address).map_or(EndpointHost::Address(address), EndpointHost::Name);
+        let cluster = self.tracker.clusters()[backend.cluster.index()].clone();
+        self.tracker.health(&ProbedEndpoint { cluster, host, port, service: exclusive_service(key, backend) })
+    }
+
+    /// Applies a result of the prober. Returns the services that need new answers.
+    pub fn apply_probe_update(&mut self, update: ProbeUpdate, now: Moment) -> Vec<ServiceKey> {
+        let effects = self.tracker.apply_probe_update(&update.probe, update.vote, update.failing, now);
+        self.apply_effects(effects)
+    }
+
+    /// Applies heartbeats and vote reports that were read from the API server of `cluster`. They only affect
+    /// the vote of that cluster. Returns the services that need new answers.
+    pub fn apply_vote_objects(&mut self, cluster: ClusterId, update: Update, now: Moment) -> Vec<ServiceKey> {
+        let cluster = &self.tracker.clusters()[cluster.index()].clone();
+        let (reporter, rejected_objects) = (&mut self.reporter, &mut self.rejected_objects);
+        let effects = self.tracker.update_votes(now, |vote_counter| {
+            let mut all_changes = VoteChanges::default();
+            for change in report_changes(vote_counter, cluster, update) {
+                if let (ReportChange::Applied(Object::Heartbeat(heartbeat)), Some(reporter)) =
+                    (&change, reporter.as_mut())
+                {
+                    reporter.check_name_conflict(cluster, heartbeat);
+                }
+                let VoteChanges { endpoints, all, rejected } = apply_change(vote_counter, cluster, change, now);
+                *rejected_objects += u64::from(rejected);
+                all_changes.all |= all;
+                all_changes.endpoints.extend(endpoints);
+            }
+            all_changes
+        });
+        self.apply_effects(effects)
+    }
+
+    /// Returns the running replicas of a cluster, and the size of its stored votes in bytes.
+    pub fn reporting_replicas(&self, cluster: ClusterId, now: Moment) -> (BTreeSet<Arc<str>>, usize) {
+        let cluster = &self.tracker.clusters()[cluster.index()];
+        let vote_counter = self.tracker.vote_counter();
+        let replicas = vote_counter.map(|votes| (votes.running_replicas(cluster, now), votes.report_size(cluster)));
+        replicas.unwrap_or_default()
+    }
+
+    /// Applies the passing of time. Returns the services that need new answers.
+    pub fn tick(&mut self, now: Moment) -> Vec<ServiceKey> {
+        let effects = self.tracker.tick(now);
+        self.apply_effects(effects)
+    }
+
+    /// Returns the time of the next call to [`tick`](HealthMonitor::tick).
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.tracker.next_deadline()
+    }
+
+    /// Returns the number of a service's endpoints by status, for each cluster.
+    pub fn status_counts_of(&self, service: &ServiceKey) -> BTreeMap<Label, StatusCounts> {
+        let mut clusters = BTreeMap::<Label, StatusCounts>::new();
+        for endpoint in self.endpoints_of(service) {
+            let counts = clusters.entry(endpoint.cluster.clone()).or_default();
+            match self.tracker.status(endpoint) {
+                Some(EndpointStatus::Up) => counts.up += 1,
+                Some(EndpointStatus::Suspect) => counts.suspect += 1,
+                Some(EndpointStatus::Down) => counts.down += 1,
+                Some(EndpointStatus::Unknown) | None => counts.unknown += 1,
+            }
+        }
+        clusters
+    }
+
+    pub fn tracker(&self) -> &HealthTracker {
+        &self.tracker
+    }
+
+    /// Returns the probed endpoints of a service.
+    pub fn endpoints_of(&self, service: &ServiceKey) -> &[ProbedEndpoint] {
+        self.endpoints_by_service.get(service).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the voting clusters. There are none if this instance decides alone.
+    pub fn voters(&self) -> Vec<VoterStatus> {
+        self.tracker.vote_counter().into_iter().flat_map(VoteCounter::voters).collect()
+    }
+
+    /// Reports whether this instance has read its own report back and the report counts. Returns `None` if this instance
+    /// decides alone.
+    pub fn is_own_report_counted(&self) -> Option<bool> {
+        let vote_counter = self.tracker.vote_counter()?;
+        let own = self.reporter.as_ref().map(Reporter::own_voter);
+        Some(own.is_some_and(|own| vote_counter.check_replica(&own.cluster, &own.replica).is_ok()))
+    }
+
+    /// Returns the number of addresses that must not be probed, up to a limit.
+    pub fn refused_addresses(&self) -> usize {
+        self.refused_addresses.len()
+    }
+
+    /// Returns the number of vote objects from clusters that are not voters, or have too many replicas.
+    pub fn rejected_objects(&self) -> u64 {
+        self.rejected_objects
+    }
+}
+
+/// Reports whether an address is in the ingress ranges of another cluster, and not in those of its own. The ranges of
+/// registered clusters do not count: they are a common limit for all of them, and other clusters may have addresses in
+/// the same ranges.
+fn belongs_to_another_cluster(address: IpAddr, cluster: ClusterId, clusters: &[ClusterConfig]) -> bool {
+    let contains = |cluster: &ClusterConfig| cluster.ingress.contains(address);
+    !contains(&clusters[cluster.index()]) && clusters.iter().any(|other| !other.is_registered() && contains(other))
+}
+
+#[cfg(test)]
+mod tests;

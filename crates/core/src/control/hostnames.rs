@@ -1,0 +1,450 @@
+//! Hostnames of load balancers that have no addresses in their status: they are resolved in the background,
+//! and answers contain the resolved addresses.
+//!
+//! The last IPv4 and IPv6 addresses are kept separately, each until a lookup returns others. A resolver failure
+//! or a name that is missing for a moment removes nothing from answers.
+//!
+//! Clusters do not affect each other: each has its own limit of hostnames, and the cluster with the fewest running
+//! lookups starts the next one. A hostname of several clusters counts for each of them, but is resolved only once.
+
+mod cluster;
+mod lookup;
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{Added, ClusterHostnames, MAX_HOSTNAMES_PER_CLUSTER};
+use tracing::{info, warn};
+
+pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses};
+use crate::model::{ClusterBackend, Label, Moment, ServiceKey};
+use crate::names::Name;
+use crate::settings::Config;
+use crate::table::Random;
+
+/// Maximum number of simultaneous lookups. A cluster without a running lookup may always start one.
+const MAX_CONCURRENT_LOOKUPS: usize = 32;
+/// Maximum number of addresses of one hostname and family. Some resolvers refuse longer answers.
+pub const MAX_RESOLVED_ADDRESSES: usize = 100;
+/// Maximum number of unresolved hostnames of one cluster that are logged. The metrics count all of them.
+const MAX_LOGGED_HOSTNAMES: usize = 100;
+/// Names of the address families in the log, in the order of [`LookupResult`].
+const FAMILIES: [&str; 2] = ["ipv4", "ipv6"];
+/// Minimum and maximum time in seconds until a hostname is looked up again, whatever its TTL.
+pub const MIN_LOOKUP_TTL: u32 = 5;
+const MAX_LOOKUP_TTL: u32 = 3_600;
+/// Time until the next lookup after a failure. It doubles with each further failure, up to the maximum.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Hostnames that services need, with their addresses and the times of their next lookups.
+pub struct HostnameTracker {
+    /// Zones of this server. Names in them are not resolved, because the lookup would return to this server.
+    own_zones: Vec<Name>,
+    /// Names of the clusters in the order of the configuration.
+    cluster_names: Vec<Label>,
+    hostnames: HashMap<Arc<str>, HostnameState>,
+    /// Hostnames of each service that has any, with their clusters.
+    services: HashMap<ServiceKey, Vec<(Label, Arc<str>)>>,
+    /// Clusters that have hostnames.
+    clusters: HashMap<Label, ClusterHostnames>,
+    /// Number of running lookups.
+    running: usize,
+    /// Number of hostnames whose last lookup failed for at least one family.
+    unresolved: usize,
+    /// Number of failed lookups of each family since the start.
+    failed_lookups: [u64; 2],
+    /// Selects the addresses of hostnames that have more than [`MAX_RESOLVED_ADDRESSES`].
+    random: Random,
+}
+
+#[derive(Default)]
+struct HostnameState {
+    /// IPv4 and IPv6 addresses.
+    families: [FamilyState; 2],
+    /// Clusters that have this hostname.
+    clusters: BTreeSet<Label>,
+    /// Time of the next lookup. `None` while a lookup runs, and for names in own zones.
+    due: Option<Moment>,
+    /// True if some services need new answers even if the next lookup returns the same addresses, because the hostname
+    /// was omitted for them.
+    has_late_services: bool,
+    /// [`MAX_RESOLVED_ADDRESSES`] was exceeded and this was logged.
+    limit_logged: bool,
+}
+
+#[derive(Default)]
+struct FamilyState {
+    /// Last addresses that a lookup returned.
+    resolved: ResolvedAddresses,
+    /// Number of failed lookups since the last success.
+    failures: u32,
+}
+
+impl HostnameState {
+    fn is_unresolved(&self) -> bool {
+        self.families.iter().any(|family| family.failures > 0)
+    }
+
+    /// Returns the results of the families that have addresses.
+    fn resolved(&self) -> impl Iterator<Item = &ResolvedAddresses> {
+        self.families.iter().map(|family| &family.resolved).filter(|resolved| !resolved.addresses.is_empty())
+    }
+}
+
+impl HostnameTracker {
+    pub fn new(config: &Config, seed: u64) -> HostnameTracker {
+        HostnameTracker {
+            own_zones: config.zones.iter().map(|zone| zone.name.clone()).collect(),
+            cluster_names: config.cluster_names(),
+            hostnames: HashMap::new(),
+            services: HashMap::new(),
+            clusters: HashMap::new(),
+            running: 0,
+            unresolved: 0,
+            failed_lookups: [0; 2],
+            random: Random::new(seed),
+        }
+    }
+
+    /// Applies a new configuration and keeps all resolved addresses.
+    pub fn reconfigure(&mut self, config: &Config) {
+        self.own_zones = config.zones.iter().map(|zone| zone.name.clone()).collect();
+        self.cluster_names = config.cluster_names();
+    }
+
+    /// Looks up all hostnames again, because other resolvers or zones may lead to other results.
+    pub fn look_up_all(&mut self, now: Moment) {
+        for hostname in self.hostnames.keys().cloned().collect::<Vec<_>>() {
+            self.set_due(&hostname, (!self.is_in_own_zone(&hostname)).then_some(now));
+        }
+    }
+
+    fn is_in_own_zone(&self, hostname: &str) -> bool {
+        let is_in_zone = |zone: &Name| Name::parse(hostname).is_ok_and(|name| name.is_at_or_below(zone));
+        self.own_zones.iter().any(is_in_zone)
+    }
+
+    /// Sets the time of the next lookup in the queues of all clusters that have the hostname.
+    fn set_due(&mut self, hostname: &Arc<str>, due: Option<Moment>) {
+        let Some(state) = self.hostnames.get_mut(hostname) else { return };
+        let before = std::mem::replace(&mut state.due, due);
+        for cluster in &state.clusters {
+            let Some(cluster) = self.clusters.get_mut(cluster) else { continue };
+            if let Some(at) = before {
+                cluster.due.remove(&(at, hostname.clone()));
+            }
+            cluster.due.extend(due.map(|at| (at, hostname.clone())));
+        }
+    }
+
+    /// Adds the resolved addresses of their hostnames to the backends. The TTL of the lookup limits that of
+    /// the answers.
+    pub fn add_addresses(&self, backends: &mut [ClusterBackend]) {
+        for backend in backends {
+            for hostname in &backend.hostnames {
+                for resolved in self.resolved(&self.cluster_names[backend.cluster.index()], hostname) {
+                    backend.ingress.extend(&resolved.addresses);
+                    backend.max_ttl = Some(backend.max_ttl.map_or(resolved.ttl, |ttl| ttl.min(resolved.ttl)));
+                }
+            }
+        }
+    }
+
+    /// Returns the addresses of a cluster's hostname by family. There are none if the hostname is omitted for this
+    /// cluster.
+    fn resolved(&self, cluster: &Label, hostname: &str) -> impl Iterator<Item = &ResolvedAddresses> {
+        let state = self.hostnames.get(hostname).filter(|state| state.clusters.contains(cluster));
+        state.into_iter().flat_map(HostnameState::resolved)
+    }
+
+    /// Returns the hostname of the backend that resolves to `address`.
+    pub fn hostname_of(&self, backend: &ClusterBackend, address: IpAddr) -> Option<Arc<str>> {
+        let cluster = &self.cluster_names[backend.cluster.index()];
+        let resolves_to_address = |hostname: &&Arc<str>| {
+            self.resolved(cluster, hostname).any(|resolved| resolved.addresses.binary_search(&address).is_ok())
+        };
+        backend.hostnames.iter().find(resolves_to_address).cloned()
+    }
+
+    /// Returns the services that have hostnames.
+    pub fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.services.keys()
+    }
+
+    /// Replaces the hostnames of a service with those of `backends`.
+    pub fn set_hostnames(&mut self, key: &ServiceKey, backends: &[ClusterBackend], now: Moment) {
+        // Answers do not contain backends that are not exported.
+        let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
+        let with_cluster = |backend: &ClusterBackend| {
+            let cluster = self.cluster_names[backend.cluster.index()].clone();
+            backend.hostnames.iter().map(move |hostname| (cluster.clone(), hostname.clone())).collect::<Vec<_>>()
+        };
+        let mut needed: Vec<(Label, Arc<str>)> = exported.flat_map(with_cluster).collect();
+        if needed.is_empty() && !self.services.contains_key(key) {
+            return;
+        }
+        needed.sort();
+        needed.dedup();
+        let before = match needed.is_empty() {
+            true => self.services.remove(key),
+            false => self.services.insert(key.clone(), needed.clone()),
+        };
+        let before = before.unwrap_or_default();
+        let removed: Vec<_> = before.iter().filter(|old| needed.binary_search(old).is_err()).collect();
+        for (cluster, hostname) in &removed {
+            self.remove_service(cluster, hostname, key);
+        }
+        for (cluster, hostname) in needed.iter().filter(|new| before.binary_search(new).is_err()) {
+            self.add_service(cluster, hostname, key, now);
+        }
+        // The service's own new hostnames come first, because clients use them already.
+        for (cluster, _) in &removed {
+            self.include_omitted(cluster, now);
+        }
+    }
+
+    fn add_service(&mut self, name: &Label, hostname: &Arc<str>, key: &ServiceKey, now: Moment) {
+        let cluster = self.clusters.entry(name.clone()).or_default();
+        match cluster.add(hostname, key) {
+            Added::Known => {}
+            Added::Omitted => {
+                if !std::mem::replace(&mut cluster.limit_logged, true) {
+                    let limit = MAX_HOSTNAMES_PER_CLUSTER;
+                    warn!(
+                        cluster = %name, service = %key, %hostname, limit,
+                        "too many load balancer hostnames in this cluster, not resolving further ones"
+                    );
+                }
+            }
+            Added::New => {
+                if !self.hostnames.contains_key(hostname) && self.is_in_own_zone(hostname) {
+                    warn!(
+                        service = %key, %hostname,
+                        "load balancer hostname is in a zone of this server, not resolving it"
+                    );
+                }
+                self.add_cluster(name, hostname, now);
+            }
+        }
+    }
+
+    /// Adds a cluster to the users of a hostname. A new hostname is looked up at once.
+    fn add_cluster(&mut self, name: &Label, hostname: &Arc<str>, now: Moment) {
+        let Some(cluster) = self.clusters.get_mut(name) else { return };
+        if let Some(state) = self.hostnames.get_mut(hostname) {
+            state.clusters.insert(name.clone());
+            cluster.unresolved += usize::from(state.is_unresolved());
+            cluster.due.extend(state.due.map(|at| (at, hostname.clone())));
+            return;
+        }
+        let state = HostnameState { clusters: BTreeSet::from([name.clone()]), ..HostnameState::default() };
+        self.hostnames.insert(hostname.clone(), state);
+        if !self.is_in_own_zone(hostname) {
+            self.set_due(hostname, Some(now));
+        }
+    }
+
+    fn remove_service(&mut self, name: &Label, hostname: &Arc<str>, key: &ServiceKey) {
+        let Some(cluster) = self.clusters.get_mut(name) else { return };
+        if cluster.remove(hostname, key)
+            && let Some(state) = self.hostnames.get_mut(hostname)
+        {
+            state.clusters.remove(name);
+            cluster.unresolved -= usize::from(state.is_unresolved());
+            if let Some(at) = state.due {
+                cluster.due.remove(&(at, hostname.clone()));
+            }
+            if state.clusters.is_empty() {
+                self.unresolved -= usize::from(state.is_unresolved());
+                self.hostnames.remove(hostname);
+            }
+        }
+        self.forget_if_unused(name);
+    }
+
+    fn forget_if_unused(&mut self, name: &Label) {
+        if self.clusters.get(name).is_some_and(ClusterHostnames::is_unused) {
+            self.clusters.remove(name);
+        }
+    }
+
+    /// Resolves hostnames of the cluster that were omitted, as far as there is room again.
+    fn include_omitted(&mut self, name: &Label, now: Moment) {
+        while let Some(hostname) = self.clusters.get_mut(name).and_then(ClusterHostnames::include_omitted) {
+            self.add_cluster(name, &hostname, now);
+            // If another cluster has the hostname too, the next lookup may find the addresses unchanged.
+            let Some(state) = self.hostnames.get_mut(&hostname) else { continue };
+            let has_addresses = state.resolved().next().is_some();
+            state.has_late_services = has_addresses;
+            if has_addresses && state.due.is_some() {
+                self.set_due(&hostname, Some(now));
+            }
+        }
+    }
+
+    /// Returns the number of a cluster's hostnames that are not resolved because it has too many.
+    pub fn omitted_count(&self, cluster: &Label) -> usize {
+        self.clusters.get(cluster).map_or(0, ClusterHostnames::omitted_count)
+    }
+
+    /// Returns the number of hostnames whose last lookup failed for at least one family.
+    pub fn unresolved_count(&self) -> usize {
+        self.unresolved
+    }
+
+    /// Returns the number of failed lookups of IPv4 and IPv6 addresses since the start.
+    pub fn failed_lookups(&self) -> [u64; 2] {
+        self.failed_lookups
+    }
+
+    /// Returns the lookups that have to start now.
+    pub fn tick(&mut self, now: Moment) -> Vec<Lookup> {
+        let mut started = Vec::new();
+        while let Some((name, hostname)) = self.next_lookup(now) {
+            self.set_due(&hostname, None);
+            if let Some(cluster) = self.clusters.get_mut(&name) {
+                cluster.running += 1;
+            }
+            self.running += 1;
+            started.push(Lookup { hostname, cluster: name });
+        }
+        started
+    }
+
+    /// Returns the next lookup that is due, of the cluster with the fewest running lookups.
+    fn next_lookup(&self, now: Moment) -> Option<(Label, Arc<str>)> {
+        let next = self.startable_clusters().filter_map(|(name, cluster)| {
+            let (at, hostname) = cluster.due.first().filter(|(at, _)| *at <= now)?;
+            Some((cluster.running, *at, name, hostname))
+        });
+        next.min().map(|(_, _, name, hostname)| (name.clone(), hostname.clone()))
+    }
+
+    /// Returns the clusters that may start a lookup.
+    fn startable_clusters(&self) -> impl Iterator<Item = (&Label, &ClusterHostnames)> {
+        let is_full = self.running >= MAX_CONCURRENT_LOOKUPS;
+        self.clusters.iter().filter(move |(_, cluster)| !is_full || cluster.running == 0)
+    }
+
+    /// Returns the time at which [`tick`](HostnameTracker::tick) has to be called next.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        // The other clusters wait for an answer.
+        self.startable_clusters().filter_map(|(_, cluster)| cluster.due.first()).map(|(at, _)| *at).min()
+    }
+
+    /// Ends a lookup. Returns the services whose addresses change.
+    pub fn finish_lookup(&mut self, lookup: &Lookup, answer: LookupResult, now: Moment) -> Vec<ServiceKey> {
+        self.running -= 1;
+        if let Some(cluster) = self.clusters.get_mut(&lookup.cluster) {
+            cluster.running -= 1;
+        }
+        self.forget_if_unused(&lookup.cluster);
+        self.apply_answer(&lookup.hostname, answer, now)
+    }
+
+    /// Applies the answer of a lookup. Returns the services whose addresses change.
+    fn apply_answer(&mut self, hostname: &Arc<str>, answer: LookupResult, now: Moment) -> Vec<ServiceKey> {
+        // The last service with this hostname may have been removed during the lookup.
+        let Some(state) = self.hostnames.get_mut(hostname) else { return Vec::new() };
+        self.unresolved -= usize::from(state.is_unresolved());
+        let mut is_logged = false;
+        for cluster in &state.clusters {
+            let Some(cluster) = self.clusters.get_mut(cluster) else { continue };
+            cluster.unresolved -= usize::from(state.is_unresolved());
+            is_logged |= cluster.unresolved < MAX_LOGGED_HOSTNAMES;
+        }
+        let accepted = accept_missing_families(state, answer);
+        let (mut wait, mut changed) =
+            (Duration::from_secs(MAX_LOOKUP_TTL.into()), std::mem::take(&mut state.has_late_services));
+        for (n, result) in accepted.into_iter().enumerate() {
+            let (family, name) = (&mut state.families[n], FAMILIES[n]);
+            match result {
+                Ok(mut resolved) => {
+                    let count = resolved.addresses.len();
+                    if count > MAX_RESOLVED_ADDRESSES {
+                        select_addresses(&mut resolved.addresses, &mut self.random);
+                        if !std::mem::replace(&mut state.limit_logged, true) {
+                            let limit = MAX_RESOLVED_ADDRESSES;
+                            warn!(
+                                %hostname, family = name, addresses = count, limit,
+                                "load balancer hostname has too many addresses, using a random selection"
+                            );
+                        }
+                    }
+                    if std::mem::take(&mut family.failures) > 0 && is_logged {
+                        info!(%hostname, family = name, "load balancer hostname resolved again");
+                    }
+                    if count > 0 {
+                        wait = wait.min(Duration::from_secs(resolved.ttl.max(MIN_LOOKUP_TTL).into()));
+                    }
+                    changed |= family.resolved != resolved;
+                    family.resolved = resolved;
+                }
+                Err(error) => {
+                    self.failed_lookups[n] += 1;
+                    family.failures += 1;
+                    if family.failures == 1 && is_logged {
+                        let previous_addresses = family.resolved.addresses.len();
+                        warn!(
+                            %hostname, family = name, previous_addresses, %error,
+                            "load balancer hostname cannot be resolved"
+                        );
+                    }
+                    let retry = MIN_RETRY_INTERVAL * 2u32.saturating_pow(family.failures - 1);
+                    wait = wait.min(retry.min(MAX_RETRY_INTERVAL));
+                }
+            }
+        }
+        self.unresolved += usize::from(state.is_unresolved());
+        let mut services = BTreeSet::new();
+        for cluster in &state.clusters {
+            let Some(cluster) = self.clusters.get_mut(cluster) else { continue };
+            cluster.unresolved += usize::from(state.is_unresolved());
+            if changed {
+                services.extend(cluster.services(hostname).cloned());
+            }
+        }
+        self.set_due(hostname, Some(now + wait));
+        services.into_iter().collect()
+    }
+}
+
+/// Replaces the errors of families that the hostname does not have with an empty list of addresses. All other
+/// errors remain, and with them the last addresses.
+fn accept_missing_families(state: &HostnameState, mut answer: LookupResult) -> LookupResult {
+    let is_negative = |error: &LookupError| matches!(error, LookupError::NoData | LookupError::NxDomain);
+    let has_addresses = |n: usize| !state.families[n].resolved.addresses.is_empty();
+    let is_missing = |n: usize| match (&answer[n], &answer[1 - n]) {
+        // Only addresses of the other family show that the resolver still answers for this name. Resolvers that
+        // block a name return NODATA for both families.
+        (Err(LookupError::NoData), Ok(_)) => true,
+        // Without previous addresses, nothing can be lost. Some servers return NXDOMAIN for AAAA although the name
+        // exists (RFC 4074 section 4.2). A name without any address is an error.
+        (Err(error), other) if is_negative(error) && !has_addresses(n) => {
+            has_addresses(1 - n) || !other.as_ref().is_err_and(is_negative)
+        }
+        (Ok(_) | Err(_), _) => false,
+    };
+    for (n, is_missing) in [is_missing(0), is_missing(1)].into_iter().enumerate() {
+        if is_missing {
+            answer[n] = Ok(ResolvedAddresses::default());
+        }
+    }
+    answer
+}
+
+/// Reduces the list to [`MAX_RESOLVED_ADDRESSES`] random addresses.
+fn select_addresses(addresses: &mut Vec<IpAddr>, random: &mut Random) {
+    for n in 0..MAX_RESOLVED_ADDRESSES {
+        let rest = addresses.len() - n;
+        addresses.swap(n, n + random.below(rest as u32) as usize);
+    }
+    addresses.truncate(MAX_RESOLVED_ADDRESSES);
+    addresses.sort_unstable();
+}
+
+#[cfg(test)]
+mod tests;

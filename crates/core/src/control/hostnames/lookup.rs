@@ -1,0 +1,39 @@
+//! Lookup of a load balancer's hostname, and its result.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::model::Label;
+
+/// Running lookup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lookup {
+    pub hostname: Arc<str>,
+    /// Cluster for whose share of the lookups this one counts.
+    pub(super) cluster: Label,
+}
+
+/// Addresses of one family.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ResolvedAddresses {
+    /// Sorted and without duplicates.
+    pub addresses: Vec<IpAddr>,
+    /// Lowest TTL of the answer in seconds.
+    pub ttl: u32,
+}
+
+/// Reason why a lookup found no address of a family.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LookupError {
+    #[error("the name has no records of this type (NODATA)")]
+    NoData,
+    #[error("the name does not exist (NXDOMAIN)")]
+    NxDomain,
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub type FamilyResult = Result<ResolvedAddresses, LookupError>;
+
+/// Results for IPv4 and IPv6.
+pub type LookupResult = [FamilyResult; 2];

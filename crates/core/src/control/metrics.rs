@@ -1,0 +1,123 @@
+//! Metrics of clusters, loads, hostnames, directives and health.
+
+use super::{Control, HealthMonitor, TrackedDirective};
+use crate::health::{IgnoreReason, StatusCounts};
+use crate::load::SheddingCounts;
+use crate::metrics::Scrape;
+use crate::model::Moment;
+
+impl Control {
+    /// Adds the current values of all metrics of the state machine.
+    pub fn write_metrics(&self, now: Moment, scrape: &mut Scrape) {
+        let help = "Names of services and namespaces in the answer table.";
+        scrape.gauge("signpost_table_names", help, &[], self.publisher.name_count());
+        for (reason, count) in self.omissions().counts() {
+            let help = "Names and addresses of services omitted from answers, by reason.";
+            scrape.gauge("signpost_names_omitted", help, &[("reason", reason)], count);
+        }
+        let SheddingCounts { shedding, overloaded } = self.loads().counts();
+        let help = "Cluster backends that shed clients to other clusters because of load.";
+        scrape.gauge("signpost_backends_shedding", help, &[], shedding);
+        let help = "Overloaded cluster backends, which answers list last.";
+        scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
+        let help = "Load balancer hostnames whose last lookup failed for IPv4, IPv6 or both.";
+        scrape.gauge("signpost_hostnames_unresolved", help, &[], self.hostnames().unresolved_count());
+        for (family, count) in ["ipv4", "ipv6"].into_iter().zip(self.hostnames().failed_lookups()) {
+            let help = "Failed lookups of load balancer hostnames, by address family.";
+            scrape.counter("signpost_hostname_lookup_failures_total", help, &[("family", family)], count);
+        }
+        for TrackedDirective { cluster, directive, phase, is_lost, .. } in self.directives().tracked(now) {
+            let (cluster, action, phase) =
+                (self.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
+            let help = "Operators' directives by cluster, action and phase.";
+            scrape.gauge(
+                "signpost_directives",
+                help,
+                &[("cluster", cluster), ("action", action), ("phase", phase)],
+                1_u64,
+            );
+            let help = "Directives that stay in force although their namespace was deleted.";
+            scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
+        }
+        self.write_cluster_metrics(scrape);
+        if let Some(health) = self.health() {
+            health.write_metrics(now, scrape);
+        }
+    }
+
+    fn write_cluster_metrics(&self, scrape: &mut Scrape) {
+        for (id, cluster) in self.config().clusters_with_ids() {
+            let (state, labels) = (self.cluster(id), &[("cluster", cluster.name.as_str())]);
+            let help = "1 once all kinds of a cluster's objects were listed.";
+            scrape.gauge("signpost_cluster_synced", help, labels, state.is_synced);
+            let help = "1 while a cluster's data comes from its snapshot and its API server has not confirmed it.";
+            scrape.gauge("signpost_cluster_from_snapshot", help, labels, state.snapshot_time().is_some());
+            let help =
+                "1 if a cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.";
+            scrape.gauge("signpost_cluster_absent", help, labels, self.is_absent(id));
+            let help = "1 while a cluster's API server has sent no event or bookmark for 60 s; equally near \
+                clusters are preferred.";
+            scrape.gauge("signpost_cluster_unresponsive", help, labels, state.is_unresponsive);
+            let help =
+                "Unready services that count as ready, because most services of the cluster became unready at once.";
+            scrape.gauge("signpost_cluster_held_readiness", help, labels, self.index.held_readiness(id));
+            let help = "Load balancer hostnames that are not resolved, because the cluster has too many.";
+            scrape.gauge(
+                "signpost_cluster_hostnames_omitted",
+                help,
+                labels,
+                self.hostnames().omitted_count(&cluster.name),
+            );
+        }
+        for held in self.index.held_deletions() {
+            let labels = &[("cluster", self.cluster_name(held.cluster).as_str()), ("kind", held.kind.label())];
+            let help = "Deletions held until a list confirms them.";
+            scrape.gauge("signpost_cluster_held_deletions", help, labels, held.count);
+        }
+    }
+}
+
+impl HealthMonitor {
+    pub(super) fn write_metrics(&self, now: Moment, scrape: &mut Scrape) {
+        let tracker = self.tracker();
+        let StatusCounts { up, unknown, suspect, down } = tracker.status_counts();
+        for (health, count) in [("up", up), ("unknown", unknown), ("suspect", suspect), ("down", down)] {
+            let help = "Probed external endpoints by health.";
+            scrape.gauge("signpost_health_endpoints", help, &[("health", health)], count);
+        }
+        for (to, count) in ["fine", "suspect", "down"].into_iter().zip(tracker.transitions()) {
+            let help = "Health changes of external endpoints, by new health.";
+            scrape.counter("signpost_health_transitions_total", help, &[("to", to)], count);
+        }
+        for (vote, count) in ["up", "down", "abstain"].into_iter().zip(tracker.own_vote_counts()) {
+            let help = "Probed external endpoints by this instance's own vote.";
+            scrape.gauge("signpost_health_own_votes", help, &[("vote", vote)], count);
+        }
+        let help = "1 while this instance abstains from voting, because too many of its probes fail at the same time.";
+        scrape.gauge("signpost_health_isolated", help, &[], tracker.is_isolated());
+        let help = "1 while no endpoint is removed from answers, because too many went down at the same time.";
+        scrape.gauge("signpost_health_frozen", help, &[], tracker.is_frozen());
+        let help = "Addresses excluded from probing; they are served as if they were up.";
+        scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses());
+        let help = "Changed votes on endpoints that this instance does not know.";
+        scrape.counter("signpost_health_unknown_endpoint_votes_total", help, &[], tracker.unknown_endpoint_votes());
+        if let Some(is_counted) = self.is_own_report_counted() {
+            let help = "1 while this instance can read its own health report back and the report counts.";
+            scrape.gauge("signpost_health_own_report_counted", help, &[], is_counted);
+        }
+        for voter in self.voters() {
+            let cluster = voter.cluster.as_str();
+            let help = "Instances in a voting cluster whose health reports count.";
+            scrape.gauge("signpost_health_voter_replicas", help, &[("cluster", cluster)], voter.counted);
+            if let Some(at) = voter.last_heartbeat {
+                let help = "Seconds since the last new heartbeat of a voting cluster.";
+                scrape.gauge("signpost_health_voter_heartbeat_age_seconds", help, &[("cluster", cluster)], now - at);
+            }
+            for (reason, count) in IgnoreReason::ALL.into_iter().zip(voter.ignored) {
+                let labels = &[("cluster", cluster), ("reason", reason.label())];
+                let help = "Instances in a voting cluster whose health reports are ignored, by reason.";
+                scrape.gauge("signpost_health_voter_replicas_ignored", help, labels, count);
+            }
+        }
+    }
+}

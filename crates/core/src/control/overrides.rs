@@ -1,0 +1,149 @@
+//! Runtime state that modifies services on their way from the index to the table.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::load_reports::LoadReports;
+use super::{DirectiveTracker, HealthMonitor, HostnameTracker, ReplicaIdentity};
+use crate::health::Health;
+use crate::index::ObjectKind;
+use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
+use crate::model::{ClusterBackend, ClusterId, FederatedService, Moment, ServiceKey};
+use crate::settings::Config;
+use crate::table::{Omission, Publisher, RuntimeOverrides};
+
+/// Resolved hostnames, directives, health and loads.
+pub(super) struct Overrides {
+    pub hostnames: HostnameTracker,
+    pub directives: DirectiveTracker,
+    /// `None` if nothing is probed.
+    pub health: Option<HealthMonitor>,
+    /// Verdicts that a test has set.
+    #[cfg(any(test, feature = "test-support"))]
+    pub assumed_health: BTreeMap<std::net::IpAddr, Health>,
+    pub loads: LoadTracker,
+    pub load_reports: LoadReports,
+}
+
+impl Overrides {
+    pub fn new(config: &Config, replica: ReplicaIdentity) -> Overrides {
+        let rules = shedding_rules(config);
+        Overrides {
+            hostnames: HostnameTracker::new(config, replica.incarnation),
+            directives: DirectiveTracker::new(rules.ttl),
+            health: config.health.as_ref().map(|health| HealthMonitor::new(config, health, replica)),
+            #[cfg(any(test, feature = "test-support"))]
+            assumed_health: BTreeMap::new(),
+            loads: LoadTracker::new(rules),
+            load_reports: LoadReports::default(),
+        }
+    }
+
+    /// Changes from the configuration `old` to `config`. All services have to be published again afterwards.
+    pub fn reconfigure(&mut self, old: &Config, config: &Config, replica: ReplicaIdentity, now: Moment) {
+        let rules = shedding_rules(config);
+        let new_id = |old_id: ClusterId| config.find_cluster(&old.cluster(old_id).name).map(|(id, _)| id);
+        self.loads = std::mem::replace(&mut self.loads, LoadTracker::new(rules)).renumbered(rules, new_id);
+        self.load_reports = std::mem::take(&mut self.load_reports).renumbered(new_id);
+        // No later list would remove the directives of a cluster whose source reads none any more.
+        let reader = |old_id| new_id(old_id).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive));
+        self.directives = std::mem::take(&mut self.directives).renumbered(rules.ttl, reader, now);
+        self.hostnames.reconfigure(config);
+        let zones_changed = !old.zones.iter().map(|zone| &zone.name).eq(config.zones.iter().map(|zone| &zone.name));
+        if zones_changed || old.resolvers != config.resolvers {
+            self.hostnames.look_up_all(now);
+        }
+        self.health = config.health.as_ref().map(|health| match self.health.take() {
+            Some(monitor) => monitor.reconfigured(config, health, replica, now),
+            None => HealthMonitor::new(config, health, replica),
+        });
+    }
+
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let health = self.health.as_ref().and_then(HealthMonitor::next_deadline);
+        let deadlines =
+            [self.hostnames.next_deadline(), self.directives.next_deadline(), health, self.loads.next_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Writes a service to the table. Resolved hostnames, directives, health and published loads modify it
+    /// first. Returns the names and addresses that its answers omit.
+    pub fn publish(
+        &mut self,
+        publisher: &mut Publisher,
+        key: &ServiceKey,
+        service: Option<&FederatedService>,
+        now: Moment,
+    ) -> Vec<Omission> {
+        let Overrides { loads, directives, hostnames, health: health_monitor, .. } = self;
+        hostnames.set_hostnames(key, service.map_or(&[], |service| &service.backends), now);
+        let has_hostnames =
+            |service: &&FederatedService| service.backends.iter().any(|backend| !backend.hostnames.is_empty());
+        let resolved = service.filter(has_hostnames).map(|service| {
+            let mut service = service.clone();
+            hostnames.add_addresses(&mut service.backends);
+            service
+        });
+        let service = resolved.as_ref().or(service);
+        let overridden = service.and_then(|service| directives.overridden(service));
+        let service = overridden.as_ref().or(service);
+        let backends = service.map_or(&[][..], |service| &service.backends);
+        let hostname_of = |backend: &ClusterBackend, address| hostnames.hostname_of(backend, address);
+        if let Some(health_monitor) = health_monitor {
+            health_monitor.update_service(key, backends, &publisher.config().clusters, &hostname_of);
+        }
+        let health_monitor = health_monitor.as_ref();
+        let monitored_health = |backend: &ClusterBackend, address| {
+            #[cfg(any(test, feature = "test-support"))]
+            if let Some(health) = self.assumed_health.get(&address) {
+                return *health;
+            }
+            health_monitor.map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
+        };
+        let health = |backend: &ClusterBackend, address| {
+            let forced_health = directives.service_effect(backend.cluster, key).forced_health;
+            forced_health.unwrap_or_else(|| monitored_health(backend, address))
+        };
+        let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
+        if overridden.is_none() && !is_loaded {
+            return publisher.publish_with(
+                key,
+                service,
+                &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+            );
+        }
+        if is_loaded {
+            for (cluster, _) in publisher.config().clusters_with_ids() {
+                let backend = backends.iter().find(|backend| backend.cluster == cluster);
+                let load = backend.and_then(|backend| backend.overrides.load);
+                loads.record(&LoadSubject::Service(cluster, key.clone()), load, LoadSource::Annotation, now);
+            }
+        }
+        let shedding = |cluster| service_shedding(loads, directives, cluster, key);
+        publisher.publish_with(key, service, &RuntimeOverrides { shedding: &shedding, health: &health })
+    }
+
+    /// Returns the share of answers that a whole cluster sheds because of load or a gradual drain.
+    pub fn cluster_shedding(&self, cluster: ClusterId) -> Shedding {
+        let subject = LoadSubject::Cluster(cluster);
+        self.loads.shedding(&subject).combine(self.directives.effect(&subject).shedding())
+    }
+}
+
+/// Returns the share of answers that a cluster's backend of one service sheds because of load or a gradual
+/// drain.
+pub(super) fn service_shedding(
+    loads: &LoadTracker,
+    directives: &DirectiveTracker,
+    cluster: ClusterId,
+    service: &ServiceKey,
+) -> Shedding {
+    loads.service_shedding(cluster, service).combine(directives.service_effect(cluster, service).shedding())
+}
+
+/// Returns the rules of load shedding. Clients cache answers for the longest TTL of all zones, so a change of
+/// load takes at least this long.
+fn shedding_rules(config: &Config) -> SheddingRules {
+    let ttl = config.zones.iter().filter(|zone| zone.schema.has_services()).map(|zone| zone.ttl).max();
+    SheddingRules::new(Duration::from_secs(ttl.unwrap_or(1).into()))
+}

@@ -1,0 +1,42 @@
+//! Shortcuts for drivers whose input does not change: commands without a server, and test cases. They perform no actions.
+
+use super::{Control, Event};
+use crate::health::Health;
+use crate::index::{Object, ObjectKind, Update};
+use crate::model::ClusterId;
+
+impl Control {
+    /// Replaces all objects of a cluster with the first lists of its source.
+    pub fn set_objects(&mut self, cluster: ClusterId, mut objects: Vec<Object>) {
+        let mut kinds = self.config().cluster(cluster).kinds();
+        // EndpointSlices come first, because Services without them are held back.
+        kinds.sort_by_key(|kind| *kind != ObjectKind::EndpointSlice);
+        for kind in kinds {
+            let objects = objects.extract_if(.., |object| object.kind() == kind).collect();
+            self.handle(self.now, Event::ClusterUpdate(cluster, Update::Reset { kind, objects, keep: Vec::new() }));
+        }
+    }
+
+    /// Compiles all changes. Loads get their final effect at once, as if they had been constant for a long time.
+    pub fn settle(&mut self) {
+        // Compilation finds the loads in annotations.
+        self.compile_all();
+        let changed = self.overrides.loads.converge(self.now);
+        self.apply_shedding_changes(changed);
+        self.compile_all();
+    }
+}
+
+/// Conclusions that a test case can state without the long series of events that leads to them.
+#[cfg(any(test, feature = "test-support"))]
+impl Control {
+    /// Sets the verdict on an address for all services that are compiled from now on.
+    pub fn assume_health(&mut self, address: std::net::IpAddr, health: Health) {
+        self.overrides.assumed_health.insert(address, health);
+    }
+
+    /// Ranks a cluster as after a mass loss of readiness.
+    pub fn assume_mass_unready(&mut self, cluster: ClusterId) {
+        self.publisher.set_mass_unready(cluster, true);
+    }
+}

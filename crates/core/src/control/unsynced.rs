@@ -1,0 +1,132 @@
+//! Time limit for clusters that have never synced. Unknown names are SERVFAIL while such a cluster may have
+//! them. After the limit, the cluster counts as absent, and these names are NXDOMAIN until it syncs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::{Action, Change, ChangeKind, Control};
+use crate::model::{ClusterId, Label, Moment};
+use crate::settings::Config;
+use crate::table::Publisher;
+
+/// Time limit of clusters that have not synced since the start. It begins after `limits.syncWait`, when queries are
+/// answered. Until its end, SERVFAIL makes resolvers ask another instance.
+const LIMIT_AFTER_START: Duration = Duration::from_secs(60);
+/// Time limit of clusters that a reload adds, or whose objects it discards. Reachable clusters sync within a few
+/// seconds, and few clients know names that only these clusters have.
+const LIMIT_AFTER_RELOAD: Duration = Duration::from_secs(10);
+
+/// Source of services that was not read yet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum UnsyncedSource {
+    Cluster(Label),
+    /// All clusters that Secrets may register.
+    ClusterSecrets,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct TimeLimit {
+    ends: Moment,
+    /// True after the end, if the source has not synced until then.
+    is_absent: bool,
+}
+
+/// Sources that were not read yet, with their time limits. Reloads keep the time limits.
+#[derive(Debug, Default)]
+pub struct UnsyncedSources(BTreeMap<UnsyncedSource, TimeLimit>);
+
+impl UnsyncedSources {
+    /// Returns the sources of a configuration at the start.
+    pub fn at_start(config: &Config) -> UnsyncedSources {
+        let mut sources = UnsyncedSources::default();
+        sources.replace(config, |_| false, Moment(config.limits.sync_wait + LIMIT_AFTER_START));
+        sources
+    }
+
+    /// Replaces the sources after a reload. `was_synced` returns the states of the clusters before it.
+    pub fn reconfigure(&mut self, config: &Config, was_synced: impl Fn(&Label) -> bool, now: Moment) {
+        // The clusters of the first list of Secrets take over the time limit of the wait for this list.
+        let first_list = self.0.get(&UnsyncedSource::ClusterSecrets).map(|limit| limit.ends);
+        let ends = now + LIMIT_AFTER_RELOAD;
+        self.replace(config, was_synced, first_list.map_or(ends, |first_list| ends.max(first_list)));
+    }
+
+    /// Takes the sources from `config`. Sources that are still unsynced keep their time limits, and all others
+    /// get the time limit `ends`.
+    fn replace(&mut self, config: &Config, was_synced: impl Fn(&Label) -> bool, ends: Moment) {
+        let before = std::mem::take(&mut self.0);
+        let clusters = config.clusters.iter().map(|cluster| UnsyncedSource::Cluster(cluster.name.clone()));
+        let secrets = config.cluster_secrets.iter().filter(|secrets| !secrets.listed);
+        let with_limit = |source: UnsyncedSource| {
+            let has_ended = matches!(&source, UnsyncedSource::Cluster(name) if was_synced(name));
+            let limit = before.get(&source).filter(|_| !has_ended).copied();
+            (source, limit.unwrap_or(TimeLimit { ends, is_absent: false }))
+        };
+        let sources = clusters.chain(secrets.map(|_| UnsyncedSource::ClusterSecrets));
+        self.0 = sources.map(with_limit).collect();
+    }
+
+    /// Marks the absent sources in a new table.
+    pub fn apply_to(&self, table: &mut Publisher) {
+        for (source, _) in self.0.iter().filter(|(_, limit)| limit.is_absent) {
+            ignore(source, table);
+        }
+    }
+
+    /// Returns the end of the next time limit.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()
+    }
+}
+
+/// Makes names nonexistent that only this source may have.
+fn ignore(source: &UnsyncedSource, table: &mut Publisher) {
+    match source {
+        UnsyncedSource::Cluster(name) => {
+            let cluster = table.config().find_cluster(name).map(|(id, _)| id);
+            table.set_synced(cluster.expect("the sources are those of the table's configuration"));
+        }
+        UnsyncedSource::ClusterSecrets => table.ignore_pending_registrations(),
+    }
+}
+
+impl Control {
+    /// Ignores the sources whose time limits have ended.
+    pub(super) fn check_unsynced_sources(&mut self) {
+        let now = self.now;
+        if self.unsynced.next_deadline().is_none_or(|deadline| now < deadline) {
+            return;
+        }
+        let Control { unsynced, index, publisher, actions, .. } = self;
+        let config = publisher.config().clone();
+        let is_synced = |name: &Label| config.find_cluster(name).is_some_and(|(id, _)| index.is_synced(id));
+        unsynced.0.retain(|source, _| !matches!(source, UnsyncedSource::Cluster(name) if is_synced(name)));
+        for (source, limit) in unsynced.0.iter_mut().filter(|(_, limit)| !limit.is_absent && limit.ends <= now) {
+            limit.is_absent = true;
+            ignore(source, publisher);
+            let name = match source {
+                UnsyncedSource::Cluster(name) => Some(name),
+                UnsyncedSource::ClusterSecrets => None,
+            };
+            warn!(
+                cluster = name.map_or("clusterSecrets", Label::as_str),
+                "still not synced, answering NXDOMAIN instead of SERVFAIL for names that only it may have"
+            );
+            let text = match name {
+                Some(_) => "has not synced: names that only it may have are NXDOMAIN",
+                None => "the Secrets of clusters were not read: names that only these clusters may have are NXDOMAIN",
+            };
+            let change =
+                Change { kind: ChangeKind::Cluster, cluster: name.cloned(), service: None, text: text.to_owned() };
+            actions.push(Action::Notify(change));
+        }
+    }
+
+    /// Reports whether the cluster is not synced and its time limit has ended.
+    pub fn is_absent(&self, cluster: ClusterId) -> bool {
+        let source = UnsyncedSource::Cluster(self.publisher.config().cluster(cluster).name.clone());
+        !self.index.is_synced(cluster) && self.unsynced.0.get(&source).is_some_and(|limit| limit.is_absent)
+    }
+}

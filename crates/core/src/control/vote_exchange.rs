@@ -1,0 +1,133 @@
+//! Exchange of votes between the instances: publishes this instance's votes, and passes the reports of all
+//! clusters to the vote counter.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use tracing::{info, warn};
+
+use super::Action;
+use crate::health::electorate_hash;
+use crate::health::{OwnVoter, VoteChanges, VoteCounter};
+use crate::index::{Object, ObjectKind, Update};
+use crate::model::votes::{Heartbeat, VoteReport};
+use crate::model::{Label, Moment};
+use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
+
+/// Identity under which this instance votes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReplicaIdentity {
+    /// Name of the Kubernetes objects that contain the votes.
+    pub name: Arc<str>,
+    /// Random number that distinguishes a report from earlier ones with the same name. Other instances can read it.
+    pub incarnation: u64,
+}
+
+/// Settings of the writer of this instance's votes. It restarts if they change.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReporterSettings {
+    /// Cluster for which this instance votes.
+    pub cluster: ClusterConfig,
+    pub majority: MajorityConfig,
+    /// Hash of the configured voters.
+    pub electorate: u64,
+    kubeconfig_digest: Option<u64>,
+}
+
+impl ReporterSettings {
+    /// Returns `None` if this instance does not vote.
+    pub(super) fn new(config: &Config, health: &HealthConfig) -> Option<ReporterSettings> {
+        let QuorumConfig::Majority(majority) = &health.quorum else { return None };
+        let cluster = config.cluster(majority.own_cluster?);
+        Some(ReporterSettings {
+            cluster: cluster.clone(),
+            majority: majority.clone(),
+            electorate: electorate_hash(&config.voters()),
+            kubeconfig_digest: config.kubeconfig_digests.get(&cluster.source).copied(),
+        })
+    }
+}
+
+/// This instance in its role as a voter.
+pub struct Reporter {
+    pub settings: ReporterSettings,
+    pub replica: ReplicaIdentity,
+    /// A heartbeat of this instance was read from the API server.
+    was_read_back: bool,
+    /// Another instance writes under the same name.
+    has_duplicate: bool,
+}
+
+impl Reporter {
+    pub fn new(settings: ReporterSettings, replica: ReplicaIdentity) -> Reporter {
+        let (cluster, namespace) = (&settings.cluster.name, &settings.majority.namespace);
+        info!(%cluster, replica = %replica.name, %namespace, "this instance votes on the health of external addresses");
+        Reporter { settings, replica, was_read_back: false, has_duplicate: false }
+    }
+
+    pub fn start_action(&self) -> Action {
+        Action::StartReporter(Box::new(self.settings.clone()), self.replica.clone())
+    }
+
+    pub fn own_voter(&self) -> OwnVoter {
+        OwnVoter { cluster: self.settings.cluster.name.clone(), replica: self.replica.name.clone() }
+    }
+
+    /// Warns if another instance writes its votes under the same name. The two would overwrite each other's
+    /// report, so that neither counts.
+    pub fn check_name_conflict(&mut self, cluster: &Label, heartbeat: &Heartbeat) {
+        if *cluster != self.settings.cluster.name || heartbeat.replica != self.replica.name {
+            return;
+        }
+        let Some(content) = &heartbeat.content else { return };
+        if content.incarnation == self.replica.incarnation {
+            self.was_read_back = true;
+        } else if self.was_read_back && !std::mem::replace(&mut self.has_duplicate, true) {
+            warn!(
+                %cluster,
+                replica = %self.replica.name,
+                "another instance votes under the same name, and neither is counted: set health.replica to a unique name"
+            );
+        }
+    }
+}
+
+/// Change of one Lease (heartbeat) or vote report in a voter's API server.
+pub enum ReportChange {
+    Applied(Object),
+    Deleted(ObjectKind, Arc<str>),
+}
+
+/// Splits an update into changes of single objects. Known objects that a complete list does not contain are
+/// deleted first.
+pub fn report_changes(vote_counter: &VoteCounter, cluster: &Label, update: Update) -> Vec<ReportChange> {
+    let (kind, objects, keep) = match update {
+        Update::Apply(object) => return vec![ReportChange::Applied(object)],
+        Update::Delete(kind, key) => return vec![ReportChange::Deleted(kind, key.name)],
+        Update::Reset { kind, objects, keep } => (kind, objects, keep),
+    };
+    let listed: HashSet<Arc<str>> =
+        objects.iter().map(|object| object.key().name).chain(keep.into_iter().map(|key| key.name)).collect();
+    let known = vote_counter.known_objects(cluster).flat_map(|(replica, has_heartbeat, shards)| match kind {
+        ObjectKind::Lease if has_heartbeat => vec![replica.clone()],
+        ObjectKind::HealthReport => shards.iter().map(|n| VoteReport::name(replica, *n).into()).collect(),
+        _ => Vec::new(),
+    });
+    let deleted = known.filter(|name| !listed.contains(name)).map(|name| ReportChange::Deleted(kind, name));
+    deleted.chain(objects.into_iter().map(ReportChange::Applied)).collect()
+}
+
+/// Passes a change to the vote counter. It counts as a change of the votes of `cluster`, whatever cluster the
+/// object names.
+pub fn apply_change(vote_counter: &mut VoteCounter, cluster: &Label, change: ReportChange, now: Moment) -> VoteChanges {
+    match change {
+        ReportChange::Applied(Object::Heartbeat(heartbeat)) => vote_counter.apply_heartbeat(cluster, heartbeat, now),
+        ReportChange::Applied(Object::Report(report)) => vote_counter.apply_report(cluster, report, now),
+        ReportChange::Deleted(ObjectKind::Lease, name) => vote_counter.remove_heartbeat(cluster, &name, now),
+        ReportChange::Deleted(ObjectKind::HealthReport, name) => match VoteReport::parse_name(&name) {
+            Some((replica, shard)) => vote_counter.remove_report(cluster, replica, shard, now),
+            None => VoteChanges::default(),
+        },
+        ReportChange::Applied(_) | ReportChange::Deleted(..) => VoteChanges::default(),
+    }
+}

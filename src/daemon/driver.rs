@@ -1,0 +1,298 @@
+//! Task that drives the state machine [`Control`]: it passes on events with the real time, and performs the actions.
+
+mod health_tasks;
+mod status;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use jiff::Timestamp;
+use signpost_core::control::{
+    Action, Change, Control, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
+};
+use signpost_core::index::ObjectKind;
+use signpost_core::memory;
+use signpost_core::model::{ClusterId, Moment};
+use signpost_core::settings::{ClusterConfig, ClusterScope, Config};
+use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
+use signpost_core::zonefile::ZoneData;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use self::health_tasks::{HealthTasks, new_replica};
+pub use self::status::DriverStatus;
+use super::inspector::{Inspector, InspectorClient, InspectorRequest};
+use super::resolver::{HostnameResolver, hostname_resolver};
+use super::wait_until;
+use crate::snapshot::ClusterSnapshot;
+use crate::source::status::{SkipReason, SourceStatus};
+use crate::source::{SharedClusterId, SourceMessage};
+
+/// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
+pub const MAX_QUEUED_UPDATES: usize = 1_024;
+/// Maximum number of updates applied before their services are compiled. A service that several of them
+/// change is compiled once.
+const UPDATES_PER_BATCH: usize = 256;
+/// Pause between two turns of compiling when the answers are already correct without them.
+const TURN_PAUSE: Duration = Duration::from_millis(1);
+/// Time between two checks of the last contacts with all clusters.
+const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// State machine of the server, with everything that its actions need.
+pub struct Driver {
+    control: Control,
+    started: Instant,
+    /// One handle for each configured cluster, by [`ClusterId`].
+    handles: Vec<ClusterHandle>,
+    health_tasks: HealthTasks,
+    resolver: HostnameResolver,
+    lookups: FuturesUnordered<BoxFuture<'static, Event>>,
+    requests: mpsc::Receiver<InspectorRequest>,
+    status: Arc<DriverStatus>,
+}
+
+/// State that a cluster's source and the driver share.
+#[derive(Clone)]
+pub struct ClusterHandle {
+    pub number: SharedClusterId,
+    pub status: Arc<SourceStatus>,
+    /// Requests a new list of the cluster's objects.
+    pub relist: Arc<Notify>,
+}
+
+impl ClusterHandle {
+    pub fn new(id: ClusterId, started: Instant) -> ClusterHandle {
+        ClusterHandle {
+            number: SharedClusterId::new(id),
+            status: Arc::new(SourceStatus::new(started)),
+            relist: Arc::new(Notify::new()),
+        }
+    }
+}
+
+impl Driver {
+    /// Creates the state for the configuration of `publisher`, and a client that reads it while the driver runs.
+    /// `hash_seed` has to be random.
+    pub fn new(started: Instant, publisher: Publisher, hash_seed: u64) -> (Driver, InspectorClient) {
+        let config = publisher.config().clone();
+        let environment =
+            Environment { hash_seed, started: Timestamp::now() - started.elapsed(), replica: new_replica(&config) };
+        let (client, requests) = InspectorClient::new();
+        let driver = Driver {
+            control: Control::new(publisher, environment),
+            started,
+            handles: config.clusters_with_ids().map(|(id, _)| ClusterHandle::new(id, started)).collect(),
+            health_tasks: HealthTasks::default(),
+            resolver: hostname_resolver(&config),
+            lookups: FuturesUnordered::new(),
+            requests,
+            status: Arc::default(),
+        };
+        driver.publish_clusters();
+        driver.publish_metrics();
+        (driver, client)
+    }
+
+    /// Returns one handle for each configured cluster.
+    pub fn handles(&self) -> &[ClusterHandle] {
+        &self.handles
+    }
+
+    fn now(&self) -> Moment {
+        Moment(self.started.elapsed())
+    }
+
+    pub fn status(&self) -> &Arc<DriverStatus> {
+        &self.status
+    }
+
+    /// Applies updates until `stop` is cancelled. Returns the state and the queue, so that
+    /// [`reconfigure`](Self::reconfigure) can continue with them.
+    pub async fn run(
+        mut self,
+        mut updates: mpsc::Receiver<SourceMessage>,
+        stop: CancellationToken,
+    ) -> (Driver, mpsc::Receiver<SourceMessage>) {
+        let mut contact_checks = tokio::time::interval(CONTACT_INTERVAL);
+        contact_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let has_watches = self.control.config().clusters.iter().any(ClusterConfig::is_watched);
+        self.compile().await;
+        loop {
+            let deadline = self.control.next_deadline().map(|at| self.started + at.0);
+            let mut batch = None;
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                // Rare events come first, so that busy clusters do not delay them. Probes only report changes.
+                result = self.health_tasks.next_result() => self.apply_probe_results(result),
+                _ = contact_checks.tick(), if has_watches => self.report_contacts(),
+                () = self.status.metrics_requested() => self.publish_metrics(),
+                Some(message) = updates.recv() => {
+                    let received_at = Instant::now();
+                    batch = Some((self.apply_updates(message, &mut updates), received_at));
+                }
+                Some(resolved) = self.lookups.next() => self.handle(resolved),
+                Some(request) = self.requests.recv() => {
+                    request(&Inspector::new(&self.control, &self.handles, self.now()));
+                    continue;
+                }
+                () = wait_until(deadline) => {
+                    // Many deadlines can pass at the same time. Each turn handles some of them and lets other
+                    // tasks run.
+                    tokio::task::yield_now().await;
+                    self.handle(Event::Timeout);
+                }
+                () = next_turn(self.control.pending_work()) => {}
+            }
+            self.compile().await;
+            // A long list is compiled in several turns, so its updates are only measured if nothing is left.
+            if let Some((count, received_at)) = batch.filter(|_| self.control.pending_work().is_none()) {
+                self.status.update_durations.add(count, received_at.elapsed());
+            }
+            self.status.set_queued_updates(updates.len());
+        }
+        // The queued updates belong to the clusters of this configuration, so the next one must not see them.
+        while let Ok(message) = updates.try_recv() {
+            self.apply_updates(message, &mut updates);
+            self.compile().await;
+        }
+        while self.control.pending_work().is_some() {
+            self.handle(Event::Compile);
+            tokio::task::yield_now().await;
+        }
+        (self, updates)
+    }
+
+    /// Compiles the services that the last events have changed, and a part of the backlog.
+    async fn compile(&mut self) {
+        self.handle(Event::Compile);
+        while self.control.pending_work() == Some(PendingWork::Batch) {
+            tokio::task::yield_now().await;
+            self.handle(Event::Compile);
+        }
+    }
+
+    /// Applies `first` and further updates from the queue, up to [`UPDATES_PER_BATCH`]. Returns their number.
+    fn apply_updates(&mut self, first: SourceMessage, queue: &mut mpsc::Receiver<SourceMessage>) -> u64 {
+        let queued = std::iter::from_fn(|| queue.try_recv().ok());
+        let mut count = 0;
+        for (number, update) in std::iter::once(first).chain(queued).take(UPDATES_PER_BATCH) {
+            let cluster = number.get();
+            if update.kind() == ObjectKind::Directive {
+                self.handle(Event::WallClock(Timestamp::now()));
+                if let Some(namespace) = self.source(cluster).directive_namespace() {
+                    self.handle(Event::DirectiveNamespace(cluster, namespace));
+                }
+            }
+            if update.kind().is_vote() {
+                let source = self.source(cluster).clone();
+                source.reports().receive(update, |update| self.handle(Event::ClusterUpdate(cluster, update)));
+            } else {
+                self.handle(Event::ClusterUpdate(cluster, update));
+            }
+            count += 1;
+        }
+        count
+    }
+
+    fn apply_probe_results(&mut self, first: ProbeUpdate) {
+        self.handle(Event::ProbeResult(first));
+        for _ in 1..UPDATES_PER_BATCH {
+            let Some(result) = self.health_tasks.try_next_result() else { break };
+            self.handle(Event::ProbeResult(result));
+        }
+    }
+
+    fn report_contacts(&mut self) {
+        for (cluster, _) in self.control.config().clone().clusters_with_ids() {
+            self.handle(Event::Contact(cluster, self.source(cluster).last_contact()));
+        }
+    }
+
+    /// Applies a new configuration. A cluster keeps its handle, even if its ID changes.
+    pub fn reconfigure(&mut self, config: Arc<Config>, zones: Arc<Vec<ZoneData>>, geo_map: GeoMap) -> GeoMapPublisher {
+        let handle =
+            |(id, cluster): (ClusterId, &ClusterConfig)| match self.control.config().find_cluster(&cluster.name) {
+                Some((old_id, _)) => self.handles[old_id.index()].clone(),
+                None => ClusterHandle::new(id, self.started),
+            };
+        self.handles = config.clusters_with_ids().map(handle).collect();
+        self.handles.iter().zip(config.clusters_with_ids()).for_each(|(handle, (id, _))| handle.number.set(id));
+        self.resolver = hostname_resolver(&config);
+        let replica = new_replica(&config);
+        self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map, replica })));
+        self.publish_clusters();
+        self.control.publisher().geo_map_publisher()
+    }
+
+    /// Restores a cluster from the snapshot of an earlier process. Returns false without using the snapshot
+    /// if the current configuration does not allow all of its content.
+    pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) -> bool {
+        let ClusterSnapshot { header, objects, overdue, directive_namespaces } = snapshot;
+        if !header.scope.is_within(&ClusterScope::new(self.control.config().cluster(cluster))) {
+            return false;
+        }
+        self.source(cluster).restore_sync_point(header.sync_point());
+        self.status.dirty_clusters.set_last_written(&header);
+        let restored = RestoredCluster { written: header.written, objects, overdue, directive_namespaces };
+        self.handle(Event::WallClock(Timestamp::now()));
+        self.handle(Event::Restored(cluster, restored));
+        true
+    }
+
+    fn handle(&mut self, event: Event) {
+        for action in self.control.handle(self.now(), event) {
+            self.perform(action);
+        }
+    }
+
+    fn perform(&mut self, action: Action) {
+        match action {
+            Action::Relist(cluster) => self.handles[cluster.index()].relist.notify_one(),
+            Action::RelistReports(cluster) => self.source(cluster).reports().request(),
+            Action::SelectReplicas(cluster, replicas) => self.source(cluster).reports().select(replicas),
+            Action::Probe(command) => self.health_tasks.send_to_prober(command),
+            Action::StopProber => self.health_tasks.stop_prober(),
+            Action::StartReporter(settings, replica) => self.health_tasks.start_reporter(*settings, replica),
+            Action::WriteReport(update) => self.health_tasks.send_to_reporter(update),
+            Action::StopReporter => self.health_tasks.stop_reporter(),
+            Action::Resolve(lookup) => {
+                let result = (self.resolver)(lookup.hostname.clone());
+                self.lookups.push(Box::pin(async move { Event::HostnameResolved(lookup, result.await) }));
+            }
+            Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
+            Action::ReportSynced => self.publish_clusters(),
+            Action::CountExceededLimit(cluster) => self.source(cluster).count_skipped(SkipReason::Limit),
+            Action::Notify(Change { kind, cluster, service, text }) => {
+                self.status.changes.add(kind, cluster.as_ref().map(|name| name.as_str()), service.as_ref(), text);
+            }
+            Action::Release(table) => drop_when_unused(table),
+            Action::TrimMemory => memory::return_freed_memory(),
+        }
+    }
+
+    fn source(&self, cluster: ClusterId) -> &Arc<SourceStatus> {
+        &self.handles[cluster.index()].status
+    }
+}
+
+/// Waits until the next turn of compiling is due.
+async fn next_turn(work: Option<PendingWork>) {
+    match work {
+        Some(PendingWork::Batch | PendingWork::Backlog) => tokio::task::yield_now().await,
+        Some(PendingWork::Cleanup) => tokio::time::sleep(TURN_PAUSE).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Drops a replaced table or geo map on a separate thread, once no reader uses it.
+pub fn drop_when_unused(retired: Retired) {
+    tokio::task::spawn_blocking(move || {
+        while !retired.is_unused() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+}

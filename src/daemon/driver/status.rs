@@ -1,0 +1,168 @@
+//! State that the driver shares with other tasks: readiness, metrics, recent changes and outdated snapshots.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use signpost_core::index::ObjectKind;
+use signpost_core::metrics::Scrape;
+use signpost_core::model::Label;
+use tokio::sync::Notify;
+
+use super::Driver;
+use crate::daemon::snapshot_writer::DirtyClusters;
+use crate::metrics::Histogram;
+use crate::overview::ChangeLog;
+use crate::source::status::{ErrorReason, SkipReason, SourceStatus};
+
+/// Maximum time for which a scrape waits for the driver, for example while a reload builds a large table.
+const MAX_SCRAPE_WAIT: Duration = Duration::from_secs(1);
+
+/// State that other tasks can read even while the driver is busy or stopped.
+#[derive(Default)]
+pub struct DriverStatus {
+    /// Notifies when a cluster has synced.
+    pub synced: Notify,
+    pub changes: Arc<ChangeLog>,
+    pub dirty_clusters: Arc<DirtyClusters>,
+    /// Durations of cluster updates, from leaving the queue until all answers are changed.
+    pub update_durations: Arc<Histogram>,
+    queued_updates: AtomicUsize,
+    published: Mutex<Published>,
+    metrics_requested: Notify,
+    metrics_published: Condvar,
+}
+
+#[derive(Default)]
+struct Published {
+    clusters: Vec<PublishedCluster>,
+    metrics: Arc<Scrape>,
+}
+
+#[derive(Clone)]
+struct PublishedCluster {
+    name: Label,
+    is_synced: bool,
+    source: Arc<SourceStatus>,
+}
+
+impl DriverStatus {
+    /// Returns the names of the clusters that have not synced.
+    pub fn unsynced_clusters(&self) -> Vec<String> {
+        self.lock()
+            .clusters
+            .iter()
+            .filter(|cluster| !cluster.is_synced)
+            .map(|cluster| cluster.name.to_string())
+            .collect()
+    }
+
+    /// Returns the metrics of the driver and the sources. This blocks the thread for up to [`MAX_SCRAPE_WAIT`], and then
+    /// repeats the driver's values of the previous scrape. The values of the sources are always current.
+    pub fn scrape(&self) -> Scrape {
+        let published = self.lock();
+        let previous = published.metrics.clone();
+        self.metrics_requested.notify_one();
+        let is_old = |published: &mut Published| Arc::ptr_eq(&published.metrics, &previous);
+        let waited = self.metrics_published.wait_timeout_while(published, MAX_SCRAPE_WAIT, is_old);
+        let (published, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (metrics, clusters) = (published.metrics.clone(), published.clusters.clone());
+        drop(published);
+        let mut scrape = Scrape::clone(&metrics);
+        let help = "Cluster updates that wait for processing.";
+        scrape.gauge("signpost_update_queue_length", help, &[], self.queued_updates.load(Relaxed));
+        clusters.iter().for_each(|cluster| write_source_metrics(cluster.name.as_str(), &cluster.source, &mut scrape));
+        scrape
+    }
+
+    pub(super) async fn metrics_requested(&self) {
+        self.metrics_requested.notified().await;
+    }
+
+    pub(super) fn set_queued_updates(&self, count: usize) {
+        self.queued_updates.store(count, Relaxed);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Published> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Driver {
+    pub(super) fn publish_clusters(&self) {
+        let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
+            name: cluster.name.clone(),
+            is_synced: self.control.cluster(id).is_synced,
+            source: self.source(id).clone(),
+        });
+        self.status.lock().clusters = clusters.collect();
+        self.status.synced.notify_waiters();
+    }
+
+    pub(super) fn publish_metrics(&self) {
+        let mut scrape = Scrape::default();
+        self.control.write_metrics(self.now(), &mut scrape);
+        self.health_tasks.write_probe_metrics(&mut scrape);
+        if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
+            self.health_tasks.write_report_metrics(&mut scrape);
+            let skipped: u64 = self.handles.iter().map(|handle| handle.status.reports().skipped()).sum();
+            let help = "Leases and health reports ignored because their cluster does not vote or has too many or \
+                too large ones.";
+            scrape.counter(
+                "signpost_health_report_objects_rejected_total",
+                help,
+                &[],
+                health.rejected_objects() + skipped,
+            );
+        }
+        if self.control.config().state_directory.is_some() {
+            self.status.dirty_clusters.write_metrics(&mut scrape);
+        }
+        self.status.lock().metrics = Arc::new(scrape);
+        self.status.metrics_published.notify_all();
+    }
+}
+
+fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrape) {
+    if let Some(at) = source.last_contact() {
+        let help = "Seconds since the last event or bookmark of a cluster.";
+        scrape.gauge("signpost_cluster_contact_age_seconds", help, &[("cluster", cluster)], source.now() - at);
+    }
+    for &reason in ErrorReason::ALL {
+        let labels = &[("cluster", cluster), ("reason", reason.label())];
+        let help = "Failed lists and watches, and unreadable manifests.";
+        scrape.counter("signpost_source_errors_total", help, labels, source.errors(reason));
+    }
+    for &reason in SkipReason::ALL {
+        let labels = &[("cluster", cluster), ("reason", reason.label())];
+        let help = "Objects, or parts of them, skipped as invalid, by reason.";
+        scrape.counter("signpost_objects_skipped_total", help, labels, source.skipped(reason));
+    }
+    for kind in ObjectKind::ALL {
+        let labels = &[("cluster", cluster), ("kind", kind.label())];
+        let help = "1 while a cluster's API server does not have a kind or denies access to it.";
+        scrape.gauge("signpost_cluster_kind_missing", help, labels, source.is_missing(kind));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use signpost_core::model::ClusterId;
+    use signpost_core::settings::{ClusterConfig, Config};
+    use signpost_core::table::Publisher;
+
+    use super::*;
+
+    #[test]
+    fn a_stopped_driver_does_not_prevent_scrapes() {
+        let config = Arc::new(Config::with_clusters(vec![ClusterConfig::named("a")]));
+        let (driver, _) = Driver::new(Instant::now(), Publisher::new(config, &[], 0).0, 1);
+        driver.source(ClusterId(0)).count_error(ErrorReason::Forbidden);
+        let scrape = driver.status().scrape();
+        assert_eq!(scrape.get("signpost_cluster_synced", &[("cluster", "a")]), Some(0.0));
+        assert_eq!(scrape.get("signpost_source_errors_total", &[("cluster", "a"), ("reason", "forbidden")]), Some(1.0));
+        assert_eq!(scrape.get("signpost_cluster_contact_age_seconds", &[("cluster", "a")]), None);
+    }
+}

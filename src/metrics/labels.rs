@@ -1,0 +1,154 @@
+//! Values of the labels of the server's counters.
+
+use signpost_core::answer::{DropReason, RcodeClass, Transport, ViewClass};
+
+/// Reason why a datagram was dropped before it was parsed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DatagramDrop {
+    /// Source port 0: no reply can reach it.
+    SourcePort,
+    /// Unspecified, broadcast or multicast source address.
+    SourceAddress,
+    /// Broadcast or multicast destination address: replies from many servers would amplify an attack.
+    DestinationAddress,
+    /// Longer than a receive buffer, so the datagram is truncated.
+    Oversized,
+    /// Missing or malformed PROXY header in a datagram of a proxy.
+    ProxyHeader,
+    /// PROXY header above the maximum length.
+    LongProxyHeader,
+    /// PROXY header of a peer that is not a known proxy.
+    UnknownProxy,
+}
+
+/// Treatment of a response that exceeds the response rate limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitAction {
+    Dropped,
+    /// Sent in a short form, after which the client repeats its query.
+    Slipped,
+    /// Sent unchanged, because the limit only counts.
+    Sent,
+}
+
+/// Reason why a TCP connection ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CloseReason {
+    /// Closed by the peer between two messages.
+    PeerClosed,
+    /// Reset by the peer, closed by the peer within a message, or broken by a network failure.
+    ConnectionLost,
+    /// Timeout before the first complete message.
+    FirstMessageTimeout,
+    /// Timeout within a later message.
+    MessageTimeout,
+    IdleTimeout,
+    /// Timeout while sending, because the peer does not read its answers.
+    AnswersUnread,
+    /// Frame that is not a query.
+    NotAQuery,
+    /// Missing or malformed PROXY header on the connection of a proxy.
+    ProxyHeader,
+    /// PROXY header above the maximum length.
+    LongProxyHeader,
+    /// PROXY header of a peer that is not a known proxy.
+    UnknownProxy,
+    /// Closed to make room for a new connection, because it had been idle the longest.
+    Evicted,
+    /// Closed immediately, because the client has the maximum number of connections.
+    ClientLimit,
+    Shutdown,
+}
+
+/// Reason why the admin interface refused a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdminRefusal {
+    /// The `Host` header has an unknown name.
+    Host,
+    /// Another dump was in progress.
+    Busy,
+}
+
+/// Result for a query that was sampled for the query log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueryLogResult {
+    Written,
+    /// The queue was full or the limit per second was reached.
+    Dropped,
+}
+
+/// Result of reloading the configuration or the location files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReloadResult {
+    Applied,
+    /// The new content has errors; the old one stays in use.
+    Rejected,
+}
+
+/// Closed set of label values. Each value has an index into an array of counters.
+pub trait LabelSet: Copy {
+    const LABELS: &'static [&'static str];
+    fn index(self) -> usize;
+
+    fn label(self) -> &'static str {
+        Self::LABELS[self.index()]
+    }
+}
+
+/// Implements [`LabelSet`]. The `match` has no catch-all arm, so a new variant does not compile without a
+/// label.
+macro_rules! label_set {
+    ($set:ident { $($variant:ident = $label:literal),+ $(,)? }) => {
+        impl LabelSet for $set {
+            const LABELS: &'static [&'static str] = &[$($label),+];
+            fn index(self) -> usize {
+                enum LabelIndex { $($variant),+ }
+                match self { $($set::$variant => LabelIndex::$variant as usize),+ }
+            }
+        }
+    };
+}
+
+label_set!(RcodeClass {
+    NoError = "NOERROR",
+    NoData = "NODATA",
+    NxDomain = "NXDOMAIN",
+    Refused = "REFUSED",
+    FormErr = "FORMERR",
+    NotImp = "NOTIMP",
+    ServFail = "SERVFAIL",
+    BadVers = "BADVERS",
+    YxDomain = "YXDOMAIN",
+    BadCookie = "BADCOOKIE",
+});
+label_set!(ViewClass { External = "external", Internal = "internal" });
+label_set!(Transport { Udp = "udp", Tcp = "tcp" });
+label_set!(DropReason { TooShort = "short", Response = "response", RateLimit = "rate_limit" });
+label_set!(LimitAction { Dropped = "dropped", Slipped = "slipped", Sent = "sent" });
+label_set!(DatagramDrop {
+    SourcePort = "source_port",
+    SourceAddress = "source_address",
+    DestinationAddress = "destination_address",
+    Oversized = "oversized",
+    ProxyHeader = "proxy_header",
+    LongProxyHeader = "long_proxy_header",
+    UnknownProxy = "unknown_proxy",
+});
+label_set!(CloseReason {
+    PeerClosed = "peer",
+    ConnectionLost = "broken",
+    FirstMessageTimeout = "first_message_timeout",
+    MessageTimeout = "message_timeout",
+    IdleTimeout = "idle",
+    AnswersUnread = "unread",
+    NotAQuery = "no_query",
+    ProxyHeader = "proxy_header",
+    LongProxyHeader = "long_proxy_header",
+    UnknownProxy = "unknown_proxy",
+    Evicted = "evicted",
+    ClientLimit = "client_limit",
+    Shutdown = "stop",
+});
+label_set!(ReloadResult { Applied = "applied", Rejected = "rejected" });
+label_set!(AdminRefusal { Host = "host", Busy = "busy" });
+label_set!(QueryLogResult { Written = "written", Dropped = "lost" });
