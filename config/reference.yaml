@@ -254,7 +254,8 @@ limits:
   # Receive buffer of each UDP socket. Bytes, 65536 to 268435456. Default: 4194304 (4 MiB).
   udpReceiveBuffer: 4194304
   # Maximum number of open TCP connections. 1 to 65536. Default: 1024. At the limit, the connection that has
-  # been idle longest is closed for a new one. A change needs a restart.
+  # been idle longest is closed for a new one. As many connections of proxies can wait for their PROXY header
+  # in addition. A change needs a restart.
   tcpConnections: 1024
   # Maximum number of open TCP connections per client. A client is an address on listeners with an internal
   # view, else a /24 (IPv4) or /56 (IPv6) network. 1 to tcpConnections. Default: 32, or tcpConnections if that

@@ -1,6 +1,6 @@
 //! Limits for open TCP connections over all listeners, and eviction of idle ones.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +28,8 @@ struct ConnectionState {
     /// Open connections with the clients that they are counted for.
     open: HashMap<u64, (ClientKey, Arc<OpenConnection>)>,
     clients: HashMap<ClientKey, u32>,
+    /// Connections of proxies that wait for their PROXY header, oldest first.
+    pending: BTreeMap<u64, Arc<OpenConnection>>,
 }
 
 struct OpenConnection {
@@ -46,7 +48,7 @@ pub enum ClientKey {
     Prefix4([u8; 3]),
     /// IPv6 /56 network, used like [`Prefix4`](ClientKey::Prefix4).
     Prefix6([u8; 7]),
-    /// Proxy that has not named a client. Only the limit for all connections applies, because a proxy has many
+    /// Proxy whose header names no client. Only the limit for all connections applies, because a proxy has many
     /// clients.
     Proxy,
 }
@@ -93,26 +95,40 @@ impl Connections {
         if self.0.has_reached_limit(&state, client) {
             return None;
         }
-        while state.open.len() >= self.0.limit {
-            state.evict_longest_idle();
+        let permit = self.new_permit(&mut state);
+        self.0.insert(&mut state, client, &permit);
+        Some(permit)
+    }
+
+    /// Admits a connection of a proxy, which waits outside of the table until [`ConnectionPermit::set_client`]. Its
+    /// client may have reached its limit, so it must neither evict others nor shorten their time-outs before that.
+    ///
+    /// As many connections can wait as the table holds. Beyond that, the one that has waited longest is closed.
+    pub fn admit_pending(&self) -> ConnectionPermit {
+        let mut state = self.0.lock();
+        if state.pending.len() >= self.0.limit {
+            state.evict_oldest_pending();
         }
+        let permit = self.new_permit(&mut state);
+        state.pending.insert(permit.id, Arc::clone(&permit.entry));
+        permit
+    }
+
+    fn new_permit(&self, state: &mut ConnectionState) -> ConnectionPermit {
         let entry =
             Arc::new(OpenConnection { last_active: AtomicU64::new(self.0.now()), evicted: CancellationToken::new() });
-        let id = state.next;
         state.next += 1;
-        state.open.insert(id, (client, Arc::clone(&entry)));
-        *state.clients.entry(client).or_default() += 1;
-        self.0.update_crowded(state.open.len());
-        drop(state);
-        Some(ConnectionPermit { table: Arc::clone(&self.0), id, entry, crowded: self.0.crowded.subscribe() })
+        ConnectionPermit { table: Arc::clone(&self.0), id: state.next, entry, crowded: self.0.crowded.subscribe() }
     }
 
-    /// Closes the connection that has been idle longest, to free a file descriptor.
-    pub fn evict_longest_idle(&self) {
-        self.0.lock().evict_longest_idle();
+    /// Closes a connection to free a file descriptor: the oldest pending one, or else the one that has been idle
+    /// longest.
+    pub fn evict_one(&self) {
+        let mut state = self.0.lock();
+        if state.pending.is_empty() { state.evict_longest_idle() } else { state.evict_oldest_pending() }
     }
 
-    /// Returns the number of open connections.
+    /// Returns the number of connections in the table, without pending ones.
     pub fn open(&self) -> usize {
         self.0.lock().open.len()
     }
@@ -126,6 +142,16 @@ impl ConnectionTable {
 
     fn has_reached_limit(&self, state: &ConnectionState, client: ClientKey) -> bool {
         client != ClientKey::Proxy && state.clients.get(&client).is_some_and(|count| *count >= self.per_client)
+    }
+
+    /// Counts a connection for its client, and makes room for it if the table is full.
+    fn insert(&self, state: &mut ConnectionState, client: ClientKey, permit: &ConnectionPermit) {
+        while state.open.len() >= self.limit {
+            state.evict_longest_idle();
+        }
+        state.open.insert(permit.id, (client, Arc::clone(&permit.entry)));
+        *state.clients.entry(client).or_default() += 1;
+        self.update_crowded(state.open.len());
     }
 
     fn now(&self) -> u64 {
@@ -153,6 +179,12 @@ impl ConnectionState {
         }
     }
 
+    fn evict_oldest_pending(&mut self) {
+        if let Some((_, entry)) = self.pending.pop_first() {
+            entry.evicted.cancel();
+        }
+    }
+
     fn remove(&mut self, id: u64) -> Option<Arc<OpenConnection>> {
         let (client, entry) = self.open.remove(&id)?;
         self.release(client);
@@ -170,17 +202,16 @@ impl ConnectionState {
 }
 
 impl ConnectionPermit {
-    /// Counts the connection for another client from now on. Returns false if this client has reached its limit.
+    /// Moves a pending connection into the table, like [`Connections::admit`]. Returns false if the client has reached
+    /// its limit.
     pub fn set_client(&self, client: ClientKey) -> bool {
         let mut state = self.table.lock();
         if self.table.has_reached_limit(&state, client) {
             return false;
         }
         // An evicted connection is not counted any more.
-        if let Some((counted, _)) = state.open.get_mut(&self.id) {
-            let former = std::mem::replace(counted, client);
-            state.release(former);
-            *state.clients.entry(client).or_default() += 1;
+        if state.pending.remove(&self.id).is_some() {
+            self.table.insert(&mut state, client, self);
         }
         true
     }
@@ -212,6 +243,7 @@ impl Drop for ConnectionPermit {
         let mut state = self.table.lock();
         // An evicted connection was already removed.
         state.remove(self.id);
+        state.pending.remove(&self.id);
         self.table.update_crowded(state.open.len());
     }
 }
@@ -272,7 +304,7 @@ mod tests {
     #[test]
     fn connections_of_a_proxy_count_for_its_clients() {
         let table = Connections::new(100, 2);
-        let permits: Vec<_> = (0..5).map(|_| table.admit(ClientKey::Proxy).unwrap()).collect();
+        let permits: Vec<_> = (0..5).map(|_| table.admit_pending()).collect();
         assert_eq!(
             permits.iter().map(|permit| permit.set_client(key(1))).collect::<Vec<_>>(),
             [true, true, false, false, false]
@@ -282,6 +314,22 @@ mod tests {
         drop(permits);
         assert_eq!(table.open(), 0);
         assert!(table.0.lock().clients.is_empty());
+    }
+
+    #[test]
+    fn pending_connections_are_limited_and_do_not_affect_the_table() {
+        let table = Connections::new(2, 1);
+        let mut other = table.admit(key(1)).unwrap();
+        let pending: Vec<_> = (0..3).map(|_| table.admit_pending()).collect();
+        assert_eq!(pending.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
+        assert_eq!(other.timeout(Duration::MAX, Duration::ZERO), Duration::MAX);
+        table.evict_one();
+        assert!(is_evicted(&pending[1]) && !is_evicted(&other));
+        // A header that arrives after the eviction takes no place.
+        pending[0].set_client(key(2));
+        assert_eq!(table.open(), 1);
+        drop(pending);
+        assert!(table.0.lock().pending.is_empty());
     }
 
     #[test]

@@ -92,7 +92,7 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
                 Err(error) => {
                     service.metrics.tcp().count_accept_error();
                     if !concerns_one_connection(&error) {
-                        service.connections.evict_longest_idle();
+                        service.connections.evict_one();
                         tokio::select! { () = sleep(ACCEPT_ERROR_PAUSE) => {}, () = stop.cancelled() => {} }
                     }
                 }
@@ -156,8 +156,12 @@ fn open_connection(
     stop: &CancellationToken,
 ) {
     let is_proxy = service.proxies.as_ref().is_some_and(|proxies| proxies.contains(peer.ip()));
-    let key = if is_proxy { ClientKey::Proxy } else { client_key(service, peer.ip()) };
-    let Some(permit) = service.connections.admit(key) else {
+    let permit = if is_proxy {
+        Some(service.connections.admit_pending())
+    } else {
+        service.connections.admit(client_key(service, peer.ip()))
+    };
+    let Some(permit) = permit else {
         service.metrics.tcp().count_client_limit_close();
         return;
     };

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::responders::PooledResponder;
 use super::{FINAL_READ_TIMEOUT, TcpService, client_key};
 use crate::metrics::CloseReason;
-use crate::net::connections::ConnectionPermit;
+use crate::net::connections::{ClientKey, ConnectionPermit};
 use crate::net::proxy_protocol::Proxies;
 use crate::net::unix_time;
 
@@ -155,10 +155,13 @@ impl TcpConnection {
             }
         };
         self.input.drain(..header.length);
-        if let Some(client) = header.client {
-            if !self.permit.set_client(client_key(&self.service, client.ip())) {
+        if proxies.contains(self.peer.ip()) {
+            let key = header.client.map_or(ClientKey::Proxy, |client| client_key(&self.service, client.ip()));
+            if !self.permit.set_client(key) {
                 return Err(CloseReason::ClientLimit);
             }
+        }
+        if let Some(client) = header.client {
             self.client.address = client.ip();
             self.peer = client;
         }

@@ -147,14 +147,17 @@ async fn a_header_may_arrive_in_parts() {
     assert_closed(&mut slow).await;
 }
 
+/// Connects as the proxy 127.0.0.2, and sends a query of this client.
+async fn query_through_proxy(server: SocketAddr, client: &str, id: u16) -> TcpStream {
+    let mut stream = connect_from("127.0.0.2", server).await;
+    stream.write_all(&[proxy_header(client, 0), frame(&query(id))].concat()).await.unwrap();
+    stream
+}
+
 #[tokio::test]
 async fn connections_are_limited_per_client_of_a_proxy() {
     let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, 1));
-    let connect = async |client: &str, id| {
-        let mut stream = connect_from("127.0.0.2", server.address).await;
-        stream.write_all(&[proxy_header(client, 0), frame(&query(id))].concat()).await.unwrap();
-        stream
-    };
+    let connect = |client, id| query_through_proxy(server.address, client, id);
     let mut first = connect("192.0.2.7", 1).await;
     assert_answers(&read_answer(&mut first).await, 1);
     // On this listener, a /24 network counts as one client.
@@ -163,5 +166,25 @@ async fn connections_are_limited_per_client_of_a_proxy() {
     server.wait_until_closed(CloseReason::ClientLimit, 1).await;
     let mut other = connect("203.0.113.7", 3).await;
     assert_answers(&read_answer(&mut other).await, 3);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_client_of_a_proxy_at_its_limit_evicts_nobody() {
+    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(2, 1));
+    let connect = |client, id| query_through_proxy(server.address, client, id);
+    let mut idle = connect("203.0.113.7", 1).await;
+    assert_answers(&read_answer(&mut idle).await, 1);
+    let mut attacker = connect("192.0.2.7", 2).await;
+    assert_answers(&read_answer(&mut attacker).await, 2);
+    // Some proxies send the header only with the first octets of the client.
+    let _silent = connect_from("127.0.0.2", server.address).await;
+    assert_closed(&mut connect("192.0.2.7", 3).await).await;
+    server.wait_until_closed(CloseReason::ClientLimit, 1).await;
+    exchange_tcp(&mut idle, 4).await;
+    // A client below its limit still gets the place of the connection that has been idle longest.
+    assert_answers(&read_answer(&mut connect("198.51.100.7", 5).await).await, 5);
+    assert_closed(&mut attacker).await;
+    server.wait_until_closed(CloseReason::Evicted, 1).await;
     server.stop().await;
 }
