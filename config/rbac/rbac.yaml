@@ -1,8 +1,10 @@
-# Permissions that Signpost needs in each cluster of the federation. There are two accounts:
+# Permissions that Signpost needs in each cluster of the federation. There are three accounts:
 #
 #   signpost         only reads.
 #   signpost-voter   also writes votes to the namespace signpost. With `quorum: majority`, use it for the
-#                    instances that vote for this cluster.
+#                    instances that vote for this cluster but run outside of it.
+#   signpost-pod     has the same roles as signpost-voter, for the instances in Pods of this cluster. With
+#                    config/rbac/registration, it also reads credentials, so do not create tokens for it.
 #
 # RBAC cannot limit the creation of objects by name. Voters and operators may therefore write all ConfigMaps of the
 # namespace signpost, so do not store others there. The configuration of Signpost is a Secret, which they can neither
@@ -26,6 +28,12 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: signpost-voter
+  namespace: signpost
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: signpost-pod
   namespace: signpost
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -71,6 +79,9 @@ subjects:
   - kind: ServiceAccount
     name: signpost-voter
     namespace: signpost
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: signpost
 ---
 # Read access to the votes on endpoints, and to directives.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -102,6 +113,9 @@ subjects:
   - kind: ServiceAccount
     name: signpost-voter
     namespace: signpost
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: signpost
 ---
 # Write access to votes. Only instances that vote for this cluster need it. It also permits directives for this cluster.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -129,6 +143,9 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: signpost-voter
+    namespace: signpost
+  - kind: ServiceAccount
+    name: signpost-pod
     namespace: signpost
 ---
 # Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators.

@@ -22,7 +22,7 @@ spec:
         prometheus.io/port: "8055"
     spec:
       # This account may read its own cluster and write its votes there.
-      serviceAccountName: signpost-voter
+      serviceAccountName: signpost-pod
       # At least 15 s more than limits.lameDuck in the configuration.
       terminationGracePeriodSeconds: 30
       securityContext:

@@ -6,9 +6,9 @@
 # These accounts have it:
 #
 #   signpost-registration  for instances that run outside of this cluster. Use it only in `clusterSecrets`.
-#   signpost-voter         for instances in Pods of this cluster (`clusterSecrets: {inCluster: true}`).
+#   signpost-pod           for instances in Pods of this cluster (`clusterSecrets: {inCluster: true}`).
 #
-# The account signpost does not have it, because instances in other clusters use it to read this cluster. Apply
+# The accounts signpost and signpost-voter do not have it, because their tokens leave this cluster. Apply
 # ../rbac.yaml first, which creates the other accounts and the namespace signpost.
 apiVersion: v1
 kind: Namespace
@@ -47,5 +47,5 @@ subjects:
     name: signpost-registration
     namespace: signpost
   - kind: ServiceAccount
-    name: signpost-voter
+    name: signpost-pod
     namespace: signpost

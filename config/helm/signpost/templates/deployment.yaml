@@ -28,7 +28,7 @@ spec:
         {{- end }}
     spec:
       # This account may read its own cluster and write its votes there.
-      serviceAccountName: signpost-voter
+      serviceAccountName: signpost-pod
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:

@@ -16,6 +16,14 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "signpost.chartLabels" $ | nindent 4 }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: signpost-pod
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
 {{- if .Values.rbac.tokens }}
 ---
 # Token without expiry, for instances that run outside of this cluster.
@@ -92,6 +100,9 @@ subjects:
   - kind: ServiceAccount
     name: signpost-voter
     namespace: {{ .Release.Namespace }}
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: {{ .Release.Namespace }}
 ---
 # Read access to the votes on endpoints, and to directives.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -127,6 +138,9 @@ subjects:
   - kind: ServiceAccount
     name: signpost-voter
     namespace: {{ .Release.Namespace }}
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: {{ .Release.Namespace }}
 ---
 # Write access to votes. Only instances that vote for this cluster need it. It also permits directives for this cluster.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -158,6 +172,9 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: signpost-voter
+    namespace: {{ .Release.Namespace }}
+  - kind: ServiceAccount
+    name: signpost-pod
     namespace: {{ .Release.Namespace }}
 ---
 # Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators.
