@@ -202,7 +202,14 @@ fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate
     let objects = documents(&text);
     let binding = objects.iter().find(|object| object["kind"] == "RoleBinding").expect("a RoleBinding");
     let subjects = binding["subjects"].as_array().expect("subjects").iter().map(|subject| &subject["name"]);
-    assert_eq!(subjects.collect::<Vec<_>>(), ["signpost-registration", "signpost-voter"]);
+    assert_eq!(subjects.collect::<Vec<_>>(), ["signpost-registration", "signpost-pod"]);
+    let installed = documents(&requested);
+    let deployment = installed.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
+    assert_eq!(deployment["spec"]["template"]["spec"]["serviceAccountName"], "signpost-pod");
+    let tokens = installed.iter().filter(|object| is_token(object));
+    for account in tokens.map(|token| &token["metadata"]["annotations"]["kubernetes.io/service-account.name"]) {
+        assert!(account == "signpost" || account == "signpost-voter", "{account}");
+    }
 }
 
 fn federation_chart() -> String {
