@@ -17,7 +17,7 @@ use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::process::{Process, ProcessOptions};
 use signpost_testkit::repository;
 use signpost_testkit::resolvers::{Delegation, DnsServer, DnsServerConfig, ZONE_SERVERS, system_program};
-use signpost_testkit::signpost::{MemberSource, Ports, START_TIMEOUT, Setup, Signpost, ZONE};
+use signpost_testkit::signpost::{MemberSource, Ports, START_TIMEOUT, Setup, Signpost, ZONE, metric};
 use signpost_testkit::{assert_holds, check_equal, wait_for};
 use tempfile::TempDir;
 
@@ -92,6 +92,40 @@ fn assert_resolves(dig: &Dig<'_>, expected: &[&str]) {
 /// Returns the addresses of `my-service` for clients inside cluster-1.
 fn internal_addresses() -> [&'static str; 3] {
     [CLUSTER_IP, INGRESS[1], INGRESS[2]]
+}
+
+/// unbound sends no cookies to name servers. Above the limit, it repeats dropped queries, and truncated ones over TCP.
+#[test]
+fn unbound_gets_its_answers_above_the_rate_limit() {
+    // Only globally routable clients have a limit. In the namespace, unbound sends from the address that it queries.
+    let external = SocketAddr::from(([104, 9, 9, 9], 53));
+    let namespace = NetworkNamespace::new();
+    namespace.run(&format!("ip address add {}/32 dev lo", external.ip()));
+    let (_folder, mut setup) = write_example();
+    setup.sections = "rateLimit: {responsesPerSecond: 1}\n".to_owned();
+    let signpost = Signpost::spawn(&setup, Ports { external, ..Ports::fixed() }, Some(&namespace));
+    let direct = Dig::in_namespace(&namespace, signpost.ports.internal);
+    wait_for("all clusters", START_TIMEOUT, || {
+        signpost.check_running().unwrap_or_else(|ended| panic!("{ended}"));
+        check_equal(direct.address_set(&service_name("my-service"), "A")?, sorted_addresses(&internal_addresses()))
+    });
+    let config = DnsServerConfig::UnboundStub { zone: ZONE, servers: &[external] };
+    let resolver = DnsServer::start_in(&namespace, &config, "127.0.0.2");
+    let dig = Dig::in_namespace(&namespace, resolver.address);
+
+    // Each name is new to the cache, but all NXDOMAIN responses of a zone share one limit.
+    let mut names = (0..).map(|n| service_name(&format!("missing-{n}")));
+    wait_for("dropped and truncated responses", START_TIMEOUT, || {
+        for name in names.by_ref().take(10) {
+            assert_eq!(dig.query(&name, "A").expect("unbound answers every query").status, "NXDOMAIN", "{name}");
+        }
+        let metrics = signpost.http_get_in(&namespace, "/metrics")?;
+        let limited = |action| metric(&metrics, &format!("signpost_responses_limited_total{{action=\"{action}\"}}"));
+        check_equal(["dropped", "slipped"].map(|action| limited(action) >= Some(3.0)), [true; 2])
+    });
+    assert_resolves(&dig, &INGRESS);
+    drop(resolver);
+    signpost.stop();
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub struct Setup {
     pub records: String,
     /// Further keys of the federation zone in YAML, each on its own line.
     pub zone_settings: String,
-    /// Value of `proxyProtocol` for the external listener in YAML.
+    /// Value of `proxyProtocol` for the external listener in YAML. The key is omitted if this is empty.
     pub proxies: String,
     /// Set if the configuration also has the zone clusterset.local.
     pub mcs: bool,
@@ -116,7 +116,7 @@ impl Setup {
             name_servers,
             records: String::new(),
             zone_settings: String::new(),
-            proxies: "[]".to_owned(),
+            proxies: String::new(),
             mcs: false,
             sections: String::new(),
             command_prefix: vec![],
@@ -139,7 +139,7 @@ impl Setup {
   file: {}
   ttl: 180
 {}{}listeners:
-- {{addresses: ['{}'], view: external, proxyProtocol: {}}}
+- {{addresses: ['{}'], view: external{}}}
 - {{addresses: ['{}'], view: {{internal: {}}}}}
 admin: {{address: '{}'}}
 limits: {{syncWait: {}s, lameDuck: {}s}}
@@ -149,7 +149,7 @@ clusters:
             self.zone_settings,
             if self.mcs { "- {name: clusterset.local, schema: mcs, file: mcs.zone}\n" } else { "" },
             ports.external,
-            self.proxies,
+            if self.proxies.is_empty() { String::new() } else { format!(", proxyProtocol: {}", self.proxies) },
             ports.internal,
             self.clusters[0].name,
             ports.admin,

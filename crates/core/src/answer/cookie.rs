@@ -163,6 +163,19 @@ mod tests {
         assert_eq!(check(&[ACTIVE], 1_559_727_985, "203.0.113.203", reserved).standing, Valid);
     }
 
+    /// unbound 1.26.2 issued these cookies, with `answer-cookie: yes` and [`ACTIVE`] as `cookie-secret`. They are
+    /// recorded, because the unbound of Debian 12 has no server cookies.
+    #[test]
+    fn cookies_of_unbound_are_accepted_and_reproduced() {
+        for (client, issued_at, cookie) in [
+            ("127.0.0.1", 0x6b2d_d7da, "2464c4abcf10c957010000006b2dd7da50198d72809577c7"),
+            ("::1", 0x6b2d_d7df, "2464c4abcf10c957010000006b2dd7dff8a43da93a3483bf"),
+        ] {
+            assert_eq!(check(&[ACTIVE], issued_at + 60, client, cookie).standing, CookieStanding::Valid, "{client}");
+            assert_eq!(check(&[ACTIVE], issued_at, client, &cookie[..16]).octets, query(cookie).octets, "{client}");
+        }
+    }
+
     #[test]
     fn cookies_are_valid_for_an_hour_and_renewed_after_half_of_it() {
         for (age, is_valid, is_renewed) in [
