@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use signpost_core::table::Random;
-use signpost_testkit::bench::queries::{Mix, dnsperf_input};
+use signpost_testkit::bench::queries::{Mix, dnsperf_input, request_cookie};
 
 use super::servers::Server;
 
@@ -48,6 +48,10 @@ pub fn measure(server: &Server, mix: Mix, queries: &Path, rate: u32, time: Durat
     match mix {
         Mix::Edns => command.arg("-e"),
         Mix::Cookie => command.args(["-e", "-E", COOKIE]),
+        Mix::ServerCookie => {
+            let cookie = request_cookie(server.address)?.map(|octet| format!("{octet:02x}")).concat();
+            command.args(["-e", "-E", &format!("10:{cookie}")])
+        }
         Mix::Subnet | Mix::MixedSubnet => command.args(["-e", "-E", SUBNET]),
         Mix::A | Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::Case => &mut command,
     };

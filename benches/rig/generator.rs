@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, WaitMode};
 use signpost_core::table::Random;
-use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, TAG_MASK, check_answer, write_burst};
+use signpost_testkit::bench::queries::{
+    Cookie, ExpectedAddresses, Mix, TAG_MASK, check_answer, request_cookie, set_cookie, write_burst,
+};
 use signpost_testkit::bench::udp_burst;
 use socket2::SockAddr;
 
@@ -127,6 +129,7 @@ impl Generator {
         expect: ExpectedReply,
     ) -> io::Result<Tally> {
         let target = SockAddr::from(server);
+        let cookie = (mix == Mix::ServerCookie).then(|| request_cookie(server)).transpose()?;
         let mut tally = Tally::default();
         let start = Instant::now();
         let end = start + time;
@@ -154,11 +157,11 @@ impl Generator {
             match load {
                 LoadPattern::Saturated => {
                     for client in self.clients.iter_mut().filter(|client| client.can_send(now)) {
-                        client.send(&target, mix, Instant::now(), &mut self.burst, &mut self.random)?;
+                        client.send(&target, mix, cookie, Instant::now(), &mut self.burst, &mut self.random)?;
                     }
                 }
                 LoadPattern::Rate(rate) | LoadPattern::Sleeping(rate) if now >= due => {
-                    self.clients[next_client].send(&target, mix, due, &mut self.burst, &mut self.random)?;
+                    self.clients[next_client].send(&target, mix, cookie, due, &mut self.burst, &mut self.random)?;
                     next_client = (next_client + 1) % self.clients.len();
                     // After a delay by other processes, the generator skips bursts instead of sending several
                     // at the same time.
@@ -176,12 +179,16 @@ impl GeneratorClient {
         &mut self,
         target: &SockAddr,
         mix: Mix,
+        cookie: Option<Cookie>,
         due: Instant,
         burst: &mut Vec<u8>,
         random: &mut Random,
     ) -> io::Result<()> {
         let tag = self.first_tag.wrapping_add(self.bursts.len() as u16) & TAG_MASK;
         write_burst(mix, BURST_SIZE, tag, burst, random);
+        if let Some(cookie) = &cookie {
+            set_cookie(burst, BURST_SIZE, cookie);
+        }
         udp_burst::send(&self.socket, target, burst, BURST_SIZE)?;
         self.bursts.push_back(Burst { due, unanswered: BURST_SIZE as u64 });
         Ok(())

@@ -24,7 +24,8 @@ pub const HELP: &str = "Options:
   --rounds N           number of rounds; default 5
   --time MILLISECONDS  length of one measurement; default 500
   --mix A,B            kinds of queries: A, NXDOMAIN (a new name each time), SRV, mix (80 % A, 10 % SRV, 10 % NXDOMAIN),
-                       EDNS (A with an OPT record), cookie (A with a cookie), subnet (A with a client subnet),
+                       EDNS (A with an OPT record), cookie (A with a client cookie), server-cookie (A with a valid
+                       server cookie, for servers that implement RFC 9018), subnet (A with a client subnet),
                        mix+subnet (mix with client subnets), case (A with random upper and lower case)
   --servers A,B        servers: signpost, gdnsd, nsd, knot, bind, pdns, coredns
   --baseline FILE      also measures another build of Signpost, to show the effect of a change

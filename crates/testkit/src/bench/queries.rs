@@ -1,11 +1,14 @@
 //! Query mixes of the benchmarks: writes the queries and checks the answers.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use signpost_core::table::Random;
+use signpost_core::wire::{COOKIE_LENGTH, MAX_UDP_PAYLOAD};
 
 use super::client_networks::nearest_cluster;
 
@@ -31,6 +34,12 @@ const WITH_EDNS: u16 = TAG_MASK + 1;
 /// Interval of the answers that are decoded completely. Only the header of the others is checked.
 const DECODE_INTERVAL: u64 = 64;
 
+/// Longest wait for the answer with a server cookie.
+const COOKIE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Client cookie and server cookie (RFC 9018).
+pub type Cookie = [u8; COOKIE_LENGTH];
+
 /// Kinds of queries that one measurement sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mix {
@@ -42,13 +51,15 @@ pub enum Mix {
     Mixed,
     /// A record, with an OPT record without options.
     Edns,
-    /// A record, with an OPT record and a cookie, as BIND and dig send them.
+    /// A record, with an OPT record and a client cookie, as in the first query of BIND and dig.
     Cookie,
+    /// A record, with a valid server cookie, as in later queries. The sender adds it with [`set_cookie`].
+    ServerCookie,
     /// A record, with a client subnet, as public resolvers send it (RFC 7871).
     Subnet,
     /// Queries of [`Mixed`](Mix::Mixed), each with a client subnet.
     MixedSubnet,
-    /// A record, with random upper and lower case in the name, as addresses_expected resolvers send it.
+    /// A record, with random upper and lower case in the name, as some resolvers send it.
     Case,
 }
 
@@ -72,8 +83,18 @@ enum Kind {
 }
 
 impl Mix {
-    pub const ALL: [Mix; 9] =
-        [Mix::A, Mix::NxDomain, Mix::Srv, Mix::Mixed, Mix::Edns, Mix::Cookie, Mix::Subnet, Mix::MixedSubnet, Mix::Case];
+    pub const ALL: [Mix; 10] = [
+        Mix::A,
+        Mix::NxDomain,
+        Mix::Srv,
+        Mix::Mixed,
+        Mix::Edns,
+        Mix::Cookie,
+        Mix::ServerCookie,
+        Mix::Subnet,
+        Mix::MixedSubnet,
+        Mix::Case,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -83,6 +104,7 @@ impl Mix {
             Mix::Mixed => "mix",
             Mix::Edns => "EDNS",
             Mix::Cookie => "cookie",
+            Mix::ServerCookie => "server-cookie",
             Mix::Subnet => "subnet",
             Mix::MixedSubnet => "mix+subnet",
             Mix::Case => "case",
@@ -91,7 +113,7 @@ impl Mix {
 
     fn kind(self, random: &mut Random) -> Kind {
         match self {
-            Mix::A | Mix::Edns | Mix::Cookie | Mix::Subnet | Mix::Case => Kind::A,
+            Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case => Kind::A,
             Mix::NxDomain => Kind::NxDomain,
             Mix::Srv => Kind::Srv,
             Mix::Mixed | Mix::MixedSubnet => match random.below(10) {
@@ -103,7 +125,7 @@ impl Mix {
     }
 
     fn has_edns(self) -> bool {
-        matches!(self, Mix::Edns | Mix::Cookie | Mix::Subnet | Mix::MixedSubnet)
+        matches!(self, Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::MixedSubnet)
     }
 }
 
@@ -144,7 +166,7 @@ pub fn write_burst(mix: Mix, count: usize, tag: u16, burst: &mut Vec<u8>, random
     burst.clear();
     // Mixes with several kinds use long names only, so that all lengths are equal.
     let long = match mix {
-        Mix::A | Mix::Edns | Mix::Cookie | Mix::Subnet | Mix::Case => random.below(2) == 1,
+        Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case => random.below(2) == 1,
         Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::MixedSubnet => true,
     };
     for _ in 0..count {
@@ -153,6 +175,30 @@ pub fn write_burst(mix: Mix, count: usize, tag: u16, burst: &mut Vec<u8>, random
         if mix == Mix::Case {
             randomize_case(&mut burst[start..], random);
         }
+    }
+}
+
+/// Asks a server for a cookie for 127.0.0.1. Returns zeros, which are an invalid cookie, if the server has no cookies
+/// in the format of RFC 9018. The echo server is such a server.
+pub fn request_cookie(server: SocketAddr) -> io::Result<Cookie> {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+    socket.set_read_timeout(Some(COOKIE_TIMEOUT))?;
+    let (mut query, mut answer) = (Vec::new(), [0; MAX_UDP_PAYLOAD]);
+    write_burst(Mix::Cookie, 1, 0, &mut query, &mut Random::new(1));
+    socket.send_to(&query, server)?;
+    let length = socket.recv(&mut answer)?;
+    let edns = Message::from_vec(&answer[..length]).ok().and_then(|message| message.edns);
+    Ok(match edns.as_ref().and_then(|edns| edns.option(EdnsCode::Cookie)) {
+        Some(EdnsOption::Unknown(_, value)) => value[..].try_into().unwrap_or_default(),
+        _ => Cookie::default(),
+    })
+}
+
+/// Writes the cookie into each of the `count` queries of a burst of [`Mix::ServerCookie`].
+pub fn set_cookie(burst: &mut [u8], count: usize, cookie: &Cookie) {
+    let length = burst.len() / count;
+    for query in burst.chunks_exact_mut(length) {
+        query[length - COOKIE_LENGTH..].copy_from_slice(cookie);
     }
 }
 
@@ -218,6 +264,10 @@ fn write_option(mix: Mix, out: &mut Vec<u8>, random: &mut Random) {
         Mix::Cookie => {
             out.extend_from_slice(&[12, 0, 10, 0, 8]);
             out.extend_from_slice(&random.draw().to_be_bytes());
+        }
+        Mix::ServerCookie => {
+            out.extend_from_slice(&[4 + COOKIE_LENGTH as u8, 0, 10, 0, COOKIE_LENGTH as u8]);
+            out.extend_from_slice(&Cookie::default());
         }
         // Option 8 with 7 octets: an IPv4 prefix of 24 bits.
         Mix::Subnet | Mix::MixedSubnet => {
