@@ -173,15 +173,7 @@ impl Daemon {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
             let synced = status.synced.notified();
-            if self.sync_deadline.is_some() {
-                let unsynced = self.unsynced();
-                if unsynced.is_empty() || self.sync_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-                    self.start_listeners()?;
-                } else {
-                    let reasons = unsynced.iter().map(|name| format!("{name}: not synced")).collect();
-                    self.admin_state.readiness.set(reasons);
-                }
-            }
+            self.start_if_synced()?;
             let sync_deadline = self.sync_deadline;
             let is_replacing = self.successor.is_some();
             let successor = async {

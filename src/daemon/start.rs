@@ -81,12 +81,12 @@ impl Daemon {
         let discovered = Arc::<DiscoveredPlaces>::default();
         let mut sources = Sources::new(updates, discovered.clone());
         sources.start(prepared, &config, driver.handles());
-        let sync_deadline = Some(Instant::now() + config.limits.sync_wait);
         snapshot_task.start(&config);
         let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
         let mut daemon = Daemon {
             path,
             started,
+            sync_deadline: Some(Instant::now() + config.limits.sync_wait),
             config,
             reader,
             driver_status,
@@ -112,7 +112,6 @@ impl Daemon {
             program,
             successor: None,
             replaced_by: None,
-            sync_deadline,
         };
         if let Some(listener) = admin {
             daemon.serve_admin(listener)?;
@@ -130,8 +129,22 @@ impl Daemon {
         Ok(())
     }
 
+    /// Starts the listeners if the wait for the clusters is over. Otherwise, updates the reasons that `/readyz` shows.
+    pub(super) fn start_if_synced(&mut self) -> Result<(), DaemonError> {
+        if self.sync_deadline.is_some() {
+            let unsynced = self.unsynced();
+            if unsynced.is_empty() || self.sync_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                self.start_listeners()?;
+            } else {
+                let reasons = unsynced.iter().map(|name| format!("{name}: not synced")).collect();
+                self.admin_state.readiness.set(reasons);
+            }
+        }
+        Ok(())
+    }
+
     /// Starts to answer queries: all clusters are synced or the wait for them is over.
-    pub(super) fn start_listeners(&mut self) -> Result<(), DaemonError> {
+    fn start_listeners(&mut self) -> Result<(), DaemonError> {
         let unsynced = self.unsynced();
         if !unsynced.is_empty() {
             warn!(

@@ -3,37 +3,34 @@
 //! Each case runs over UDP and TCP, and with the objects of the clusters from three sources: a directory of
 //! manifests, JSON as in the lists of an API server, and a real API server.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod response;
+mod sources;
+
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
-use hickory_proto::rr::{Name, RData, Record, RecordType};
-use hickory_proto::serialize::binary::BinDecodable;
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
+use hickory_proto::rr::rdata::opt::EdnsOption;
+use hickory_proto::rr::{Name, RecordType};
 use serde::Deserialize;
 use signpost::daemon::{LoadedConfig, location_lookup};
 use signpost::explain::{self, explain};
-use signpost::source::convert::{self, Converted};
-use signpost::source::places::DiscoveredPlaces;
-use signpost::source::status::{ErrorReason, SourceStatus};
-use signpost::source::{Feed, SharedClusterId, kube, manifests, raw};
+use signpost::source::manifests;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::control::{Control, Environment, Event};
 use signpost_core::health::Health;
-use signpost_core::index::{Object, Update};
+use signpost_core::index::Object;
 use signpost_core::model::{ClusterId, Moment, View, ViewRule};
-use signpost_core::settings::{self, ClusterSource, Config};
+use signpost_core::settings::{ClusterSource, Config};
 use signpost_core::table::{Publisher, TableReader};
-use signpost_testkit::bulk::{self, Etcd};
-use signpost_testkit::cluster::{Cluster, Controllers, testbed_directory};
-use signpost_testkit::wait_for;
-use tokio::sync::{Notify, mpsc};
-use tokio_util::sync::CancellationToken;
+
+use self::response::{Response, collapse_spaces, format_difference, relative_to_zone, sorted};
+use self::sources::{ApiServer, convert_json};
 
 /// Queries per case. Equal candidates have a random order, and the expected answer must be correct each time.
 const REPETITIONS: usize = 8;
@@ -272,151 +269,6 @@ impl CaseFederation {
     }
 }
 
-/// Parses YAML manifests into JSON.
-fn parse_manifests(manifests: &str) -> Vec<serde_json::Value> {
-    // Only the booleans of YAML 1.2. In YAML 1.1, the namespace `n` would be false.
-    let options = serde_saphyr::options! { strict_booleans: true };
-    serde_saphyr::from_multiple_with_options(manifests, options).expect("valid YAML")
-}
-
-/// Converts the manifests in the format of an API server's lists: JSON without apiVersion and kind.
-fn convert_json(config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
-    let cluster = config.cluster(id);
-    let mut objects = Vec::new();
-    for mut document in parse_manifests(manifests) {
-        let object = document.as_object_mut().expect("a mapping");
-        object.remove("apiVersion");
-        let kind = object.remove("kind").expect("the key `kind`");
-        let json = serde_json::to_vec(&document).expect("valid JSON");
-        let converted = match kind.as_str() {
-            Some("Service") => raw::from_json(&json).map(|raw| convert::service(raw, cluster)),
-            Some("EndpointSlice") => raw::from_json(&json).map(|raw| convert::slice(raw, cluster)),
-            Some("ServiceExport") => raw::from_json(&json).map(|raw| convert::service_export(raw, cluster)),
-            Some("ServiceLoad") => raw::from_json(&json).map(|raw| convert::service_load(raw, cluster)),
-            Some("ClusterLoad") => raw::from_json(&json).map(|raw| convert::cluster_load(raw, cluster)),
-            Some("ServiceImport") => raw::from_json(&json).map(|raw| convert::service_import(raw, cluster)),
-            _ => panic!("expected a kind that Signpost reads, got {kind}"),
-        };
-        match converted.unwrap_or_else(|error| panic!("{error:?}")) {
-            Converted::Object { object, omitted } => {
-                assert!(omitted.is_empty(), "{omitted:?}");
-                objects.push(object);
-            }
-            Converted::NotExported(..) | Converted::Ignored(_) => {}
-            Converted::Malformed { key, problem } => panic!("{key:?}: {problem}"),
-        }
-    }
-    objects
-}
-
-/// A real API server. Its objects are replaced for each cluster of the test data.
-struct ApiServer {
-    cluster: Cluster,
-    runtime: tokio::runtime::Runtime,
-}
-
-/// Deadline for operations that take milliseconds on an idle machine.
-const DEADLINE: Duration = Duration::from_secs(60);
-
-impl ApiServer {
-    fn start() -> ApiServer {
-        let cluster = Cluster::start_with("cases", Controllers::None);
-        for directory in
-            [Path::new(env!("CARGO_MANIFEST_DIR")).join("config/crds"), testbed_directory().join("mcs-crds")]
-        {
-            cluster.kubectl(&["apply", "-f", directory.to_str().expect("UTF-8")]);
-        }
-        // The API server serves new kinds after a short delay.
-        for kind in ["serviceloads", "clusterloads", "serviceexports", "serviceimports"] {
-            wait_for(kind, DEADLINE, || cluster.try_kubectl(&["get", kind, "--all-namespaces"]).map(drop));
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        ApiServer { cluster, runtime }
-    }
-
-    /// Returns the prefix of the etcd keys for objects of the kind.
-    ///
-    /// The test writes objects into etcd, because the API server would reject their addresses. The API server
-    /// also reads objects in JSON, although it writes most of them in its own encoding.
-    fn etcd_prefix(kind: &str) -> &'static str {
-        match kind {
-            "Service" => "/registry/services/specs",
-            "EndpointSlice" => "/registry/endpointslices",
-            "ServiceExport" => "/registry/multicluster.x-k8s.io/serviceexports",
-            "ServiceImport" => "/registry/multicluster.x-k8s.io/serviceimports",
-            "ServiceLoad" => "/registry/signpost.dev/serviceloads",
-            "ClusterLoad" => "/registry/signpost.dev/clusterloads",
-            _ => panic!("expected a kind that Signpost reads, got {kind}"),
-        }
-    }
-
-    /// Returns the objects in the manifests as the source for Kubernetes clusters lists them.
-    fn list_objects(&self, config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
-        let entries: Vec<bulk::Entry> = parse_manifests(manifests)
-            .into_iter()
-            .map(|document| {
-                let metadata = &document["metadata"];
-                let segment = |key: &str| metadata[key].as_str().map(|text| format!("/{text}"));
-                let prefix = ApiServer::etcd_prefix(document["kind"].as_str().expect("the key `kind`"));
-                let namespace = segment("namespace").unwrap_or_default();
-                let name = segment("name").expect("the key `name`");
-                (format!("{prefix}{namespace}{name}"), document.to_string().into_bytes())
-            })
-            .collect();
-        let file = self.cluster.kubeconfig();
-        let source = ClusterSource::Kubeconfig { file, context: None };
-        let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
-        self.runtime.block_on(async {
-            let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
-            etcd.put(&entries).await.expect("etcd stores the objects");
-            let objects = tokio::time::timeout(DEADLINE, read_first_lists(cluster, config))
-                .await
-                .expect("the source lists all objects before the deadline");
-            etcd.delete(&entries).await.expect("etcd deletes the objects");
-            objects
-        })
-    }
-}
-
-/// Returns the objects in the first list of each kind.
-async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
-    let (sender, mut updates) = mpsc::channel(1);
-    let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
-    let mut missing = cluster.kinds();
-    let prepared = kube::prepare(&cluster).await.unwrap_or_else(|error| panic!("{error}"));
-    let feed = Feed {
-        cluster: SharedClusterId::new(ClusterId(0)),
-        config: cluster,
-        updates: sender,
-        status: Arc::clone(&status),
-        relist: Arc::new(Notify::new()),
-        discovered: Arc::new(DiscoveredPlaces::default()),
-        stop: stop.clone(),
-        limits: Arc::new(config.limits.clone()),
-    };
-    let source = tokio::spawn(kube::run(prepared, feed, Arc::default()));
-    let mut objects = Vec::new();
-    while !missing.is_empty() {
-        match updates.recv().await.expect("the source still runs").1 {
-            Update::Reset { kind, objects: listed, .. } => {
-                missing.retain(|missing| *missing != kind);
-                objects.extend(listed);
-            }
-            other => panic!("expected the lists of all kinds first, got {other:?}"),
-        }
-    }
-    stop.cancel();
-    source.await.expect("the source ends without a panic");
-    assert!(ErrorReason::ALL.iter().all(|reason| status.errors(*reason) == 0));
-    // The API server creates a Service with an EndpointSlice for itself.
-    objects.retain(|object| match object {
-        Object::Service(service) => service.key.name.as_str() != "kubernetes",
-        Object::Slice(slice) => slice.service.as_str() != "kubernetes",
-        _ => true,
-    });
-    objects
-}
-
 impl Case {
     /// Returns the absolute name and the type.
     fn question(&self) -> (String, &str) {
@@ -494,136 +346,6 @@ impl Case {
             additional: section(&self.additional),
         }
     }
-}
-
-fn collapse_spaces(line: &str) -> String {
-    line.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-fn sorted(mut list: Vec<String>) -> Vec<String> {
-    list.sort();
-    list
-}
-
-/// A complete response in the format of the cases.
-#[derive(Debug, PartialEq, Eq)]
-struct Response {
-    rcode: String,
-    authoritative: bool,
-    truncated: bool,
-    error: Option<u16>,
-    /// Scope of the client subnet option, if the response has one.
-    scope: Option<u8>,
-    /// Records by band, in alphabetical order within each band.
-    answer: Vec<Vec<String>>,
-    authority: Vec<String>,
-    additional: Vec<String>,
-}
-
-impl Response {
-    /// Reads a message. Its records are divided into bands of the same sizes as in the expected response.
-    fn new(message: &Message, expected: &Response) -> Response {
-        let mut rest = message.answers.iter().map(format_record).collect::<Vec<_>>();
-        let mut answer = Vec::new();
-        for band in &expected.answer {
-            let tail = rest.split_off(band.len().min(rest.len()));
-            answer.push(sorted(std::mem::replace(&mut rest, tail)));
-        }
-        answer.push(sorted(rest));
-        answer.retain(|band| !band.is_empty());
-        let error = message.edns.as_ref().and_then(|opt| match opt.option(EdnsCode::Unknown(15)) {
-            Some(EdnsOption::Unknown(_, data)) => Some(u16::from_be_bytes([data[0], data[1]])),
-            _ => None,
-        });
-        let scope = message.edns.as_ref().and_then(|opt| match opt.option(EdnsCode::Subnet) {
-            Some(EdnsOption::Subnet(subnet)) => Some(subnet.scope_prefix()),
-            _ => None,
-        });
-        Response {
-            rcode: rcode(message.metadata.response_code).to_owned(),
-            authoritative: message.metadata.authoritative,
-            truncated: message.metadata.truncation,
-            error,
-            scope,
-            answer,
-            authority: sorted(message.authorities.iter().map(format_record).collect()),
-            additional: sorted(message.additionals.iter().map(format_record).collect()),
-        }
-    }
-
-    /// Completes the answer with the missing records of `expected` if it is a valid part: `count` different records
-    /// of `expected`, best bands first.
-    fn complete_part(&mut self, count: usize, expected: &Response) {
-        let records = self.answer.concat();
-        let band = |record: &String| expected.answer.iter().position(|band| band.contains(record));
-        let bands: Option<Vec<usize>> = records.iter().map(band).collect();
-        let distinct = records.iter().collect::<BTreeSet<_>>().len();
-        if distinct == records.len() && distinct == count && bands.is_some_and(|bands| bands.is_sorted()) {
-            self.answer.clone_from(&expected.answer);
-        }
-    }
-
-    fn lines(&self) -> Vec<String> {
-        let Response { rcode, authoritative, truncated, error, scope, .. } = self;
-        let mut lines = vec![format!("{rcode} aa={authoritative} tc={truncated} error={error:?} scope={scope:?}")];
-        for band in &self.answer {
-            lines.push("answer band:".to_owned());
-            lines.extend(band.iter().cloned());
-        }
-        for (title, list) in [("authority:", &self.authority), ("additional:", &self.additional)] {
-            lines.push(title.to_owned());
-            lines.extend(list.iter().cloned());
-        }
-        lines
-    }
-}
-
-fn rcode(code: ResponseCode) -> &'static str {
-    match code {
-        ResponseCode::NoError => "NOERROR",
-        ResponseCode::NXDomain => "NXDOMAIN",
-        ResponseCode::ServFail => "SERVFAIL",
-        ResponseCode::Refused => "REFUSED",
-        ResponseCode::FormErr => "FORMERR",
-        ResponseCode::NotImp => "NOTIMP",
-        _ => "OTHER",
-    }
-}
-
-/// Formats a record like the cases, with names relative to the zone.
-fn format_record(record: &Record) -> String {
-    let data = match &record.data {
-        RData::TXT(text) => format!("\"{text}\""),
-        // hickory-proto does not decode the data of DNAME records.
-        RData::Unknown { code, rdata } if u16::from(*code) == 39 => {
-            Name::from_bytes(&rdata.anything).expect("a domain name").to_string()
-        }
-        other => other.to_string(),
-    };
-    let words = format!("{} {} {} {data}", record.name, record.ttl, record.record_type());
-    words.split(' ').map(relative_to_zone).collect::<Vec<_>>().join(" ")
-}
-
-fn relative_to_zone(word: &str) -> String {
-    match word.strip_suffix(&format!("{ZONE}.")) {
-        Some("") => "@".to_owned(),
-        Some(relative) => relative.strip_suffix('.').unwrap_or(word).to_owned(),
-        None => word.to_owned(),
-    }
-}
-
-/// Formats both responses, and marks the lines that only one of them has.
-fn format_difference(expected: &Response, actual: &Response) -> String {
-    let (expected, actual) = (expected.lines(), actual.lines());
-    let mut text = String::new();
-    for (title, mark, lines, others) in [("expected", '-', &expected, &actual), ("actual", '+', &actual, &expected)] {
-        writeln!(text, "  {title}:").expect("writing to a String");
-        for line in lines {
-            let mark = if others.contains(line) { ' ' } else { mark };
-            writeln!(text, "    {mark} {line}").expect("writing to a String");
-        }
-    }
-    text
 }
 
 /// Checks that the explanation of a case has the expected answer, and that its candidates match this answer.

@@ -73,6 +73,7 @@ fn refused(rtype: u16, why: String) -> ZoneFileFault {
     ZoneFileFault::Refused { rtype: type_name(rtype), why }
 }
 
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind of field")]
 fn encode_fields(
     rtype: u16,
     format: RdataFormat,
@@ -91,6 +92,7 @@ fn encode_fields(
 }
 
 /// Encodes the next field. Most fields have one word.
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind of field")]
 fn encode_field(
     rtype: u16,
     (field, label): (RdataField, &'static str),

@@ -9,6 +9,7 @@ use crate::settings::{ClusterSource, IngressRanges};
 
 mod losses;
 mod majority;
+mod reports;
 mod voters;
 
 const CONFIG: HealthConfig = HealthConfig {

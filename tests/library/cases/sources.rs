@@ -1,0 +1,163 @@
+//! Objects of a case in the formats of an API server.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use signpost::source::convert::{self, Converted};
+use signpost::source::places::DiscoveredPlaces;
+use signpost::source::status::{ErrorReason, SourceStatus};
+use signpost::source::{Feed, SharedClusterId, kube, raw};
+use signpost_core::index::{Object, Update};
+use signpost_core::model::ClusterId;
+use signpost_core::settings::{self, ClusterSource, Config};
+use signpost_testkit::bulk::{self, Etcd};
+use signpost_testkit::cluster::{Cluster, Controllers, testbed_directory};
+use signpost_testkit::wait_for;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
+
+/// Parses YAML manifests into JSON.
+fn parse_manifests(manifests: &str) -> Vec<serde_json::Value> {
+    // Only the booleans of YAML 1.2. In YAML 1.1, the namespace `n` would be false.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    serde_saphyr::from_multiple_with_options(manifests, options).expect("valid YAML")
+}
+
+/// Converts the manifests in the format of an API server's lists: JSON without apiVersion and kind.
+pub fn convert_json(config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
+    let cluster = config.cluster(id);
+    let mut objects = Vec::new();
+    for mut document in parse_manifests(manifests) {
+        let object = document.as_object_mut().expect("a mapping");
+        object.remove("apiVersion");
+        let kind = object.remove("kind").expect("the key `kind`");
+        let json = serde_json::to_vec(&document).expect("valid JSON");
+        let converted = match kind.as_str() {
+            Some("Service") => raw::from_json(&json).map(|raw| convert::service(raw, cluster)),
+            Some("EndpointSlice") => raw::from_json(&json).map(|raw| convert::slice(raw, cluster)),
+            Some("ServiceExport") => raw::from_json(&json).map(|raw| convert::service_export(raw, cluster)),
+            Some("ServiceLoad") => raw::from_json(&json).map(|raw| convert::service_load(raw, cluster)),
+            Some("ClusterLoad") => raw::from_json(&json).map(|raw| convert::cluster_load(raw, cluster)),
+            Some("ServiceImport") => raw::from_json(&json).map(|raw| convert::service_import(raw, cluster)),
+            _ => panic!("expected a kind that Signpost reads, got {kind}"),
+        };
+        match converted.unwrap_or_else(|error| panic!("{error:?}")) {
+            Converted::Object { object, omitted } => {
+                assert!(omitted.is_empty(), "{omitted:?}");
+                objects.push(object);
+            }
+            Converted::NotExported(..) | Converted::Ignored(_) => {}
+            Converted::Malformed { key, problem } => panic!("{key:?}: {problem}"),
+        }
+    }
+    objects
+}
+
+/// A real API server. Its objects are replaced for each cluster of the test data.
+pub struct ApiServer {
+    cluster: Cluster,
+    runtime: tokio::runtime::Runtime,
+}
+
+/// Deadline for operations that take milliseconds on an idle machine.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+impl ApiServer {
+    pub fn start() -> ApiServer {
+        let cluster = Cluster::start_with("cases", Controllers::None);
+        for directory in
+            [Path::new(env!("CARGO_MANIFEST_DIR")).join("config/crds"), testbed_directory().join("mcs-crds")]
+        {
+            cluster.kubectl(&["apply", "-f", directory.to_str().expect("UTF-8")]);
+        }
+        // The API server serves new kinds after a short delay.
+        for kind in ["serviceloads", "clusterloads", "serviceexports", "serviceimports"] {
+            wait_for(kind, DEADLINE, || cluster.try_kubectl(&["get", kind, "--all-namespaces"]).map(drop));
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        ApiServer { cluster, runtime }
+    }
+
+    /// Returns the prefix of the etcd keys for objects of the kind.
+    ///
+    /// The test writes objects into etcd, because the API server would reject their addresses. The API server
+    /// also reads objects in JSON, although it writes most of them in its own encoding.
+    fn etcd_prefix(kind: &str) -> &'static str {
+        match kind {
+            "Service" => "/registry/services/specs",
+            "EndpointSlice" => "/registry/endpointslices",
+            "ServiceExport" => "/registry/multicluster.x-k8s.io/serviceexports",
+            "ServiceImport" => "/registry/multicluster.x-k8s.io/serviceimports",
+            "ServiceLoad" => "/registry/signpost.dev/serviceloads",
+            "ClusterLoad" => "/registry/signpost.dev/clusterloads",
+            _ => panic!("expected a kind that Signpost reads, got {kind}"),
+        }
+    }
+
+    /// Returns the objects in the manifests as the source for Kubernetes clusters lists them.
+    pub fn list_objects(&self, config: &Config, id: ClusterId, manifests: &str) -> Vec<Object> {
+        let entries: Vec<bulk::Entry> = parse_manifests(manifests)
+            .into_iter()
+            .map(|document| {
+                let metadata = &document["metadata"];
+                let segment = |key: &str| metadata[key].as_str().map(|text| format!("/{text}"));
+                let prefix = ApiServer::etcd_prefix(document["kind"].as_str().expect("the key `kind`"));
+                let namespace = segment("namespace").unwrap_or_default();
+                let name = segment("name").expect("the key `name`");
+                (format!("{prefix}{namespace}{name}"), document.to_string().into_bytes())
+            })
+            .collect();
+        let file = self.cluster.kubeconfig();
+        let source = ClusterSource::Kubeconfig { file, context: None };
+        let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
+        self.runtime.block_on(async {
+            let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
+            etcd.put(&entries).await.expect("etcd stores the objects");
+            let objects = tokio::time::timeout(DEADLINE, read_first_lists(cluster, config))
+                .await
+                .expect("the source lists all objects before the deadline");
+            etcd.delete(&entries).await.expect("etcd deletes the objects");
+            objects
+        })
+    }
+}
+
+/// Returns the objects in the first list of each kind.
+async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
+    let (sender, mut updates) = mpsc::channel(1);
+    let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
+    let mut missing = cluster.kinds();
+    let prepared = kube::prepare(&cluster).await.unwrap_or_else(|error| panic!("{error}"));
+    let feed = Feed {
+        cluster: SharedClusterId::new(ClusterId(0)),
+        config: cluster,
+        updates: sender,
+        status: Arc::clone(&status),
+        relist: Arc::new(Notify::new()),
+        discovered: Arc::new(DiscoveredPlaces::default()),
+        stop: stop.clone(),
+        limits: Arc::new(config.limits.clone()),
+    };
+    let source = tokio::spawn(kube::run(prepared, feed, Arc::default()));
+    let mut objects = Vec::new();
+    while !missing.is_empty() {
+        match updates.recv().await.expect("the source still runs").1 {
+            Update::Reset { kind, objects: listed, .. } => {
+                missing.retain(|missing| *missing != kind);
+                objects.extend(listed);
+            }
+            other => panic!("expected the lists of all kinds first, got {other:?}"),
+        }
+    }
+    stop.cancel();
+    source.await.expect("the source ends without a panic");
+    assert!(ErrorReason::ALL.iter().all(|reason| status.errors(*reason) == 0));
+    // The API server creates a Service with an EndpointSlice for itself.
+    objects.retain(|object| match object {
+        Object::Service(service) => service.key.name.as_str() != "kubernetes",
+        Object::Slice(slice) => slice.service.as_str() != "kubernetes",
+        _ => true,
+    });
+    objects
+}
