@@ -14,6 +14,7 @@ use futures::stream::{self, Stream, StreamExt};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_admin::compute;
+use signpost_core::answer::{ServiceName, ServiceRecordType};
 use signpost_core::model::{FederatedService, Label, ServiceKey};
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
@@ -202,7 +203,7 @@ impl Dump {
         let has_wildcards = static_names.iter().any(|name| name.starts_with("*."));
         let mut dump = Dump { client, suffix, static_names, has_wildcards, namespace: None, names };
         if config.zones[index].schema == Schema::Mcs {
-            dump.write_name(&mut out, &format!("dns-version.{}", data.apex), &["TXT"]);
+            dump.write_name(&mut out, &format!("dns-version.{}", data.apex), ["TXT"]);
         }
         Ok((dump, out))
     }
@@ -253,7 +254,7 @@ impl Dump {
     /// Writes the records of a service, its ports, its clusters and its pods.
     fn write_service(&mut self, out: &mut String, owner: &str, service: &FederatedService) {
         let is_static = self.static_names.contains(owner);
-        if !is_static && self.write_service_name(out, owner, &["A", "AAAA", "SRV"]).is_none() {
+        if !is_static && self.write_service_name(out, owner, ServiceName::Service).is_none() {
             return;
         }
         if let Some((_, has_services)) = &mut self.namespace {
@@ -269,7 +270,7 @@ impl Dump {
             .filter_map(|port| Some(format!("_{}.{}.{owner}", port.name.as_ref()?, port.protocol.label())));
         let mut hosts = BTreeSet::new();
         for port_name in port_names.collect::<BTreeSet<String>>() {
-            hosts.extend(self.write_service_name(out, &port_name, &["SRV"]).unwrap_or_default());
+            hosts.extend(self.write_service_name(out, &port_name, ServiceName::Port).unwrap_or_default());
         }
         for backend in &service.backends {
             let cluster = &self.client.config().cluster(backend.cluster).name;
@@ -278,13 +279,14 @@ impl Dump {
         }
         hosts.remove(owner);
         for host in hosts.iter().filter(|host| host.ends_with(owner)) {
-            self.write_service_name(out, host, &["A", "AAAA"]);
+            self.write_service_name(out, host, ServiceName::Backend);
         }
     }
 
-    /// Writes the records of these types at a name, if it exists because of a service. If a wildcard answers instead,
+    /// Writes the records at a name of this kind, if it exists because of a service. If a wildcard answers instead,
     /// the name must not be in the file, which has the wildcard.
-    fn write_service_name(&mut self, out: &mut String, owner: &str, types: &[&str]) -> Option<BTreeSet<String>> {
+    fn write_service_name(&mut self, out: &mut String, owner: &str, kind: ServiceName) -> Option<BTreeSet<String>> {
+        let types = ServiceRecordType::at(kind).map(ServiceRecordType::mnemonic);
         let is_covered = self.has_wildcards && !self.client.is_service_name(owner);
         if is_covered { None } else { self.write_name(out, owner, types) }
     }
@@ -296,7 +298,12 @@ impl Dump {
 
     /// Writes the records of these types at a name. Returns the targets of its SRV records, or `None` if the
     /// name does not exist.
-    fn write_name(&mut self, out: &mut String, owner: &str, types: &[&str]) -> Option<BTreeSet<String>> {
+    fn write_name(
+        &mut self,
+        out: &mut String,
+        owner: &str,
+        types: impl IntoIterator<Item = &'static str>,
+    ) -> Option<BTreeSet<String>> {
         let (mut hosts, mut exists, mut has_alias, before) = (BTreeSet::new(), false, false, out.len());
         for rtype in types {
             match self.client.query(owner, rtype) {

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
+use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::routing::{Band, Tier};
 use signpost_core::settings::Config;
-use signpost_core::table::{CandidateExplanation, ServiceExplanation};
 
 use super::{ExplainRequest, ExplainedCandidate, ExplainedService, OmissionReason};
 

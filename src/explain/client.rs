@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use hickory_proto::rr::{RData, Record};
-use signpost_core::answer::{Client, Responder, Transport};
+use signpost_core::answer::{Client, Responder, Transport, has_service_name};
 use signpost_core::model::{ClusterId, ListenerPolicy, View, ViewRule};
 use signpost_core::settings::Config;
 use signpost_core::table::{ClientAddress, TableReader};
@@ -98,7 +98,7 @@ impl TableClient {
                 let view = table.view(client.policy.view, &client.address, has_subnet);
                 let context = table.client_context(view, || ClientAddress::new(&client.address, false));
                 let zone = table.find_zone(&query).map(|index| table.zone_at(index));
-                zone.is_some_and(|zone| table.has_service_name(&query, zone, context))
+                zone.is_some_and(|zone| has_service_name(table, &query, zone, context))
             })
     }
 }

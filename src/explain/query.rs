@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use signpost_core::answer::{Client, Responder};
+use signpost_core::answer::{self, Client, Responder};
 use signpost_core::model::{View, ViewRule};
 use signpost_core::settings::Config;
 use signpost_core::table::{ClientAddress, TableReader};
@@ -39,7 +39,7 @@ pub fn explain(
         let context = table
             .client_context(view, || ClientAddress::new(subnet.as_ref().unwrap_or(&client.address), subnet.is_some()));
         let zone = table.find_zone(&query).map(|index| table.zone_at(index));
-        let service = zone.and_then(|zone| table.explain(&query, zone, context));
+        let service = zone.and_then(|zone| answer::explain_service(table, &query, zone, context));
         let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].tier == pair[1].tier);
         (reply, view, subnet, context.scope(), is_equidistant, zone.map(|zone| zone.name().to_string()), service)
     });

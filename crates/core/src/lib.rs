@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod model;
 pub mod names;
 pub mod pacing;
+pub mod random;
 pub mod routing;
 pub mod settings;
 pub mod table;

@@ -7,17 +7,28 @@
 //! Most functions for A queries are marked `inline(always)`. Otherwise, unrelated changes alter the
 //! compiler's decisions, which costs 38 to 88 instructions per query.
 
-use super::RcodeClass;
-use crate::names::NameLabels;
-use crate::table::{ClientContext, MAX_UNIFORM_ANSWER, PinnedTable, Random, ServiceEntry, Zone};
+use std::mem;
+
+use super::service::srv::{SRV_HEADER, write_srv_header, write_target_address, write_target_labels};
+use super::static_records::write_soa;
+use super::{RcodeClass, ServiceRecordType};
+use crate::names::{NameLabels, copy_short};
+use crate::random::Random;
+use crate::routing::{CandidateLoads, EqualCandidates, RankedAddress, ServiceView, UniformTargets};
+use crate::table::entry::MAX_UNIFORM_CANDIDATES;
+use crate::table::{ClientContext, PinnedTable, ServiceEntry, Zone};
+use crate::wire::record::{A_RECORD, ARecordHeader, rr_header};
 use crate::wire::{
     self, COOKIE_LENGTH, ClientSubnet, Edns, HEADER_LENGTH, MAX_UDP_PAYLOAD, MIN_UDP_PAYLOAD, NamePart, OPT_LENGTH,
-    PlainQuery, pointer_to, rtype,
+    PlainQuery, QUESTION_POINTER, pointer_to, rtype,
 };
 
 /// Number of labels of `S.N`, and of `_port._proto` before it.
 const SERVICE_LABELS: usize = 2;
 const PORT_LABELS: usize = 2;
+
+/// Maximum length of the A records of a [uniform](ServiceEntry::is_uniform) service in octets.
+const MAX_UNIFORM_ANSWER: usize = MAX_UNIFORM_CANDIDATES * A_RECORD;
 
 /// Reports whether the fast path can answer a query. `labels` is the number of labels before the zone's name.
 #[inline(always)]
@@ -60,10 +71,12 @@ impl FastAnswer<'_> {
         if self.plain.qtype != rtype::A {
             return None;
         }
-        let candidates = table.equal_candidates(entry, self.zone)?;
-        let question_end = self.plain.end();
+        let candidates = EqualCandidates::new(table, entry, self.zone)?;
+        let (question_end, header) = (self.plain.end(), self.zone.a_record_header);
         // The assertion below ensures that the records fit.
-        let (length, counts) = candidates.write(buffer.get_mut(question_end..)?.first_chunk_mut()?, random);
+        let records = buffer.get_mut(question_end..)?.first_chunk_mut::<MAX_UNIFORM_ANSWER>()?.as_chunks_mut().0;
+        let count = candidates.draw_into(records, |address| header.with_address(address), random);
+        let (length, counts) = (count * A_RECORD, [count as u16, 0, 0]);
         Some(finish(self.plain, self.use_subnet, RcodeClass::NoError, counts, 0, buffer, question_end + length))
     }
 
@@ -100,6 +113,7 @@ impl FastAnswer<'_> {
     /// Writes the answer for a uniform service: all its clusters have the same weight and ports. With
     /// `ONLY_READY`, the service is [uniform among its ready
     /// candidates](ServiceEntry::is_uniform_among_ready).
+    // A and SRV share this function, because most of the code is common and then needs less instruction cache.
     #[inline(always)]
     pub fn answer_uniform<'t, const ONLY_READY: bool>(
         self,
@@ -116,15 +130,31 @@ impl FastAnswer<'_> {
             rtype::A => (None, buffer.get_mut(question_end..question_end + MAX_UNIFORM_ANSWER)?),
             // Checked before any random number is drawn, because the full path must draw the same ones.
             rtype::SRV => (Some(find_port(plain.name(), entry)?), available_space(plain, use_subnet, buffer)?),
+            // Only the full path encodes other types.
+            qtype if ServiceRecordType::is_in_uniform_services(qtype) => return None,
             _ => {
                 let length = write_negative(plain, use_subnet, service.end(), zone, RcodeClass::NoData, buffer);
                 return length.map(|length| (length, RcodeClass::NoData));
             }
         };
         let client_context = client_context();
-        let service_view = table.service_view(entry, zone, client_context);
-        let (length, counts) =
-            service_view.write_uniform::<ONLY_READY>(port, plain.name(), service.start, space, random)?;
+        let view = ServiceView::new(table, entry, zone, client_context);
+        let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
+        let ranking = view.rank_uniform::<ONLY_READY>(&mut ranked, &mut loads, random);
+        let (length, counts) = match port {
+            Some(port) => {
+                let (length, count) =
+                    write_targets(&ranking.targets(port), view.ttl, plain.name(), service.start, space)?;
+                (length, [count, 0, count])
+            }
+            None => {
+                let (addresses, header) = (ranking.draw_addresses(random), ARecordHeader::new(view.ttl));
+                for (record, address) in space.as_chunks_mut().0.iter_mut().zip(addresses) {
+                    *record = header.with_address(address.bits());
+                }
+                (addresses.len() * A_RECORD, [addresses.len() as u16, 0, 0])
+            }
+        };
         let end = question_end + length;
         Some((
             finish(plain, use_subnet, RcodeClass::NoError, counts, client_context.scope(), buffer, end),
@@ -215,6 +245,39 @@ fn find_port(name: &[u8], entry: ServiceEntry<'_>) -> Option<u16> {
     entry.uniform_port(labels.next()?, labels.next()?)
 }
 
+/// Writes SRV records and then the addresses of their targets. Returns the length in octets and the number of targets.
+/// Returns `None` and writes nothing if they do not fit.
+///
+/// `name` is the question's name in lower case, in which `S.N.Z` begins at `service_at`.
+#[inline(never)]
+fn write_targets(
+    targets: &UniformTargets<'_>,
+    ttl: u32,
+    name: &[u8],
+    service_at: u8,
+    out: &mut [u8],
+) -> Option<(usize, u16)> {
+    // Every target ends in `S.N.Z`, which is the end of the question's name.
+    let service_at = usize::from(service_at);
+    let service = &name[service_at..];
+    let count = targets.addresses().len();
+    let prefixes: usize = targets.addresses().map(|(prefix, _)| prefix.len()).sum();
+    let octets = 2 * prefixes + count * (SRV_HEADER + service.len() + A_RECORD);
+    let mut rest = out.get_mut(..octets)?;
+    let header = rr_header(QUESTION_POINTER, rtype::SRV, ttl, 0);
+    targets.for_each(|prefix, numbers| {
+        let (record, following) = mem::take(&mut rest).split_at_mut(SRV_HEADER + prefix.len() + service.len());
+        // Targets must not be compressed (RFC 2782).
+        copy_short(service, write_target_labels(&prefix, write_srv_header(record, &header, numbers)));
+        rest = following;
+    });
+    let header = rr_header(pointer_to(HEADER_LENGTH + service_at), rtype::A, ttl, 4);
+    for (prefix, address) in targets.addresses() {
+        rest = write_target_address(&prefix, rest, &header, &address.bits().to_le_bytes());
+    }
+    Some((octets, count as u16))
+}
+
 /// Writes a negative answer (RFC 2308) and returns its length, or `None` if there is no space. `apex` is the
 /// position of the zone's name within the question's name.
 #[inline(never)]
@@ -228,6 +291,6 @@ fn write_negative(
 ) -> Option<usize> {
     let (soa, space) = (zone.soa(), available_space(plain, use_subnet, buffer)?);
     let ttl = if rcode == RcodeClass::NxDomain { zone.nxdomain_ttl() } else { zone.nodata_ttl() };
-    soa.write(space.get_mut(..soa.octet_count())?, pointer_to(HEADER_LENGTH + apex), ttl);
+    write_soa(soa, space.get_mut(..soa.octet_count())?, pointer_to(HEADER_LENGTH + apex), ttl);
     Some(finish(plain, use_subnet, rcode, [0, 1, 0], 0, buffer, plain.end() + soa.octet_count()))
 }

@@ -9,6 +9,7 @@ pub mod mmdb_writer;
 mod orderings;
 mod places;
 mod prefixes;
+mod proximity;
 mod range_table;
 mod regions;
 mod special;
@@ -22,6 +23,7 @@ pub use mmdb::{DatabaseError, NetworkInfo, RecordSample, find_in_database, read_
 pub use orderings::{ClientOrderings, ClusterSite, GeoLocation, OrderingId, RegionDistances, UNKNOWN_LOCATION, tiers};
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};
+pub use proximity::{Proximity, Tier};
 pub use regions::{cloud_region_coordinates, cloud_regions};
 pub use special::is_special_purpose;
 

@@ -6,156 +6,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::{mem, ptr};
 
-use super::MIN_TTL;
 use super::entry::{
-    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, ServiceSettings, flag,
+    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily,
+    ServiceSettings, flag,
 };
 use super::ready_ports::ReadyPorts;
-use super::zone::{ServicePolicy, Zone};
+use super::{AnswerLimits, IngressAddresses, MIN_TTL, Omission, ServicePolicy, Zone};
 use crate::health;
 use crate::load::Shedding;
-use crate::location::is_special_purpose;
-use crate::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Label, MAX_PORTS, Pod, Port, ServiceKey,
-};
+use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Label, Pod, Port};
 use crate::names::{MAX_NAME_LENGTH, Name};
-use crate::routing::{AnswerLimits, IngressAddresses, PerFamily};
 use crate::settings::{self, ClusterConfig, Config, Visibility};
-
-/// Part of a service that is missing from answers, with the reason.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Omission {
-    /// A name or label exceeds the limits of DNS (255 and 63 octets). `name` is the part before the zone or
-    /// service name.
-    LongName { zone: Name, name: String },
-    /// The zone file has records at this name, which replace those of the service.
-    ReplacedByStatic { name: Name },
-    /// A zone cut or DNAME in the zone file occludes this name.
-    Occluded { name: Name },
-    /// A load balancer's address is not in the cluster's declared ranges.
-    UndeclaredAddress { cluster: ClusterId, address: IpAddr },
-    /// A load balancer has more addresses than an entry can hold. `omitted` is the number of those that are ignored.
-    TooMany { omitted: usize },
-    /// The ServiceExports of a service have more ports than [`MAX_PORTS`] together. `omitted` is the number of this
-    /// cluster's ports that are ignored.
-    TooManyPorts { cluster: ClusterId, omitted: usize },
-    /// An RRset has more records than an answer may contain.
-    Sampled { records: usize, limit: u16 },
-    /// A ServiceExport conflicts with an older one of another cluster.
-    ExportConflict { cluster: ClusterId, conflict: ExportConflictKind },
-}
-
-/// Kind of a conflict between two ServiceExports.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ExportConflictKind {
-    /// Headless service in one cluster, but not in the other.
-    Type,
-    /// The port with this name has another number in the other ServiceExport. The name is empty for an
-    /// unnamed port.
-    Port(String),
-}
-
-/// Kind of an [`Omission`], which metrics use as label.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum OmissionKind {
-    LongName,
-    ReplacedByStatic,
-    Occluded,
-    UndeclaredAddress,
-    TooMany,
-    ExportConflict,
-}
-
-impl OmissionKind {
-    pub const ALL: [OmissionKind; 6] = [
-        OmissionKind::LongName,
-        OmissionKind::ReplacedByStatic,
-        OmissionKind::Occluded,
-        OmissionKind::UndeclaredAddress,
-        OmissionKind::TooMany,
-        OmissionKind::ExportConflict,
-    ];
-
-    pub fn label(self) -> &'static str {
-        match self {
-            OmissionKind::LongName => "long_name",
-            OmissionKind::ReplacedByStatic => "replaced_by_static",
-            OmissionKind::Occluded => "occluded",
-            OmissionKind::UndeclaredAddress => "undeclared_address",
-            OmissionKind::TooMany => "too_many",
-            OmissionKind::ExportConflict => "export_conflict",
-        }
-    }
-}
-
-impl Omission {
-    pub fn kind(&self) -> OmissionKind {
-        match self {
-            Omission::LongName { .. } => OmissionKind::LongName,
-            Omission::ReplacedByStatic { .. } => OmissionKind::ReplacedByStatic,
-            Omission::Occluded { .. } => OmissionKind::Occluded,
-            Omission::UndeclaredAddress { .. } => OmissionKind::UndeclaredAddress,
-            Omission::TooMany { .. } | Omission::TooManyPorts { .. } | Omission::Sampled { .. } => {
-                OmissionKind::TooMany
-            }
-            Omission::ExportConflict { .. } => OmissionKind::ExportConflict,
-        }
-    }
-
-    /// Returns a sentence for operators. `config` has the names of the clusters.
-    pub fn sentence(&self, key: &ServiceKey, config: &Config) -> String {
-        match self {
-            Omission::LongName { zone, name } => {
-                format!(
-                    "{key}: no name for {name} in {zone}, because it would exceed the DNS limits (63 octets per label, \
-                     255 per name)"
-                )
-            }
-            Omission::ReplacedByStatic { name } => {
-                format!("{key}: the zone file's records at {name} replace those of the service")
-            }
-            Omission::Occluded { name } => {
-                format!("{key}: {name} is occluded by a delegation or DNAME in the zone file")
-            }
-            Omission::UndeclaredAddress { cluster, address } => {
-                let cluster = &config.cluster(*cluster).name;
-                let reason = match is_special_purpose(*address) {
-                    true => "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs",
-                    false => "it is not in the cluster's globalIngressCidrs",
-                };
-                format!("{cluster} {key}: load balancer address {address} is not published: {reason}")
-            }
-            Omission::TooMany { omitted } => {
-                format!(
-                    "{key}: {omitted} addresses ignored, because the limit is {MAX_CANDIDATE_ADDRESSES} per cluster"
-                )
-            }
-            Omission::TooManyPorts { cluster, omitted } => {
-                let cluster = &config.cluster(*cluster).name;
-                format!(
-                    "{cluster} {key}: {omitted} ports of the ServiceExport ignored, because the limit is {MAX_PORTS} \
-                     for the exports of all clusters together"
-                )
-            }
-            Omission::Sampled { records, limit } => {
-                format!("{key}: {records} records; each answer contains {limit} of them, chosen at random (maxPods)")
-            }
-            Omission::ExportConflict { cluster, conflict } => {
-                let cluster = &config.cluster(*cluster).name;
-                match conflict {
-                    ExportConflictKind::Type => format!(
-                        "{cluster} {key}: ServiceExport ignored, because only one of it and an older ServiceExport in \
-                         another cluster is headless"
-                    ),
-                    ExportConflictKind::Port(name) => format!(
-                        "{cluster} {key}: number of port {name:?} ignored, because an older ServiceExport in another \
-                         cluster has a different one"
-                    ),
-                }
-            }
-        }
-    }
-}
 
 /// Load shedding and health of a service, which are not part of the clusters' objects.
 pub struct RuntimeOverrides<'a> {
@@ -191,6 +52,42 @@ pub(super) struct Compiler {
     visible_addresses: Vec<IpAddr>,
     /// Addresses of all backends that are visible only in the view of their own cluster.
     local_addresses: Vec<IpAddr>,
+}
+
+/// Inputs that are the same for all backends of a service in one zone.
+struct BackendRules<'a> {
+    clusters: &'a [ClusterConfig],
+    hostnames: settings::HostnameMode,
+    /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
+    replacement: &'a [IpAddr],
+    overrides: &'a RuntimeOverrides<'a>,
+}
+
+impl BackendRules<'_> {
+    /// Reports whether external and internal clients get different addresses of the backend.
+    fn is_split(&self, backend: &ClusterBackend) -> bool {
+        let ranges = &self.clusters[backend.cluster.index()].ingress;
+        let is_internal = |address: &IpAddr| ranges.visibility(*address) == Visibility::InsideClusters;
+        let exposed = backend.exposure == Exposure::LoadBalancer && self.replacement.is_empty();
+        exposed && !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal)
+    }
+
+    /// Returns the backend's `addresses` [ordered by health](order_by_health), and a summary of their health.
+    fn apply_health<'i>(
+        &self,
+        backend: &ClusterBackend,
+        addresses: &'i [IpAddr],
+        aliases: &[Name],
+    ) -> (Cow<'i, [IpAddr]>, IngressHealth) {
+        let (addresses, mut health) = order_by_health(addresses, |address| (self.overrides.health)(backend, address));
+        if !aliases.is_empty() {
+            // Clients resolve an alias for both families, so it is down only if all addresses are.
+            let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
+            let down = !addresses.is_empty() && addresses.iter().all(|address| is_down(address.is_ipv4()));
+            health.down = PerFamily { ipv4: down, ipv6: down };
+        }
+        (addresses, health)
+    }
 }
 
 impl Compiler {
@@ -232,14 +129,8 @@ impl Compiler {
         let hostnames = service_config.map_or(names.zone.policy.hostnames, |service_config| service_config.hostnames);
         let settings = settings(service, &names.zone.policy, service_config, hostnames);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
-        // True if external and internal clients get different addresses of the backend.
-        let is_split = |backend: &ClusterBackend| {
-            let ranges = &clusters[backend.cluster.index()].ingress;
-            let is_internal = |address: &IpAddr| ranges.visibility(*address) == Visibility::InsideClusters;
-            let exposed = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
-            exposed && !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal)
-        };
-        let split = service.backends.iter().filter(|backend| is_split(backend)).count();
+        let rules = BackendRules { clusters, hostnames, replacement, overrides };
+        let split = service.backends.iter().filter(|backend| rules.is_split(backend)).count();
         let candidates = service.backends.len() + split + service.imports.len();
         self.encoder.begin(names.zone.key(names.owner), candidates, settings);
         self.visible_addresses.clear();
@@ -267,89 +158,7 @@ impl Compiler {
         for backend in &service.backends {
             let cluster = &clusters[backend.cluster.index()];
             let ports = ready_ports.as_ref().map(|ready_ports| ready_ports.published(backend, cluster));
-            self.ingress.set(backend, cluster);
-            let undeclared = self.ingress.undeclared.iter();
-            names
-                .omissions
-                .extend(undeclared.map(|&address| Omission::UndeclaredAddress { cluster: backend.cluster, address }));
-            // A global load balancer replaces the ingress addresses of all clusters, so every backend is
-            // reachable through it.
-            let exposed = backend.exposure == Exposure::LoadBalancer || !replacement.is_empty();
-            let (external, internal) = match (replacement.is_empty(), exposed) {
-                (false, _) => (replacement, replacement),
-                (true, true) => (&self.ingress.external[..], &self.ingress.internal[..]),
-                (true, false) => (&[][..], &[][..]),
-            };
-            self.cluster_ips.clear();
-            if let ClusterAddress::Virtual(addresses) = &backend.cluster_address {
-                for address in addresses {
-                    if !self.cluster_ips.contains(address) {
-                        self.cluster_ips.push(*address);
-                    }
-                }
-            }
-            let headless = backend.cluster_address == ClusterAddress::Headless;
-            let mut flags = names.name_flags(&[cluster.name.as_bytes()]);
-            let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
-            set(flag::READY, backend.ready);
-            set(flag::EXPOSED, exposed);
-            set(flag::HEADLESS, headless);
-            let hosts = if headless { names.hosts(backend, cluster) } else { Vec::new() };
-            let pod_addresses = sorted_unique(hosts.iter().flat_map(|host| &host.addresses));
-            self.visible_addresses.extend(internal.iter().chain(&pod_addresses));
-            self.local_addresses.extend(&self.cluster_ips);
-            totals.add(internal, &pod_addresses, &hosts, backend);
-            let uses_cname = hostnames == settings::HostnameMode::Cname && exposed && replacement.is_empty();
-            // If all addresses of a load balancer are undeclared, its host name is not published either.
-            let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
-            let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
-            let with_health = |addresses| {
-                let (addresses, mut health) =
-                    order_by_health(addresses, |address| (overrides.health)(backend, address));
-                if !aliases.is_empty() {
-                    // Clients resolve an alias for both families, so it is down only if all addresses are.
-                    let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
-                    let down = !addresses.is_empty() && addresses.iter().all(|address| is_down(address.is_ipv4()));
-                    health.down = PerFamily { ipv4: down, ipv6: down };
-                }
-                (addresses, health)
-            };
-            let (ingress, health) = with_health(internal);
-            let parts = CandidateParts {
-                cluster: backend.cluster,
-                clients: ClientGroup::All,
-                weight: backend.overrides.backend_weight(cluster.weight),
-                flags,
-                shedding: (overrides.shedding)(backend.cluster),
-                health,
-                aliases: &aliases,
-                ingress: &ingress,
-                cluster_ips: &self.cluster_ips,
-                ports: ports.as_deref().unwrap_or(&backend.ports),
-                hosts: &hosts,
-                pod_addresses: &pod_addresses,
-            };
-            if is_split(backend) {
-                // External clients do not use clusterIPs and pods.
-                let (ingress, health) = with_health(external);
-                let (cluster_ips, hosts, pod_addresses) = (&[], &[], &[]);
-                let (clients, ingress) = (ClientGroup::External, &ingress[..]);
-                // External clients only get the host name if an address is published.
-                let aliases = if ingress.is_empty() { &[] } else { &aliases[..] };
-                self.encoder.push(&CandidateParts {
-                    clients,
-                    ingress,
-                    health,
-                    aliases,
-                    cluster_ips,
-                    hosts,
-                    pod_addresses,
-                    ..parts
-                });
-                self.encoder.push(&CandidateParts { clients: ClientGroup::Internal, ..parts });
-            } else {
-                self.encoder.push(&parts);
-            }
+            self.encode_backend(backend, ports.as_deref().unwrap_or(&backend.ports), &rules, names, &mut totals);
         }
         let RecordTotals { omitted, most_records: records } = totals;
         if omitted > 0 {
@@ -361,6 +170,84 @@ impl Compiler {
         }
     }
 
+    /// Appends the candidate of a backend, or two if the backend [is split](BackendRules::is_split).
+    fn encode_backend(
+        &mut self,
+        backend: &ClusterBackend,
+        ports: &[Port],
+        rules: &BackendRules<'_>,
+        names: &mut NameChecker<'_>,
+        totals: &mut RecordTotals,
+    ) {
+        let BackendRules { clusters, hostnames, replacement, overrides } = *rules;
+        let cluster = &clusters[backend.cluster.index()];
+        self.ingress.set(backend, cluster);
+        let undeclared = self.ingress.undeclared.iter();
+        names
+            .omissions
+            .extend(undeclared.map(|&address| Omission::UndeclaredAddress { cluster: backend.cluster, address }));
+        // A global load balancer replaces the ingress addresses of all clusters, so every backend is
+        // reachable through it.
+        let exposed = backend.exposure == Exposure::LoadBalancer || !replacement.is_empty();
+        let (external, internal) = match (replacement.is_empty(), exposed) {
+            (false, _) => (replacement, replacement),
+            (true, true) => (&self.ingress.external[..], &self.ingress.internal[..]),
+            (true, false) => (&[][..], &[][..]),
+        };
+        collect_cluster_ips(backend, &mut self.cluster_ips);
+        let headless = backend.cluster_address == ClusterAddress::Headless;
+        let mut flags = names.name_flags(&[cluster.name.as_bytes()]);
+        let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
+        set(flag::READY, backend.ready);
+        set(flag::EXPOSED, exposed);
+        set(flag::HEADLESS, headless);
+        let hosts = if headless { names.hosts(backend, cluster) } else { Vec::new() };
+        let pod_addresses = sorted_unique(hosts.iter().flat_map(|host| &host.addresses));
+        self.visible_addresses.extend(internal.iter().chain(&pod_addresses));
+        self.local_addresses.extend(&self.cluster_ips);
+        totals.add(internal, &pod_addresses, &hosts, backend);
+        let uses_cname = hostnames == settings::HostnameMode::Cname && exposed && replacement.is_empty();
+        // If all addresses of a load balancer are undeclared, its host name is not published either.
+        let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
+        let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
+        let (ingress, health) = rules.apply_health(backend, internal, &aliases);
+        let parts = CandidateParts {
+            cluster: backend.cluster,
+            clients: ClientGroup::All,
+            weight: backend.overrides.backend_weight(cluster.weight),
+            flags,
+            shedding: (overrides.shedding)(backend.cluster),
+            health,
+            aliases: &aliases,
+            ingress: &ingress,
+            cluster_ips: &self.cluster_ips,
+            ports,
+            hosts: &hosts,
+            pod_addresses: &pod_addresses,
+        };
+        if rules.is_split(backend) {
+            // External clients do not use clusterIPs and pods.
+            let (ingress, health) = rules.apply_health(backend, external, &aliases);
+            let (cluster_ips, hosts, pod_addresses) = (&[], &[], &[]);
+            let (clients, ingress) = (ClientGroup::External, &ingress[..]);
+            // External clients only get the host name if an address is published.
+            let aliases = if ingress.is_empty() { &[] } else { &aliases[..] };
+            self.encoder.push(&CandidateParts {
+                clients,
+                ingress,
+                health,
+                aliases,
+                cluster_ips,
+                hosts,
+                pod_addresses,
+                ..parts
+            });
+            self.encoder.push(&CandidateParts { clients: ClientGroup::Internal, ..parts });
+        } else {
+            self.encoder.push(&parts);
+        }
+    }
+
     /// Reports whether a view can see an address twice. Equal clusterIPs of two clusters do not count,
     /// because no view sees both.
     fn shares_addresses(&mut self) -> bool {
@@ -368,6 +255,18 @@ impl Compiler {
         visible_addresses.sort_unstable();
         visible_addresses.windows(2).any(|pair| pair[0] == pair[1])
             || local_addresses.iter().any(|address| visible_addresses.binary_search(address).is_ok())
+    }
+}
+
+/// Replaces the contents of `cluster_ips` by the backend's clusterIPs, without duplicates.
+fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) {
+    cluster_ips.clear();
+    if let ClusterAddress::Virtual(addresses) = &backend.cluster_address {
+        for address in addresses {
+            if !cluster_ips.contains(address) {
+                cluster_ips.push(*address);
+            }
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use super::compile::{ExportConflictKind, Omission};
+use super::omission::{ExportConflictKind, Omission};
 use crate::model::{ClusterAddress, ClusterBackend, FederatedService, Label, MAX_PORTS, Port, Protocol};
 use crate::settings::Config;
 

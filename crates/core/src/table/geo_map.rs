@@ -7,11 +7,13 @@ use arc_swap::ArcSwap;
 use ipnet::IpNet;
 
 use super::{AnswerTable, Retired};
-use crate::location::{ClientOrderings, GeoLocation, LookupProgress, OrderingId, UNKNOWN_LOCATION, merge_layers};
+use crate::location::{
+    ClientOrderings, ClusterSite, GeoLocation, LookupProgress, OrderingId, Proximity, RegionDistances, Tier,
+    UNKNOWN_LOCATION, merge_layers, tiers,
+};
 use crate::memory::prefetch;
-use crate::model::Label;
-use crate::routing::{Proximity, Tier, cluster_sites, region_distances};
-use crate::settings::{Config, PlaceList};
+use crate::model::{ClusterId, Label, View};
+use crate::settings::{ClusterConfig, Config, PlaceList};
 
 /// Prefixes from one source with their locations.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
@@ -148,4 +150,40 @@ impl GeoMapPublisher {
     pub fn publish(&self, geo_map: GeoMap) -> Retired {
         Retired(self.0.load().geo_map.swap(Arc::new(geo_map)))
     }
+}
+
+/// Returns the locations of the clusters.
+fn cluster_sites(clusters: &[ClusterConfig]) -> Vec<ClusterSite<'_>> {
+    fn site(cluster: &ClusterConfig) -> ClusterSite<'_> {
+        ClusterSite { region: cluster.region.as_ref(), availability_zones: &cluster.availability_zones }
+    }
+    clusters.iter().map(site).collect()
+}
+
+/// Returns the configured distances between regions.
+fn region_distances(config: &Config) -> RegionDistances<'_> {
+    RegionDistances { coordinates: &config.location.regions, distances: &config.location.distances }
+}
+
+/// Returns the proximity of each cluster for a view, by cluster. For the external view, it is the proximity
+/// for clients with unknown location.
+pub(super) fn view_proximities(view: View, config: &Config) -> Box<[Proximity]> {
+    let clusters = &config.clusters;
+    let View::Internal(own) = view else {
+        return clusters.iter().map(|_| Proximity { tier: Tier::ELSEWHERE, reaches_pods: false }).collect();
+    };
+    let own_cluster = config.cluster(own);
+    let location = GeoLocation {
+        region: own_cluster.region.clone(),
+        availability_zones: own_cluster.availability_zones.clone(),
+        coordinates: None,
+    };
+    let tiers = tiers(&location, &cluster_sites(clusters), &region_distances(config));
+    let proximity = |((id, cluster), tier): ((ClusterId, &ClusterConfig), &u8)| {
+        let is_own = id == own;
+        let same_network = own_cluster.network.is_some() && own_cluster.network == cluster.network;
+        let tier = if is_own { Tier::OWN_CLUSTER } else { Tier::new(*tier) };
+        Proximity { tier, reaches_pods: same_network || is_own }
+    };
+    config.clusters_with_ids().zip(&tiers).map(proximity).collect()
 }

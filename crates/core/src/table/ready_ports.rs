@@ -7,8 +7,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use super::IngressAddresses;
 use crate::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService, Label, Port, Protocol};
-use crate::routing::IngressAddresses;
 use crate::settings::ClusterConfig;
 
 type PortName<'a> = (Option<&'a Label>, Protocol);

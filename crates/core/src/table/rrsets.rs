@@ -5,9 +5,8 @@
 
 use std::net::IpAddr;
 
-use super::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER};
-use crate::wire::response::MessageSection;
-use crate::wire::{HEADER_LENGTH, MessageWriter, QUESTION_POINTER, class, pointer_to, read_u16, rtype};
+use crate::wire::record::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER, append_record};
+use crate::wire::{QUESTION_POINTER, read_u16, rtype};
 
 /// RRsets that the zone file has at one name.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +31,11 @@ impl PreparedRrset {
     pub fn rtype(&self) -> u16 {
         self.rtype
     }
+
+    /// Returns the number of records.
+    pub fn count(&self) -> u16 {
+        self.count
+    }
 }
 
 impl PreparedRrsets {
@@ -44,7 +48,8 @@ impl PreparedRrsets {
         self.rrsets.iter().find(|rrset| rrset.rtype == qtype || any)
     }
 
-    fn body(&self, rrset: &PreparedRrset) -> &[u8] {
+    /// Returns the records in wire form.
+    pub fn body(&self, rrset: &PreparedRrset) -> &[u8] {
         let at = rrset.body_at as usize;
         &self.octets[at..at + rrset.body_length as usize]
     }
@@ -62,72 +67,16 @@ impl PreparedRrsets {
         u32::from(read_u16(body, 6)) << 16 | u32::from(read_u16(body, 8))
     }
 
-    /// Writes an RRset, whose owner name is at offset `owner` of the message. If there is not enough space, writes
-    /// the records that fit and returns false.
-    #[must_use]
-    pub fn write(
-        &self,
-        rrset: &PreparedRrset,
-        writer: &mut MessageWriter<'_>,
-        section: MessageSection,
-        owner: usize,
-    ) -> bool {
-        let (mut body, mut count) = (self.body(rrset), rrset.count);
-        let is_complete = body.len() <= writer.free_space();
-        if !is_complete {
-            (body, count) = fitting_records(body, writer.free_space());
-        }
-        let target = writer.reserve_records(section, body.len(), count).expect("the records fit");
-        target.copy_from_slice(body);
-        if owner != HEADER_LENGTH {
-            set_owner(target, owner);
-        }
-        is_complete
-    }
-
-    /// Writes the additional RRsets while there is space. The question must be for this RRset.
-    pub fn write_additional(&self, rrset: &PreparedRrset, writer: &mut MessageWriter<'_>) -> AdditionalRecords {
+    /// Returns the records of each additional RRset, and their number.
+    pub fn additional(&self, rrset: &PreparedRrset) -> impl Iterator<Item = (&[u8], u16)> {
         let mut rest =
             &self.octets[rrset.additional_at as usize..(rrset.additional_at + rrset.additional_length) as usize];
-        while !rest.is_empty() {
-            let (length, count) = (usize::from(read_u16(rest, 0)), rest[2]);
-            if !writer.append(MessageSection::Additional, &rest[3..3 + length], u16::from(count)) {
-                return AdditionalRecords::Incomplete;
-            }
-            rest = &rest[3 + length..];
-        }
-        AdditionalRecords::Complete
-    }
-}
-
-/// Completeness of the additional section.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AdditionalRecords {
-    Complete,
-    Incomplete,
-}
-
-/// Returns the first records that have at most `space` octets together, and their number.
-fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
-    let (mut end, mut count) = (0, 0);
-    while end < records.len() {
-        let next = end + RR_HEADER + usize::from(read_u16(records, end + 10));
-        if next > space {
-            break;
-        }
-        (end, count) = (next, count + 1);
-    }
-    (&records[..end], count)
-}
-
-/// Replaces the owner 0xC00C of each record by a pointer to offset `owner`.
-fn set_owner(mut records: &mut [u8], owner: usize) {
-    let pointer = pointer_to(owner);
-    while !records.is_empty() {
-        debug_assert_eq!(records[..2], QUESTION_POINTER);
-        records[..2].copy_from_slice(&pointer);
-        let length = RR_HEADER + usize::from(read_u16(records, 10));
-        records = &mut records[length..];
+        std::iter::from_fn(move || {
+            let (&[high, low, count], following) = rest.split_first_chunk()?;
+            let (records, following) = following.split_at(usize::from(u16::from_be_bytes([high, low])));
+            rest = following;
+            Some((records, u16::from(count)))
+        })
     }
 }
 
@@ -203,21 +152,4 @@ impl AdditionalRrset {
         // The length has two octets. A longer RRset would not fit into an answer.
         (rrset.count > 0 && rrset.octets.len() <= usize::from(u16::MAX)).then_some(rrset)
     }
-}
-
-/// Appends a record without its owner.
-pub(super) fn append_record(octets: &mut Vec<u8>, rtype: u16, ttl: u32, rdata: &[u8]) {
-    octets.extend_from_slice(&rr_header([0; 2], rtype, ttl, rdata.len() as u16)[2..]);
-    octets.extend_from_slice(rdata);
-}
-
-/// Returns the part of a record before its RDATA. `owner` is a compression pointer.
-pub(super) fn rr_header(owner: [u8; 2], rtype: u16, ttl: u32, rdata_length: u16) -> [u8; RR_HEADER] {
-    let mut header = [0; RR_HEADER];
-    header[..2].copy_from_slice(&owner);
-    header[2..4].copy_from_slice(&rtype.to_be_bytes());
-    header[4..6].copy_from_slice(&class::IN.to_be_bytes());
-    header[6..10].copy_from_slice(&ttl.to_be_bytes());
-    header[10..].copy_from_slice(&rdata_length.to_be_bytes());
-    header
 }

@@ -40,7 +40,7 @@ impl ClusterState {
 
     /// Reports whether the cluster lost the candidate's service, even if the entry still has the candidate.
     #[inline]
-    pub(super) fn has_lost(&self, candidate: CandidateEntry, entry: ServiceEntry<'_>) -> bool {
+    pub fn has_lost(&self, candidate: CandidateEntry, entry: ServiceEntry<'_>) -> bool {
         // An import is no backend of the cluster.
         self.has_mass_loss() && !candidate.has(flag::IMPORT) && self.has_lost_service(entry)
     }

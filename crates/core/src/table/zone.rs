@@ -8,13 +8,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use foldhash::fast::FixedState;
 
-use super::RR_HEADER;
-use super::compose::ARecordHeader;
+use super::PreparedRrsets;
 use super::map::NameKey;
-use super::rrsets::{AdditionalRrset, PreparedRrsets, RrsetBuilder, append_record};
-use crate::names::{Name, copy_short, names_equal, split_first_name};
-use crate::routing::AnswerLimits;
-use crate::settings::{self, FamilyRule, HostnameMode, Schema};
+use super::rrsets::{AdditionalRrset, RrsetBuilder};
+use crate::names::{Name, names_equal, split_first_name};
+use crate::settings::{self, AnswerMode, FamilyRule, HostnameMode, Schema};
+use crate::wire::record::{ARecordHeader, RR_HEADER, append_record};
 use crate::wire::{Question, rtype};
 use crate::zonefile::{RrSet, ZoneData};
 
@@ -30,6 +29,14 @@ pub struct ServicePolicy {
     pub max_pods: u16,
     pub families: FamilyRule,
     pub hostnames: HostnameMode,
+}
+
+/// Limits of the number of addresses in an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AnswerLimits {
+    pub mode: AnswerMode,
+    /// Maximum number of addresses in one answer.
+    pub max_addresses: u8,
 }
 
 /// Zone of the table. A configured zone with the schema `mcs` consists of two of them.
@@ -50,9 +57,9 @@ pub struct Zone {
     /// Name of the configured zone, which owns the SOA record. The apex of the MCS services is below this name.
     name: Name,
     schema: ZoneSchema,
-    pub(super) policy: ServicePolicy,
+    pub(crate) policy: ServicePolicy,
     /// Header of the A records at the names `S.N.Z`.
-    pub(super) a_record_header: ARecordHeader,
+    pub(crate) a_record_header: ARecordHeader,
     /// Names with static data and empty non-terminals, by owner name in wire form.
     nodes: HashMap<Box<[u8]>, ZoneNode, FixedState>,
     soa: NegativeSoa,
@@ -85,15 +92,12 @@ const SCHEMA_VERSION_TTL: u32 = 28_800;
 /// SOA record for negative answers, with compressed names (RFC 1035 section 4.1.4). The owner and the ends of
 /// other names are pointers to the zone's name in the question.
 pub struct NegativeSoa {
-    octets: Box<[u8]>,
+    pub(crate) octets: Box<[u8]>,
     /// Offsets of the pointers. Unused elements repeat the owner's offset 0.
-    pointers: [usize; 3],
+    pub(crate) pointers: [usize; 3],
 }
 
 impl NegativeSoa {
-    /// Offset of the TTL, after owner, type and class.
-    const TTL: usize = 6;
-
     fn new(apex: &Name, rdata: &[u8]) -> NegativeSoa {
         let mut compressed = Vec::with_capacity(rdata.len());
         let mut pointers = [0; 3];
@@ -119,17 +123,6 @@ impl NegativeSoa {
     #[inline]
     pub fn octet_count(&self) -> usize {
         self.octets.len()
-    }
-
-    /// Writes the record to `target`. `zone` is a pointer to the zone's name.
-    // Always inlined: as a function call, it adds 29 instructions to a negative answer.
-    #[inline(always)]
-    pub fn write(&self, target: &mut [u8], zone: [u8; 2], ttl: u32) {
-        copy_short(&self.octets, target);
-        for at in self.pointers {
-            target[at..at + 2].copy_from_slice(&zone);
-        }
-        target[NegativeSoa::TTL..NegativeSoa::TTL + 4].copy_from_slice(&ttl.to_be_bytes());
     }
 }
 
@@ -310,7 +303,7 @@ impl Zone {
     }
 
     #[inline]
-    pub(super) fn is_mcs(&self) -> bool {
+    pub(crate) fn is_mcs(&self) -> bool {
         self.schema == ZoneSchema::McsServices
     }
 

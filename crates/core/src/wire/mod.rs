@@ -1,16 +1,17 @@
 //! DNS messages: parser for queries and writer for responses. Both work on slices and do not allocate. A query may
 //! follow a header of the PROXY protocol.
 
+mod edns;
 mod plain_query;
 mod proxy_header;
 pub mod query;
+pub(crate) mod record;
 pub mod response;
 
+pub use edns::{ClientSubnet, Edns, QueryCookie, ServerCookieForm};
 pub use plain_query::{NamePart, PlainQuery};
 pub use proxy_header::{LOCAL_PROXY_HEADER, MAX_PROXY_HEADER, ProxyHeader, ProxyHeaderError};
-pub use query::{
-    ClientSubnet, DropReason, Edns, FormatError, QueryCookie, Question, RequestHeader, ServerCookieForm, parse,
-};
+pub use query::{DropReason, FormatError, Question, RequestHeader, parse};
 pub use response::MessageWriter;
 
 /// Length of the message header (RFC 1035 section 4.1.1).

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use super::query::{Edns, LOWERCASE_BLOCK, lowercase_block, read_additional};
-use super::{HEADER_LENGTH, class, read_u16};
+use super::query::{LOWERCASE_BLOCK, lowercase_block, read_additional};
+use super::{Edns, HEADER_LENGTH, class, read_u16};
 use crate::names::octets_at;
 
 /// Longest name in octets that this parser reads.

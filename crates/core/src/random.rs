@@ -1,5 +1,5 @@
-//! Fast random number generator for the order of answers. Each worker has one and seeds it. The numbers need
-//! not be secret, since the answers show the order.
+//! Fast random number generator for the order of answers, for jitter and for sampling. Its owner seeds it. The
+//! numbers are predictable, so they must not be used for secrets.
 
 /// wyrand generator (Wang Yi, public domain), which needs one multiplication for 64 bits.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ impl Random {
 }
 
 /// Random numbers for one answer. Several small numbers share the 64 bits of one multiplication.
-pub(super) struct Draws<'a> {
+pub(crate) struct Draws<'a> {
     random: &'a mut Random,
     bits: u64,
     /// Product of the upper bounds of all numbers drawn from `bits`. It shows when new random bits are
@@ -50,7 +50,7 @@ impl<'a> Draws<'a> {
 
 /// Variant of [`Draws`] for numbers whose upper bounds have a product below 2³². One multiplication gives
 /// enough bits for all of them, so used bits are not counted.
-pub(super) struct SmallDraws<'a> {
+pub(crate) struct SmallDraws<'a> {
     /// Generator, until the first draw takes it.
     random: Option<&'a mut Random>,
     bits: u64,
@@ -82,45 +82,10 @@ fn draw_below(bits: &mut u64, n: u32) -> u32 {
     (product >> 64) as u32
 }
 
-/// Order in which an answer uses the addresses of one cluster. A new order is drawn for each answer, so that all
-/// addresses get the same share of the clients, and none is always left out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct AddressOrder {
-    first: u32,
-    step: u32,
-}
-
-impl AddressOrder {
-    /// Order of the service's entry.
-    pub const UNCHANGED: AddressOrder = AddressOrder { first: 0, step: 1 };
-
-    /// Prime numbers. A step that has no common factor with the number of addresses reaches each address once.
-    const STEPS: [u32; 8] = [
-        2_147_483_647,
-        2_147_483_629,
-        2_147_483_587,
-        2_147_483_579,
-        2_147_483_563,
-        2_147_483_549,
-        2_147_483_543,
-        2_147_483_497,
-    ];
-
-    pub fn draw(random: &mut Random) -> AddressOrder {
-        let bits = random.draw();
-        AddressOrder { first: (bits >> 32) as u32, step: AddressOrder::STEPS[bits as usize % 8] }
-    }
-
-    /// Returns the index of the address at position `n` of `count`. `n` is below `count`, which is below 2³¹ - 1.
-    pub fn index(self, n: u32, count: u32) -> u32 {
-        ((u64::from(self.first) + u64::from(n) * u64::from(self.step)) % u64::from(count)) as u32
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::entry::MAX_UNIFORM_CANDIDATES;
     use super::*;
+    use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 
     #[test]
     fn small_draws_equal_normal_draws() {
@@ -145,18 +110,6 @@ mod tests {
         // Chi-squared with 119 degrees of freedom is above 200 once in 500,000.
         let chi: f64 = counts.iter().map(|&n| (f64::from(n) - 1000.0).powi(2) / 1000.0).sum();
         assert!(chi < 200.0, "{chi}");
-    }
-
-    #[test]
-    fn every_order_contains_each_address_once() {
-        let mut random = Random::new(6);
-        for round in 0..2_000 {
-            let count = 1 + round % 130;
-            let order = if round < 130 { AddressOrder::UNCHANGED } else { AddressOrder::draw(&mut random) };
-            let mut indexes: Vec<u32> = (0..count).map(|n| order.index(n, count)).collect();
-            indexes.sort();
-            assert_eq!(indexes, (0..count).collect::<Vec<_>>(), "{order:?}");
-        }
     }
 
     #[test]

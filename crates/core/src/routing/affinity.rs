@@ -8,13 +8,15 @@
 
 use std::net::IpAddr;
 
-use super::{AddressSource, MAX_WEIGHTED_GROUP, Scratch, ServiceView, VisibleCandidate, WeightedAddress, address_size};
-use crate::table::{Random, ServiceEntry};
+use super::order::{MAX_WEIGHTED_GROUP, WeightedAddress};
+use super::{AddressSource, Scratch, ServiceView, VisibleCandidate};
+use crate::random::Random;
+use crate::table::ServiceEntry;
 
 /// Returns the key that determines a client's order for this service.
 ///
 /// The key covers the client's network (/24 or /56). Resolvers send no longer prefix as client subnet.
-pub fn affinity_key(client: IpAddr, service: ServiceEntry<'_>) -> u64 {
+fn affinity_key(client: IpAddr, service: ServiceEntry<'_>) -> u64 {
     let network = match client.to_canonical() {
         IpAddr::V4(address) => u64::from(address.to_bits() >> 8),
         IpAddr::V6(address) => (address.to_bits() >> 72) as u64 | 1 << 63,
@@ -36,11 +38,17 @@ pub(super) fn rendezvous_score(affinity: u64, item: &[u8], weight: u16) -> f64 {
 }
 
 impl ServiceView<'_> {
+    /// Returns the client's [key](affinity_key) if the service has session affinity. The key then determines the order
+    /// instead of random numbers.
+    #[inline]
+    pub fn affinity(&self, client: IpAddr) -> Option<u64> {
+        self.entry.settings().is_some_and(|settings| settings.sticky).then(|| affinity_key(client, self.entry))
+    }
+
     /// Orders the collected addresses of each group by the client's scores. Groups above [`MAX_WEIGHTED_GROUP`] stay
     /// unordered.
     pub(super) fn order_by_affinity(&self, v4: bool, source: AddressSource, scratch: &mut Scratch, affinity: u64) {
         let Scratch { candidates, addresses, .. } = scratch;
-        let size = address_size(v4);
         // Item that is scored for the address at `offset`: the cluster. Pods and the addresses of a single cluster are
         // scored themselves.
         let item = |offset: u32| {
@@ -52,7 +60,7 @@ impl ServiceView<'_> {
                 |candidate: &&VisibleCandidate| source == AddressSource::Service && candidate.pods.is_none();
             match candidates.iter().find(has_address).filter(is_cluster) {
                 Some(candidate) => self.cluster_name(candidate.cluster),
-                None => &self.entry.octets()[offset as usize..][..size],
+                None => self.entry.address(offset, v4),
             }
         };
         let mut next_group = 0;

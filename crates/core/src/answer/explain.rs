@@ -1,0 +1,168 @@
+//! Explanation of a service's answers for people. Queries do not use this module.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::service::{ServiceLookup, look_up_service};
+use crate::load::Shedding;
+use crate::location::Tier;
+use crate::model::ClusterId;
+use crate::names::{Name, NameLabels};
+use crate::random::Random;
+use crate::routing::{Band, Scratch, ServiceView, TieBreaker, VisibleCandidate};
+use crate::table::entry::{CandidateEntry, flag};
+use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone};
+use crate::wire::{Question, rtype};
+
+/// Cluster backend of a service, with its role in the answers to one client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CandidateExplanation {
+    pub cluster: ClusterId,
+    /// Name of the cluster. The id in `cluster` can belong to another cluster in a newer configuration.
+    pub name: String,
+    /// True if other clusters and external clients may use its addresses.
+    pub exposed: bool,
+    pub headless: bool,
+    /// True if the candidate is a ServiceImport of this cluster.
+    pub import: bool,
+    pub ready: bool,
+    /// Configured weight; 0 means that the candidate is drained.
+    pub weight: u16,
+    pub shedding: Shedding,
+    /// True if most services of the cluster became unready at once, which puts it behind all others.
+    pub mass_unready: bool,
+    pub tier: Tier,
+    /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
+    pub view: Option<CandidateView>,
+}
+
+/// Candidate as it exists in the client's view.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CandidateView {
+    pub band: Band,
+    /// Weight within its band, after shedding.
+    pub weight: u16,
+    /// IPv4 addresses, then IPv6 addresses, each in the order of the service's entry.
+    pub addresses: Vec<IpAddr>,
+    /// Host names that are returned as CNAME records instead of the addresses.
+    pub aliases: Vec<String>,
+    /// Families (IPv4, IPv6) whose addresses are all down. Otherwise, `addresses` has no down addresses.
+    pub down: [bool; 2],
+    /// True if every address is suspect, which puts the candidate behind others of its band.
+    pub suspect: bool,
+    /// True if the cluster's API server is unresponsive, which puts the candidate behind others of its band.
+    pub unresponsive: bool,
+    /// Families (IPv4, IPv6) in whose answers the candidate is included, if there is space.
+    pub returned: [bool; 2],
+}
+
+/// Service as it exists in the client's view.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceExplanation {
+    /// Name of the service in the form `SERVICE.NAMESPACE`.
+    pub name: String,
+    /// TTL in seconds.
+    pub ttl: u32,
+    /// Families (IPv4, IPv6) of the records at the name `S.N.Z`.
+    pub families: [bool; 2],
+    /// True if the service's own name has no AAAA records, because an available cluster has only IPv4.
+    pub withholds_ipv6: bool,
+    /// True if the zone file has data at the queried name, or a zone cut or DNAME at or above it.
+    pub is_static: bool,
+    /// Candidates, ordered by cluster.
+    pub candidates: Vec<CandidateExplanation>,
+}
+
+/// Reports whether a name exists in the client's view because of a service: a namespace, a service, or one of its
+/// ports, clusters and pods. Queries for other names can have answers from the zone file.
+pub fn has_service_name(
+    table: &PinnedTable<'_>,
+    query: &Question,
+    zone: &Zone,
+    client_context: ClientContext<'_>,
+) -> bool {
+    let apex_labels = zone.label_count();
+    if !zone.has_services() || query.label_count() < apex_labels + 2 {
+        return zone.has_services() && table.has_namespace(zone, query.prefix(apex_labels), client_context);
+    }
+    let name = query.part(apex_labels + 2, apex_labels);
+    let Some(entry) = table.service(table.hash_name(zone, name), zone, name) else { return false };
+    let client = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    let mut tie_breaker = TieBreaker { random: &mut Random::new(0), client };
+    let prefix = query.prefix(apex_labels + 2);
+    let service_view = ServiceView::new(table, entry, zone, client_context);
+    let found = look_up_service(&service_view, prefix, rtype::A, &mut Scratch::new(), &mut tie_breaker);
+    !matches!(found, None | Some(ServiceLookup::NotFound))
+}
+
+/// Returns the service at or above the queried name with all its candidates, or `None` if there is none.
+pub fn explain_service(
+    table: &PinnedTable<'_>,
+    query: &Question,
+    zone: &Zone,
+    client_context: ClientContext<'_>,
+) -> Option<ServiceExplanation> {
+    let apex_labels = zone.label_count();
+    if !zone.has_services() || table.refuses(zone, client_context) || query.label_count() < apex_labels + 2 {
+        return None;
+    }
+    let name = query.part(apex_labels + 2, apex_labels);
+    let entry = table.service(table.hash_name(zone, name), zone, name)?;
+    let service_view = ServiceView::new(table, entry, zone, client_context);
+    let mut scratch = Scratch::new();
+    service_view.gather(&mut scratch);
+    let families = scratch.summary.families(zone.policy.families);
+    let selections = [true, false].map(|v4| scratch.summary.selection(v4));
+    let candidate = |candidate: CandidateEntry| {
+        let cluster = candidate.cluster();
+        let cluster_state = &table.cluster_states()[cluster.index()];
+        let import = candidate.has(flag::IMPORT);
+        let is_same = |visible: &&VisibleCandidate| visible.cluster == cluster && visible.has(flag::IMPORT) == import;
+        let visible = scratch.candidates.iter().find(is_same);
+        CandidateExplanation {
+            cluster,
+            name: cluster_state.name.to_string(),
+            exposed: candidate.has(flag::EXPOSED),
+            headless: candidate.has(flag::HEADLESS),
+            import,
+            ready: candidate.has(flag::READY),
+            weight: candidate.weight(),
+            shedding: candidate.shedding().combine(cluster_state.shedding()),
+            mass_unready: cluster_state.is_mass_unready(),
+            tier: client_context.proximities()[cluster.index()].tier,
+            view: visible.map(|visible| CandidateView {
+                band: visible.state.band,
+                weight: visible.weight,
+                addresses: entry.ip_addresses(visible.addresses).collect(),
+                aliases: aliases(entry, visible),
+                down: [visible.state.down.ipv4, visible.state.down.ipv6],
+                suspect: visible.is_suspect(),
+                unresponsive: visible.unresponsive,
+                returned: [0, 1].map(|n| visible.state.has_family(n == 0) && selections[n].includes(&visible.state)),
+            }),
+        }
+    };
+    let text = |label: &[u8]| String::from_utf8_lossy(label).into_owned();
+    let is_static = match zone.search_static(query, false) {
+        StaticMatch::Exact(node) => node.has_rrsets(),
+        StaticMatch::ZoneCut { .. } | StaticMatch::Dname { .. } => true,
+        StaticMatch::ClosestEncloser { .. } => false,
+    };
+    let exists = |candidate: &CandidateEntry| {
+        let cluster_state = &table.cluster_states()[candidate.cluster().index()];
+        candidate.is_for(client_context.is_internal()) && !cluster_state.has_lost(*candidate, entry)
+    };
+    Some(ServiceExplanation {
+        is_static,
+        name: NameLabels::new(name).map(text).collect::<Vec<_>>().join("."),
+        ttl: service_view.ttl,
+        families: [families.0, families.1],
+        withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
+        candidates: entry.candidates().filter(exists).map(candidate).collect(),
+    })
+}
+
+/// Returns the aliases as text with a final dot.
+fn aliases(entry: ServiceEntry<'_>, visible: &VisibleCandidate) -> Vec<String> {
+    let names = visible.aliases.into_iter().flat_map(|end| entry.aliases(end));
+    names.filter_map(|name| Some(Name::from_wire(name).ok()?.to_string())).collect()
+}

@@ -1,0 +1,246 @@
+//! Search for a name and type among the static data, the services and the wildcards of a zone.
+
+use std::net::IpAddr;
+
+use super::service::explanation::EXPLAIN_LABEL;
+use super::service::{ServiceLookup, ServiceRrset, look_up_service};
+use crate::model::{Protocol, is_label};
+use crate::names::NameLabels;
+use crate::routing::{Scratch, ServiceView, TieBreaker};
+use crate::table::{
+    ClientContext, NameHash, PinnedTable, PreparedRrset, PreparedRrsets, ServiceEntry, StaticMatch, Zone, ZoneNode,
+};
+use crate::wire::{Question, rtype};
+
+/// Search for a name and type in one zone, for one client.
+#[derive(Clone, Copy)]
+pub(super) struct ZoneSearch<'a, 't, 'q> {
+    pub(super) table: &'a PinnedTable<'t>,
+    pub(super) zone: &'a Zone,
+    pub(super) client_context: ClientContext<'a>,
+    /// Address of the client.
+    pub(super) address: IpAddr,
+    pub(super) query: &'q Question,
+    pub(super) qtype: u16,
+    /// Hash of the service's name, if known.
+    pub(super) hash: Option<NameHash>,
+    /// Entry of this service, if already looked up.
+    pub(super) entry: Option<ServiceEntry<'a>>,
+}
+
+/// Result of searching a zone for a name and type.
+pub(super) enum SearchResult<'a> {
+    /// RRset of the zone file.
+    Static {
+        rrsets: &'a PreparedRrsets,
+        rrset: &'a PreparedRrset,
+        /// Upper limit of the TTL in seconds.
+        max_ttl: Option<u32>,
+    },
+    /// RRset of a service. `labels` is the number of labels of `S.N.Z`.
+    Service {
+        entry: ServiceEntry<'a>,
+        rrset: ServiceRrset<'a>,
+        labels: usize,
+    },
+    /// Explanation of the service's answers.
+    Explanation {
+        entry: ServiceEntry<'a>,
+    },
+    /// The name exists without this type. `pending`: a service has no address yet, so the short TTL of NXDOMAIN
+    /// applies.
+    NoData {
+        pending: bool,
+    },
+    NxDomain,
+    /// A zone cut is at or above the name. `labels` is the number of its labels.
+    Referral {
+        node: &'a ZoneNode,
+        labels: usize,
+        mandatory_glue: bool,
+    },
+    /// A DNAME record is above the name. `labels` is the number of its owner's labels.
+    Dname {
+        node: &'a ZoneNode,
+        labels: usize,
+    },
+    /// An unsynced cluster could have the name.
+    NotReady,
+}
+
+impl<'a> ZoneSearch<'a, '_, '_> {
+    /// Searches the data of the zone file, then services, then wildcards (RFC 1034 section 4.3.2 step 3).
+    #[inline]
+    pub(super) fn run(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> SearchResult<'a> {
+        let ZoneSearch { table, zone, query, qtype, .. } = self;
+        let relative_labels = query.label_count() - zone.label_count();
+        let mut exists = false;
+        let mut encloser = None;
+        // Static data at or above a service's name takes precedence.
+        if relative_labels < 2 || zone.has_deep_names() || !zone.has_services() {
+            match zone.search_static(query, qtype == rtype::DS) {
+                StaticMatch::Exact(node) if node.has_rrsets() => return match_node(node, qtype),
+                StaticMatch::Exact(_) => exists = true,
+                StaticMatch::ZoneCut { node, labels, mandatory_glue } => {
+                    return SearchResult::Referral { node, labels, mandatory_glue };
+                }
+                StaticMatch::Dname { node, labels } => return SearchResult::Dname { node, labels },
+                StaticMatch::ClosestEncloser { labels } => encloser = Some(labels),
+            }
+        }
+        let (mut may_be_unsynced, mut service_encloser) = (false, 0);
+        if zone.has_services() && relative_labels >= 1 {
+            may_be_unsynced = table.has_unsynced_clusters() && self.may_be_unsynced();
+            match self.search_services(scratch, tie_breaker) {
+                ServiceSearch::Found(result) => return result,
+                ServiceSearch::NotFound { encloser_labels } => service_encloser = encloser_labels,
+            }
+        }
+        if zone.has_wildcards() && !exists {
+            let labels = encloser.unwrap_or_else(|| match zone.search_static(query, false) {
+                StaticMatch::ClosestEncloser { labels } => labels,
+                StaticMatch::Exact(_) | StaticMatch::ZoneCut { .. } | StaticMatch::Dname { .. } => zone.label_count(),
+            });
+            if let Some(node) = zone.wildcard(query, labels.max(service_encloser)) {
+                return match match_node(node, qtype) {
+                    // An unsynced cluster could have a service with this name, so the short TTL applies.
+                    SearchResult::NoData { .. } => SearchResult::NoData { pending: may_be_unsynced },
+                    SearchResult::Static { rrsets, rrset, .. } if may_be_unsynced => {
+                        SearchResult::Static { rrsets, rrset, max_ttl: Some(zone.nxdomain_ttl()) }
+                    }
+                    found => found,
+                };
+            }
+        }
+        if may_be_unsynced && relative_labels == 1 {
+            return SearchResult::NoData { pending: false };
+        }
+        if may_be_unsynced && !self.is_port_of_known_service(scratch, tie_breaker) {
+            return SearchResult::NotReady;
+        }
+        if exists { SearchResult::NoData { pending: false } } else { SearchResult::NxDomain }
+    }
+
+    /// Reports whether an unsynced cluster could have the name. Names that no service can have are excluded, for
+    /// example those of other domains with the zone's name as a search domain. Call it before the search, see
+    /// [`PinnedTable::may_miss_services`].
+    #[cold]
+    fn may_be_unsynced(self) -> bool {
+        let ZoneSearch { table, zone, query, .. } = self;
+        let (apex_labels, label_count) = (zone.label_count(), query.label_count());
+        let label = |n| first_label(query, apex_labels + n);
+        let cluster = match label_count - apex_labels {
+            1 | 2 => None,
+            // `CLUSTER.S.N`, or `HOST.CLUSTER.S.N` for a pod.
+            3 | 4 if Protocol::from_label(label(3)).is_none() => Some(label(3)),
+            // `_PROTOCOL.S.N`
+            3 => None,
+            // `_PORT._PROTOCOL.S.N`
+            4 if label(4).starts_with(b"_") => None,
+            _ => return false,
+        };
+        (label_count == apex_labels + 1 || is_label(label(2))) && table.may_miss_services(label(1), cluster)
+    }
+
+    /// Reports whether the name is one of a port, and the service exists in a synced cluster. Clusters usually export
+    /// the same ports of a service, so the synced one decides.
+    #[cold]
+    fn is_port_of_known_service(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
+        let ZoneSearch { table, zone, client_context, query, .. } = self;
+        let (apex_labels, labels) = (zone.label_count(), zone.label_count() + 2);
+        if query.label_count() == labels || Protocol::from_label(first_label(query, labels + 1)).is_none() {
+            return false;
+        }
+        let name = query.part(labels, apex_labels);
+        let entry = table.service(table.hash_name(zone, name), zone, name);
+        entry.is_some_and(|entry| {
+            let service_view = ServiceView::new(table, entry, zone, client_context);
+            look_up_service(&service_view, &[], rtype::A, scratch, tie_breaker).is_some()
+        })
+    }
+
+    /// Searches the services of the zone.
+    fn search_services(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> ServiceSearch<'a> {
+        let ZoneSearch { table, zone, client_context, query, qtype, hash, entry, .. } = self;
+        let apex_labels = zone.label_count();
+        let compute_hash = || Some(table.hash_name(zone, query.between(service_part(zone, query)?)));
+        let Some(hash) = hash.or_else(compute_hash) else {
+            let namespace_exists = table.has_namespace(zone, query.prefix(apex_labels), client_context);
+            return if namespace_exists {
+                ServiceSearch::Found(SearchResult::NoData { pending: false })
+            } else {
+                ServiceSearch::NotFound { encloser_labels: apex_labels }
+            };
+        };
+        let labels = apex_labels + 2;
+        let entry = entry.or_else(|| table.service(hash, zone, query.part(labels, apex_labels)));
+        let service = entry.map(|entry| (entry, ServiceView::new(table, entry, zone, client_context)));
+        if let Some((entry, service_view)) = service
+            && let Some(result) = look_up_service(&service_view, query.prefix(labels), qtype, scratch, tie_breaker)
+        {
+            match result {
+                ServiceLookup::Rrset(rrset) => {
+                    return ServiceSearch::Found(SearchResult::Service { entry, rrset, labels });
+                }
+                ServiceLookup::NoData { pending } => return ServiceSearch::Found(SearchResult::NoData { pending }),
+                ServiceLookup::NotFound
+                    if query.prefix(labels) == EXPLAIN_LABEL && table.allows_explain(self.address) =>
+                {
+                    return ServiceSearch::Found(match qtype {
+                        rtype::TXT | rtype::ANY => SearchResult::Explanation { entry },
+                        _ => SearchResult::NoData { pending: false },
+                    });
+                }
+                ServiceLookup::NotFound => {}
+            }
+            // The names of protocols and clusters are below that of the service, and those of ports and pods below
+            // them.
+            let deepest = if zone.has_wildcards() { query.label_count().min(labels + 3) } else { 0 };
+            let exists = |count: &usize| {
+                let name = query.part(*count, labels);
+                !matches!(
+                    look_up_service(&service_view, name, qtype, scratch, tie_breaker),
+                    None | Some(ServiceLookup::NotFound)
+                )
+            };
+            let encloser_labels = (labels + 1..deepest).rev().find(exists).unwrap_or(labels);
+            return ServiceSearch::NotFound { encloser_labels };
+        }
+        // The difference only matters for wildcards.
+        let namespace_exists =
+            zone.has_wildcards() && table.has_namespace(zone, query.part(apex_labels + 1, apex_labels), client_context);
+        ServiceSearch::NotFound { encloser_labels: apex_labels + usize::from(namespace_exists) }
+    }
+}
+
+/// Returns the RRset of this type or the CNAME record of the name.
+fn match_node(node: &ZoneNode, qtype: u16) -> SearchResult<'_> {
+    match node.rrsets.find(qtype, qtype == rtype::ANY).or_else(|| node.rrsets.find(rtype::CNAME, false)) {
+        Some(rrset) => SearchResult::Static { rrsets: &node.rrsets, rrset, max_ttl: None },
+        None => SearchResult::NoData { pending: false },
+    }
+}
+
+/// Result of searching a zone's services.
+enum ServiceSearch<'a> {
+    Found(SearchResult<'a>),
+    /// The name does not exist. `encloser_labels` is the number of labels of its closest encloser among the
+    /// services and namespaces that exist in the client's view. It is only exact if the zone has wildcards.
+    NotFound {
+        encloser_labels: usize,
+    },
+}
+
+/// Returns start and end of the labels `S.N` in the name, or `None` if it is neither a service's name nor below one.
+#[inline]
+fn service_part(zone: &Zone, query: &Question) -> Option<[u8; 2]> {
+    let apex_labels = zone.label_count();
+    let is_service_name = zone.has_services() && query.label_count().saturating_sub(apex_labels) >= 2;
+    // Names have at most 255 octets.
+    is_service_name.then(|| [query.suffix_at(apex_labels + 2) as u8, query.suffix_at(apex_labels) as u8])
+}
+
+/// Returns the first of the name's last `count` labels.
+fn first_label(query: &Question, count: usize) -> &[u8] {
+    NameLabels::new(query.suffix(count)).next().unwrap_or_default()
+}

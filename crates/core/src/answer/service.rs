@@ -1,0 +1,319 @@
+//! Names and record types of services.
+//!
+//! To add a record type, add it to [`ServiceRecordType`] and its list `ALL`. The compiler then asks for the type's
+//! properties, its lookup in `find_rrset`, and its encoder, which belongs into a submodule. ANY queries, the fast path
+//! and `signpost dump` follow the properties.
+//!
+//! Comments write names as `H.C.S.N.Z`: hostname of a pod, cluster, service, namespace, zone.
+
+mod addresses;
+pub(super) mod explanation;
+pub(super) mod srv;
+
+use crate::model::Protocol;
+use crate::names::NameLabels;
+use crate::random::Random;
+use crate::routing::{
+    AddressSource, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker, VisibleCandidate,
+};
+use crate::table::entry::{PortEntry, flag};
+use crate::wire::{MessageWriter, rtype};
+
+/// Type of the records that are made from services. CNAME is not listed, because it answers queries of every type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceRecordType {
+    A,
+    Aaaa,
+    Srv,
+}
+
+/// Kind of a service's name that can own records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceName {
+    /// `S.N.Z`
+    Service,
+    /// `_port._proto.S.N.Z`
+    Port,
+    /// `C.S.N.Z` or `H.C.S.N.Z`
+    Backend,
+}
+
+/// Properties of a [`ServiceRecordType`].
+struct TypeProperties {
+    number: u16,
+    mnemonic: &'static str,
+    /// Names that can have records of the type.
+    names: &'static [ServiceName],
+    /// True if [uniform](crate::table::ServiceEntry::is_uniform) services can have records of the type. Otherwise, the
+    /// fast path answers with NODATA.
+    in_uniform_services: bool,
+}
+
+impl ServiceRecordType {
+    /// All types. An ANY query is answered with the first one that exists at the name (RFC 8482).
+    const ALL: &[ServiceRecordType] = &[Self::A, Self::Aaaa, Self::Srv];
+
+    #[inline(always)]
+    fn properties(self) -> TypeProperties {
+        use ServiceName::{Backend, Port, Service};
+        let (number, mnemonic, names, in_uniform_services): (_, _, &[_], _) = match self {
+            Self::A => (rtype::A, "A", &[Service, Backend], true),
+            Self::Aaaa => (rtype::AAAA, "AAAA", &[Service, Backend], false),
+            Self::Srv => (rtype::SRV, "SRV", &[Service, Port], true),
+        };
+        TypeProperties { number, mnemonic, names, in_uniform_services }
+    }
+
+    /// Returns the types that a name of this kind can have.
+    #[inline]
+    pub fn at(name: ServiceName) -> impl Iterator<Item = ServiceRecordType> {
+        Self::ALL.iter().copied().filter(move |record_type| record_type.properties().names.contains(&name))
+    }
+
+    /// Returns the name of the type in zone files.
+    pub fn mnemonic(self) -> &'static str {
+        self.properties().mnemonic
+    }
+
+    /// Reports whether uniform services can have records of the type with this number.
+    #[inline(always)]
+    pub(super) fn is_in_uniform_services(qtype: u16) -> bool {
+        let mut types = Self::ALL.iter().map(|record_type| record_type.properties());
+        types.any(|properties| properties.number == qtype && properties.in_uniform_services)
+    }
+}
+
+/// Data that a service has at a name.
+pub(super) enum ServiceLookup<'a> {
+    Rrset(ServiceRrset<'a>),
+    /// NODATA: the name exists, but not with this type. `pending`: the service has no address yet.
+    NoData {
+        pending: bool,
+    },
+    /// NXDOMAIN: neither the name nor a name below it exists.
+    NotFound,
+}
+
+/// RRset of a service, as found by a lookup. [`RrsetEncoder::write`] writes it to the answer.
+pub(super) struct ServiceRrset<'a> {
+    data: RrsetData<'a>,
+    /// Selection among the candidates, or `None` if the query names one cluster or host.
+    selection: Option<Selection>,
+}
+
+/// Input for the encoder of a record type.
+enum RrsetData<'a> {
+    Addresses {
+        v4: bool,
+        source: AddressSource,
+    },
+    Srv(Targets<'a>),
+    /// CNAME record with an alias of the candidate at this index in `Scratch::candidates`.
+    Alias(u16),
+}
+
+impl ServiceRrset<'_> {
+    /// Reports whether the answer fails open: it includes down candidates, because all are drained or down.
+    pub fn fails_open(&self) -> bool {
+        self.selection.is_some_and(Selection::fails_open)
+    }
+
+    /// Reports whether content or order depends on the client's location.
+    pub fn depends_on_location(&self) -> bool {
+        self.selection.is_some()
+    }
+
+    /// Returns the TTL in seconds.
+    pub fn ttl(&self, view: &ServiceView<'_>) -> u32 {
+        self.selection.map_or(view.ttl, |selection| view.answer_ttl(selection))
+    }
+}
+
+/// Part of a service that a name stands for.
+#[derive(Clone, Copy)]
+enum ServicePart<'a> {
+    /// Whole service, one cluster or one host.
+    Backends(AddressSource),
+    Port(RequestedPorts<'a>),
+}
+
+/// Existing name of a service.
+enum ServiceNode<'a> {
+    Records(ServicePart<'a>),
+    /// Name with a CNAME record for the candidate at this index.
+    Alias {
+        candidate: u16,
+        selection: Option<Selection>,
+    },
+    EmptyNonTerminal,
+}
+
+/// Looks up the name with the labels `prefix` before `S.N.Z`. Returns `None` if the service does not
+/// exist in this view.
+///
+/// `tie_breaker` selects the candidate if the name stands for only one. [`RrsetEncoder`] continues with the contents
+/// of `scratch`.
+pub(super) fn look_up_service<'a>(
+    view: &ServiceView<'a>,
+    prefix: &[u8],
+    qtype: u16,
+    scratch: &mut Scratch,
+    tie_breaker: &mut TieBreaker<'_>,
+) -> Option<ServiceLookup<'a>> {
+    view.gather(scratch).then(|| match find_node(view, prefix, scratch, tie_breaker) {
+        Some(ServiceNode::Records(part)) => match_type(view, part, qtype, scratch),
+        Some(ServiceNode::Alias { candidate, selection }) => {
+            ServiceLookup::Rrset(ServiceRrset { data: RrsetData::Alias(candidate), selection })
+        }
+        Some(ServiceNode::EmptyNonTerminal) => ServiceLookup::NoData { pending: false },
+        None => ServiceLookup::NotFound,
+    })
+}
+
+/// Returns the RRset that answers the query type, or NODATA.
+fn match_type<'a>(view: &ServiceView<'a>, part: ServicePart<'a>, qtype: u16, scratch: &Scratch) -> ServiceLookup<'a> {
+    let name = match part {
+        ServicePart::Backends(source) if source.is_service() => ServiceName::Service,
+        ServicePart::Backends(_) => ServiceName::Backend,
+        ServicePart::Port(_) => ServiceName::Port,
+    };
+    for record_type in ServiceRecordType::at(name) {
+        if (qtype == record_type.properties().number || qtype == rtype::ANY)
+            && let Some(rrset) = find_rrset(view, part, record_type, scratch)
+        {
+            return ServiceLookup::Rrset(rrset);
+        }
+    }
+    let pending = match part {
+        ServicePart::Backends(source) => ![true, false].into_iter().any(|v4| view.has_addresses(v4, source, scratch)),
+        ServicePart::Port(ports) => view.find_targets(ports, scratch).is_none(),
+    };
+    ServiceLookup::NoData { pending }
+}
+
+/// Returns the RRset of a type that the name [can have](ServiceRecordType::at), or `None` if it has no such records.
+fn find_rrset<'a>(
+    view: &ServiceView<'a>,
+    part: ServicePart<'a>,
+    record_type: ServiceRecordType,
+    scratch: &Scratch,
+) -> Option<ServiceRrset<'a>> {
+    match record_type {
+        ServiceRecordType::A | ServiceRecordType::Aaaa => {
+            let ServicePart::Backends(source) = part else { return None };
+            let v4 = record_type == ServiceRecordType::A;
+            view.has_addresses(v4, source, scratch).then(|| ServiceRrset {
+                data: RrsetData::Addresses { v4, source },
+                selection: source.is_service().then(|| scratch.summary.selection(v4)),
+            })
+        }
+        ServiceRecordType::Srv => {
+            let ports = match part {
+                ServicePart::Port(ports) => ports,
+                // In MCS zones, unnamed ports have no SRV records.
+                ServicePart::Backends(_) => RequestedPorts::All { only_named: view.mcs },
+            };
+            let targets = view.find_targets(ports, scratch)?;
+            Some(ServiceRrset { selection: Some(targets.selection), data: RrsetData::Srv(targets) })
+        }
+    }
+}
+
+/// Encoder for one RRset of a service. The submodules implement the record types.
+pub(super) struct RrsetEncoder<'a, 'm> {
+    pub view: &'a ServiceView<'a>,
+    /// Results of the lookup.
+    pub scratch: &'a mut Scratch,
+    pub random: &'a mut Random,
+    /// Result of [`ServiceView::affinity`].
+    pub affinity: Option<u64>,
+    pub writer: &'a mut MessageWriter<'m>,
+    /// Offset of the owner name in the message.
+    pub owner: usize,
+    /// Offset of the owner name's part `S.N.Z` in the message.
+    pub service: usize,
+    /// Apex of the zone in wire form.
+    pub apex: &'a [u8],
+    /// TTL in seconds.
+    pub ttl: u32,
+}
+
+impl RrsetEncoder<'_, '_> {
+    /// Writes an RRset to the answer section. If it does not fit, writes a part of it and returns false; the caller
+    /// then marks the message as [truncated](MessageWriter::set_truncated).
+    #[must_use]
+    #[inline]
+    pub fn write(self, rrset: ServiceRrset<'_>) -> bool {
+        match rrset.data {
+            RrsetData::Addresses { v4: true, source } => self.write_addresses::<true>(source),
+            RrsetData::Addresses { v4: false, source } => self.write_addresses::<false>(source),
+            RrsetData::Srv(targets) => self.write_srv(targets),
+            RrsetData::Alias(candidate) => self.write_alias(candidate),
+        }
+    }
+}
+
+/// Finds the name with the labels `prefix` before `S.N.Z`.
+fn find_node<'a>(
+    view: &ServiceView<'a>,
+    prefix: &[u8],
+    scratch: &mut Scratch,
+    tie_breaker: &mut TieBreaker<'_>,
+) -> Option<ServiceNode<'a>> {
+    let backends = |source| ServiceNode::Records(ServicePart::Backends(source));
+    let mut labels = NameLabels::new(prefix);
+    let (child, label) = match (labels.next(), labels.next(), labels.next()) {
+        (None, _, _) => {
+            let selected = if scratch.has_aliases { view.select_first(scratch, tie_breaker) } else { None };
+            return Some(match selected {
+                Some((candidate, selection)) if scratch.candidates[usize::from(candidate)].aliases.is_some() => {
+                    ServiceNode::Alias { candidate, selection: Some(selection) }
+                }
+                Some((candidate, _)) => backends(AddressSource::Selected(candidate)),
+                None => backends(AddressSource::Service),
+            });
+        }
+        (Some(label), None, _) => (None, label),
+        (Some(child), Some(label), None) => (Some(child), label),
+        (Some(_), Some(_), Some(_)) => return None,
+    };
+    if let Some(protocol) = Protocol::from_label(label) {
+        return find_port_node(view, child, protocol, scratch);
+    }
+    let is_named = |c: &VisibleCandidate| view.cluster_name(c.cluster) == label && !c.has(flag::NAME_TOO_LONG);
+    let index = scratch.candidates.iter().position(is_named)?;
+    let candidate = &scratch.candidates[index];
+    match child {
+        Some(hostname) => {
+            let host = view.entry.pods(candidate.pods?.get()).host(hostname)?;
+            (!host.has(flag::NAME_TOO_LONG)).then(|| backends(AddressSource::Host(host.offset as u32)))
+        }
+        // MCS DNS specification, section 2.3.4: clusters have no names of their own, but their pods
+        // are below them.
+        None if view.mcs => candidate.pods.map(|_| ServiceNode::EmptyNonTerminal),
+        None if candidate.aliases.is_some() => Some(ServiceNode::Alias { candidate: index as u16, selection: None }),
+        None => Some(backends(AddressSource::Cluster(index as u16))),
+    }
+}
+
+/// Finds the name `_proto.S.N.Z`, or with a `label` the name `_port._proto.S.N.Z`.
+fn find_port_node<'a>(
+    view: &ServiceView<'a>,
+    label: Option<&[u8]>,
+    protocol: Protocol,
+    scratch: &Scratch,
+) -> Option<ServiceNode<'a>> {
+    let name = match label {
+        Some(label) => Some(label.strip_prefix(b"_").filter(|name| !name.is_empty())?),
+        None => None,
+    };
+    let matches =
+        |port: &PortEntry<'_>| name.map_or(port.has_label(), |name| port.name == name) && port.protocol() == protocol;
+    let mut lists = scratch.candidates.iter().flat_map(|candidate| view.port_lists(candidate));
+    let (list, port) = lists.find_map(|(_, list)| Some((list, list.into_iter().find(matches)?)))?;
+    let list = list.has_distinct_names().then(|| list.offset());
+    Some(match name {
+        Some(_) => ServiceNode::Records(ServicePart::Port(RequestedPorts::Named { port, list })),
+        None => ServiceNode::EmptyNonTerminal,
+    })
+}

@@ -1,0 +1,119 @@
+//! Answers to `TXT _explain.S.N.Z`, which explain the service's answers to clients that the configuration
+//! allows to see them.
+//!
+//! Each visible candidate has one record with a short form of `signpost explain`. Writing the records
+//! allocates no memory.
+
+use std::fmt::{self, Write as _};
+
+use crate::location::Tier;
+use crate::names::NameLabels;
+use crate::routing::{Band, Scratch, ServiceView, VisibleCandidate};
+use crate::table::entry::flag;
+use crate::wire::record::{RR_HEADER, rr_header};
+use crate::wire::response::MessageSection;
+use crate::wire::{MessageWriter, pointer_to, rtype};
+
+/// Label before the service's name, in wire form.
+pub const EXPLAIN_LABEL: &[u8] = b"\x08_explain";
+/// TTL of the records. Resolvers must not cache them.
+const TTL: u32 = 0;
+
+/// Character-string (RFC 1035 section 3.3), which truncates longer text.
+struct CharacterString {
+    octets: [u8; 255],
+    length: usize,
+}
+
+impl fmt::Write for CharacterString {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let space = &mut self.octets[self.length..];
+        let count = text.len().min(space.len());
+        space[..count].copy_from_slice(&text.as_bytes()[..count]);
+        self.length += count;
+        Ok(())
+    }
+}
+
+/// Writes one record for each candidate in `scratch`, with the name at offset `owner` as owner. Returns
+/// false if there is no space; the caller then marks the message as
+/// [truncated](MessageWriter::set_truncated).
+#[must_use]
+pub fn write_explanation(
+    view: &ServiceView<'_>,
+    writer: &mut MessageWriter<'_>,
+    owner: usize,
+    scratch: &Scratch,
+) -> bool {
+    for (number, band) in (1..).zip(scratch.summary.bands().map(Some).chain([None])) {
+        let in_this_band = |candidate: &&VisibleCandidate| match band {
+            Some(band) => candidate.state.has_address() && candidate.state.band == band,
+            // Candidates without addresses are in no band and come last.
+            None => !candidate.state.has_address(),
+        };
+        for candidate in scratch.candidates.iter().filter(in_this_band) {
+            let mut text = CharacterString { octets: [0; 255], length: 0 };
+            // `CharacterString` truncates and never fails.
+            let _ = describe(view, &mut text, candidate, band.map(|band| (number, band)), scratch);
+            let length = RR_HEADER + 1 + text.length;
+            let Some(record) = writer.reserve_records(MessageSection::Answer, length, 1) else { return false };
+            let header = rr_header(pointer_to(owner), rtype::TXT, TTL, (length - RR_HEADER) as u16);
+            record[..RR_HEADER].copy_from_slice(&header);
+            record[RR_HEADER] = text.length as u8;
+            record[RR_HEADER + 1..].copy_from_slice(&text.octets[..text.length]);
+        }
+    }
+    true
+}
+
+fn describe(
+    view: &ServiceView<'_>,
+    text: &mut CharacterString,
+    candidate: &VisibleCandidate,
+    band: Option<(u8, Band)>,
+    scratch: &Scratch,
+) -> fmt::Result {
+    match band {
+        Some((number, _)) => write!(text, "band={number}")?,
+        None => write!(text, "band=none")?,
+    }
+    let name = std::str::from_utf8(view.cluster_name(candidate.cluster)).unwrap_or_default();
+    let tier = match view.proximities[candidate.cluster.index()].tier {
+        Tier::OWN_CLUSTER => "own-cluster",
+        Tier::SAME_AVAILABILITY_ZONE => "same-availability-zone",
+        Tier::SAME_REGION => "same-region",
+        _ => "region",
+    };
+    let weight = if candidate.state.drained { 0 } else { candidate.weight };
+    write!(text, " cluster={name} tier={tier} weight={weight}")?;
+    write!(text, " shed={}%", u32::from(candidate.shedding.fraction) * 100 / 255)?;
+    let cluster_state = &view.cluster_states[candidate.cluster.index()];
+    let words = [
+        (cluster_state.is_mass_unready(), " mass-unready"),
+        (candidate.has(flag::IMPORT), " import"),
+        (candidate.shedding.overloaded, " overloaded"),
+        (candidate.state.ready, " ready"),
+        (!candidate.state.ready, " not-ready"),
+        (candidate.state.drained, " drained"),
+        (candidate.state.down.ipv4, " down=A"),
+        (candidate.state.down.ipv6, " down=AAAA"),
+        (candidate.is_suspect(), " suspect"),
+        (candidate.unresponsive, " unresponsive"),
+    ];
+    for (_, word) in words.iter().filter(|(applies, _)| *applies) {
+        text.write_str(word)?;
+    }
+    for v4 in [true, false] {
+        let returned = candidate.state.has_family(v4) && scratch.summary.selection(v4).includes(&candidate.state);
+        if returned {
+            text.write_str(if v4 { " answers=A" } else { " answers=AAAA" })?;
+        }
+    }
+    for alias in candidate.aliases.into_iter().flat_map(|end| view.entry.aliases(end)) {
+        text.write_str(" alias=")?;
+        for label in NameLabels::new(alias) {
+            write!(text, "{}.", std::str::from_utf8(label).unwrap_or_default())?;
+        }
+    }
+    view.entry.ip_addresses(candidate.addresses).try_for_each(|address| write!(text, " {address}"))
+}

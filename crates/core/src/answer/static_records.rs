@@ -1,0 +1,88 @@
+//! Records from zone files. The table has them in wire form, so only owners and TTLs are set here.
+
+use crate::names::copy_short;
+use crate::table::{NegativeSoa, PreparedRrset, PreparedRrsets};
+use crate::wire::record::RR_HEADER;
+use crate::wire::response::MessageSection;
+use crate::wire::{HEADER_LENGTH, MessageWriter, QUESTION_POINTER, pointer_to, read_u16};
+
+/// Writes an RRset, whose owner name is at offset `owner` of the message. If there is not enough space, writes
+/// the records that fit and returns false.
+#[must_use]
+pub fn write_static(
+    rrsets: &PreparedRrsets,
+    rrset: &PreparedRrset,
+    writer: &mut MessageWriter<'_>,
+    section: MessageSection,
+    owner: usize,
+) -> bool {
+    let (mut body, mut count) = (rrsets.body(rrset), rrset.count());
+    let is_complete = body.len() <= writer.free_space();
+    if !is_complete {
+        (body, count) = fitting_records(body, writer.free_space());
+    }
+    let target = writer.reserve_records(section, body.len(), count).expect("the records fit");
+    target.copy_from_slice(body);
+    if owner != HEADER_LENGTH {
+        set_owner(target, owner);
+    }
+    is_complete
+}
+
+/// Writes the additional RRsets while there is space. The question must be for this RRset.
+pub fn write_static_additional(
+    rrsets: &PreparedRrsets,
+    rrset: &PreparedRrset,
+    writer: &mut MessageWriter<'_>,
+) -> AdditionalRecords {
+    for (records, count) in rrsets.additional(rrset) {
+        if !writer.append(MessageSection::Additional, records, count) {
+            return AdditionalRecords::Incomplete;
+        }
+    }
+    AdditionalRecords::Complete
+}
+
+/// Completeness of the additional section.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdditionalRecords {
+    Complete,
+    Incomplete,
+}
+
+/// Writes the SOA record of a negative answer to `target`. `zone` is a pointer to the zone's name.
+// Always inlined: as a function call, it adds 29 instructions to a negative answer.
+#[inline(always)]
+pub(super) fn write_soa(soa: &NegativeSoa, target: &mut [u8], zone: [u8; 2], ttl: u32) {
+    /// Offset of the TTL, after owner, type and class.
+    const TTL: usize = 6;
+    copy_short(&soa.octets, target);
+    for at in soa.pointers {
+        target[at..at + 2].copy_from_slice(&zone);
+    }
+    target[TTL..TTL + 4].copy_from_slice(&ttl.to_be_bytes());
+}
+
+/// Returns the first records that have at most `space` octets together, and their number.
+fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
+    let (mut end, mut count) = (0, 0);
+    while end < records.len() {
+        let next = end + RR_HEADER + usize::from(read_u16(records, end + 10));
+        if next > space {
+            break;
+        }
+        (end, count) = (next, count + 1);
+    }
+    (&records[..end], count)
+}
+
+/// Replaces the owner 0xC00C of each record by a pointer to offset `owner`.
+fn set_owner(mut records: &mut [u8], owner: usize) {
+    let pointer = pointer_to(owner);
+    while !records.is_empty() {
+        debug_assert_eq!(records[..2], QUESTION_POINTER);
+        records[..2].copy_from_slice(&pointer);
+        let length = RR_HEADER + usize::from(read_u16(records, 10));
+        records = &mut records[length..];
+    }
+}

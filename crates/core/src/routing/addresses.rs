@@ -1,0 +1,202 @@
+//! Addresses of an answer, and their order.
+
+use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
+use super::order::{WeightedAddress, shuffle_addresses};
+use super::view::in_band;
+use super::{Scratch, ServiceView, VisibleCandidate};
+use crate::random::Random;
+use crate::table::AnswerLimits;
+use crate::wire::record::max_rrset_addresses;
+
+/// Part of a service whose addresses are returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressSource {
+    /// Selected candidates, for the name `S.N.Z`.
+    Service,
+    /// Single candidate, at this index in `Scratch::candidates`, for the name `S.N.Z`. Used if a candidate
+    /// has aliases, because a name with a CNAME record has no other data.
+    Selected(u16),
+    /// Candidate at this index in `Scratch::candidates`, at the name `C.S.N.Z`.
+    Cluster(u16),
+    /// Host at this offset in the entry, at the name `H.C.S.N.Z`.
+    Host(u32),
+}
+
+impl AddressSource {
+    /// Reports whether the addresses are those of the name `S.N.Z`.
+    pub fn is_service(self) -> bool {
+        matches!(self, AddressSource::Service | AddressSource::Selected(_))
+    }
+}
+
+impl<'a> ServiceView<'a> {
+    /// Reports whether `source` has addresses of this family for answers.
+    #[inline]
+    pub fn has_addresses(&self, v4: bool, source: AddressSource, scratch: &Scratch) -> bool {
+        match source {
+            AddressSource::Service => {
+                let (ipv4, ipv6) = scratch.summary.families(self.families);
+                if v4 { ipv4 } else { ipv6 }
+            }
+            AddressSource::Cluster(index) | AddressSource::Selected(index) => {
+                scratch.candidates[usize::from(index)].addresses.family(v4).count > 0
+            }
+            AddressSource::Host(offset) => self.entry.host(offset as usize).addresses().family(v4).count > 0,
+        }
+    }
+
+    /// Collects the addresses in `scratch`, best group first. Returns the number of addresses in a complete answer.
+    pub fn rank_addresses(
+        &self,
+        v4: bool,
+        source: AddressSource,
+        scratch: &mut Scratch,
+        random: &mut Random,
+        affinity: Option<u64>,
+    ) -> usize {
+        if source == AddressSource::Service {
+            let selection = scratch.summary.selection(v4);
+            scratch.swap_bands_by_load(random, |c| selection.includes(&c.state) && c.state.has_family(v4));
+        }
+        scratch.draw_address_order(random, affinity);
+        let limit = self.collect_addresses(v4, source, scratch);
+        if let Some(affinity) = affinity {
+            self.order_by_affinity(v4, source, scratch, affinity);
+        }
+        scratch.addresses.len().min(limit)
+    }
+
+    /// Draws `count` of the [ranked](ServiceView::rank_addresses) addresses, and returns them in their final order.
+    #[inline(always)]
+    pub fn draw_addresses(
+        &self,
+        v4: bool,
+        count: usize,
+        scratch: &mut Scratch,
+        random: &mut Random,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        shuffle_addresses(&mut scratch.addresses, count, random);
+        let entry = self.entry;
+        scratch.addresses[..count].iter().map(move |address| entry.address(address.offset, v4))
+    }
+
+    /// Returns the maximum number of pods if the answer contains pods.
+    fn pod_limit(&self, has_pods: bool) -> Option<u16> {
+        has_pods.then_some(self.max_pods)
+    }
+
+    /// Collects the addresses of an RRset, ordered by group. Returns the maximum number for an answer.
+    fn collect_addresses(&self, v4: bool, source: AddressSource, scratch: &mut Scratch) -> usize {
+        scratch.addresses.clear();
+        let limits = self.limits;
+        let (span, has_pods) = match source {
+            AddressSource::Service if scratch.is_simple => return ServiceView::collect_simple(v4, limits, scratch),
+            AddressSource::Service => return self.collect_bands(v4, scratch),
+            AddressSource::Cluster(index) | AddressSource::Selected(index) => {
+                let candidate = &scratch.candidates[usize::from(index)];
+                (candidate.addresses.family(v4), candidate.pods.is_some())
+            }
+            AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), true),
+        };
+        let (order, count) = (scratch.address_order, span.count.min(max_rrset_addresses(v4) as u32));
+        let address = |n| WeightedAddress { offset: span.offset(order.index(n, span.count), v4), weight: 1, group: 0 };
+        scratch.addresses.extend((0..count).map(address));
+        // All addresses are in one band.
+        limits.address_limit(scratch.addresses.len(), self.pod_limit(has_pods))
+    }
+
+    /// Collects the same addresses as [`collect_bands`](ServiceView::collect_bands) if each band is one
+    /// group. It takes 10 % fewer instructions.
+    fn collect_simple(v4: bool, limits: AnswerLimits, scratch: &mut Scratch) -> usize {
+        let Scratch { candidates, summary, addresses, .. } = scratch;
+        let selection = summary.selection(v4);
+        let mut best_count = 0;
+        for band in summary.bands() {
+            for c in in_band(candidates, band, selection).filter(|c| c.state.has_family(v4)) {
+                addresses.push(WeightedAddress {
+                    offset: c.addresses.family(v4).offset,
+                    weight: c.weight,
+                    group: u16::from(band.number()),
+                });
+            }
+            if best_count == 0 {
+                best_count = addresses.len();
+            }
+        }
+        limits.address_limit(best_count, None)
+    }
+
+    /// Collects addresses by band, then by penalty, then by their position in the candidate: first addresses
+    /// of all candidates come before second ones. An address of several clusters is included once, at its
+    /// best position, with the sum of the weights.
+    fn collect_bands(&self, v4: bool, scratch: &mut Scratch) -> usize {
+        let limits = self.limits;
+        let Scratch { candidates, summary, addresses, max_penalty, address_order, .. } = scratch;
+        let selection = summary.selection(v4);
+        let max_count = max_rrset_addresses(v4);
+        let has_pods = candidates.iter().any(|c| c.pods.is_some() && selection.includes(&c.state));
+        let max_pods = self.pod_limit(has_pods);
+        let merge = self.entry.shares_addresses();
+        // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
+        let enough = if has_pods { max_count } else { usize::from(limits.max_addresses) };
+        let (mut group, mut best_count) = (0, 0);
+        for band in summary.bands() {
+            let band = || in_band(candidates, band, selection);
+            // Pods form one group: a second pod is no worse than the first.
+            let one_group = band().any(|c| c.pods.is_some());
+            let mut has_healthy = false;
+            for penalty in 0..=*max_penalty {
+                let (suspect, unresponsive) = (penalty & SUSPECT_PENALTY != 0, penalty & UNRESPONSIVE_PENALTY != 0);
+                // Index of the candidate's first address with this penalty, and number of such addresses.
+                let part = |c: &VisibleCandidate| match (suspect, c.unresponsive == unresponsive) {
+                    (_, false) => (0, 0),
+                    (false, true) => (0, c.healthy_count(v4)),
+                    (true, true) => (c.healthy_count(v4), c.suspect_count(v4)),
+                };
+                let depth = band().map(|c| part(c).1).max().unwrap_or(0);
+                let before = addresses.len();
+                for row in 0..depth {
+                    if !merge && addresses.len() >= enough {
+                        break;
+                    }
+                    for c in band() {
+                        let (first, count) = part(c);
+                        if row >= count {
+                            continue;
+                        }
+                        let offset = c.addresses.family(v4).offset(first + address_order.index(row, count), v4);
+                        let weight = c.weight;
+                        if merge && let Some(known) = self.same_address(addresses, offset, v4) {
+                            known.weight = known.weight.saturating_add(weight);
+                        } else if addresses.len() < max_count {
+                            addresses.push(WeightedAddress { offset, weight, group });
+                        }
+                    }
+                    group += u16::from(!one_group);
+                }
+                group += 1;
+                has_healthy |= !suspect && addresses.len() > before;
+            }
+            // If all addresses of a band are suspect, the answer includes the next band.
+            if best_count == 0 && has_healthy {
+                best_count = addresses.len();
+            }
+            // The answer is full without the next band.
+            if !merge && best_count > 0 && addresses.len() >= limits.address_limit(best_count, max_pods) {
+                break;
+            }
+        }
+        let best_count = if best_count == 0 { addresses.len() } else { best_count };
+        limits.address_limit(best_count, max_pods)
+    }
+
+    fn same_address<'i>(
+        &self,
+        addresses: &'i mut [WeightedAddress],
+        offset: u32,
+        v4: bool,
+    ) -> Option<&'i mut WeightedAddress> {
+        let octets = self.entry.address(offset, v4);
+        addresses.iter_mut().find(|address| self.entry.address(address.offset, v4) == octets)
+    }
+}

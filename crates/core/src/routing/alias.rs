@@ -1,0 +1,55 @@
+//! Choice of one candidate if load balancers have host names, in zones with `hostnames: cname`.
+//!
+//! A name with a CNAME record has no other data (RFC 1034 section 3.6.2). The name `S.N.Z` therefore stands
+//! for one candidate: the first in the usual order. It has a CNAME record if this candidate has a host name,
+//! otherwise the addresses of this candidate.
+
+use std::net::IpAddr;
+
+use super::affinity::rendezvous_score;
+use super::order::draw_weighted;
+use super::selection::RequestedRecords;
+use super::{Scratch, Selection, ServiceView, VisibleCandidate};
+use crate::random::{Draws, Random};
+
+/// Inputs that decide between equally good clusters if the answer can contain only one.
+pub struct TieBreaker<'r> {
+    pub random: &'r mut Random,
+    /// Client's address, which decides if the service has session affinity.
+    pub client: IpAddr,
+}
+
+impl<'a> ServiceView<'a> {
+    /// Returns the index of the first candidate in the usual order, and the selection that includes it.
+    pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
+        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
+        scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
+        let band = scratch.bands(selection).next()?;
+        let penalty = band.clone().map(VisibleCandidate::penalty).min()?;
+        let matching = || band.clone().filter(|candidate| candidate.penalty() == penalty);
+        let drawn = if let Some(affinity) = self.affinity(tie_breaker.client) {
+            let score = |candidate: &VisibleCandidate| {
+                rendezvous_score(affinity, self.cluster_name(candidate.cluster), candidate.weight)
+            };
+            matching().min_by(|a, b| score(a).total_cmp(&score(b)))
+        } else {
+            let drawn =
+                draw_weighted(matching().map(|candidate| candidate.weight), &mut Draws::new(tie_breaker.random));
+            matching().nth(drawn)
+        };
+        let cluster = drawn?.cluster;
+        scratch
+            .candidates
+            .iter()
+            .position(|candidate| candidate.cluster == cluster)
+            .map(|index| (index as u16, selection))
+    }
+
+    /// Returns a random alias of the candidate in wire form.
+    pub fn draw_alias(&self, candidate: &VisibleCandidate, random: &mut Random) -> Option<&'a [u8]> {
+        let mut names = self.entry.aliases(candidate.aliases?);
+        let count = names.clone().count() as u32;
+        let drawn = if count > 1 { random.below(count) } else { 0 };
+        names.nth(drawn as usize)
+    }
+}

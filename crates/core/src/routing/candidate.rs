@@ -1,0 +1,134 @@
+//! Candidates with the addresses that one client can reach.
+
+use std::num::NonZero;
+
+use super::Band;
+use super::order::AddressOrder;
+use super::selection::CandidateState;
+use crate::load::Shedding;
+use crate::location::{Proximity, Tier};
+use crate::model::ClusterId;
+use crate::table::ServiceEntry;
+use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, flag};
+
+/// Candidate (usually a cluster that has the service) that exists in the client's view.
+#[derive(Clone, Copy)]
+pub struct VisibleCandidate {
+    pub state: CandidateState,
+    pub cluster: ClusterId,
+    pub weight: u16,
+    pub shedding: Shedding,
+    pub flags: u8,
+    /// Offset of the port list.
+    pub ports: u32,
+    /// Offset of the pods, if clients in this view reach them. The addresses are then those of the pods.
+    pub pods: Option<NonZero<u32>>,
+    pub addresses: AddressSpans,
+    /// Number of suspect IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    pub suspect: [u8; 2],
+    /// True if the cluster's API server is unresponsive.
+    pub unresponsive: bool,
+    /// Offset after the aliases, which are returned instead of the addresses.
+    pub aliases: Option<NonZero<u32>>,
+}
+
+// Bits of a penalty. Within a band, candidates are ordered by penalty.
+pub(super) const SUSPECT_PENALTY: u8 = 1;
+pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
+
+impl VisibleCandidate {
+    /// Returns the candidate as a client with this proximity to its cluster sees it. `shedding` and `unresponsive`
+    /// include the state of the whole cluster.
+    #[inline(always)]
+    pub(super) fn new(
+        entry: ServiceEntry<'_>,
+        candidate: CandidateEntry,
+        proximity: Proximity,
+        shedding: Shedding,
+        unresponsive: bool,
+    ) -> VisibleCandidate {
+        let pods = proximity.reaches_pods && candidate.has(flag::PODS);
+        let pods = if pods { NonZero::new(candidate.pods_at()) } else { None };
+        // Health and aliases only concern ingress addresses.
+        let (mut health, mut aliases) = (IngressHealth::default(), None);
+        let addresses = if let Some(at) = pods {
+            entry.pods(at.get()).addresses()
+        } else if proximity.reaches_pods && candidate.has(flag::HEADLESS) {
+            AddressSpans::default()
+        } else if proximity.tier == Tier::OWN_CLUSTER {
+            candidate.cluster_ips()
+        } else {
+            if candidate.has_ingress_details() {
+                (health, aliases) = (candidate.health(), candidate.aliases_at());
+            }
+            candidate.ingress()
+        };
+        let state = CandidateState {
+            band: Band::new(proximity.tier, false),
+            ready: pods.is_some() || candidate.has(flag::READY),
+            drained: candidate.weight() == 0,
+            // Clients resolve an alias for both families.
+            ipv4: addresses.v4.count > 0 || aliases.is_some(),
+            ipv6: addresses.v6.count > 0 || aliases.is_some(),
+            down: health.down,
+        };
+        VisibleCandidate {
+            state,
+            cluster: candidate.cluster(),
+            // Drained candidates (weight 0) are only returned if all are drained, and then weigh the same.
+            weight: candidate.weight().max(1),
+            shedding,
+            flags: candidate.flags(),
+            ports: candidate.ports_at(),
+            pods,
+            addresses,
+            suspect: health.suspect,
+            unresponsive,
+            aliases,
+        }
+    }
+
+    pub fn suspect_count(&self, v4: bool) -> u32 {
+        u32::from(self.suspect[usize::from(!v4)])
+    }
+
+    /// Returns the number of addresses that are not suspect. They are the first of their family.
+    pub fn healthy_count(&self, v4: bool) -> u32 {
+        self.addresses.family(v4).count - self.suspect_count(v4)
+    }
+
+    /// Returns the offset of each address in this order, suspect ones last.
+    pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
+        let (span, healthy, suspect) = (self.addresses.family(v4), self.healthy_count(v4), self.suspect_count(v4));
+        let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
+        let suspect_part = (0..suspect).map(move |n| healthy + order.index(n, suspect));
+        healthy_part.chain(suspect_part).map(move |n| span.offset(n, v4))
+    }
+
+    /// Reports whether this family is down and the other one exists and is not down.
+    pub fn has_better_family(&self, v4: bool) -> bool {
+        let CandidateState { ipv4, ipv6, down, .. } = self.state;
+        if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
+    }
+
+    /// Reports whether all addresses are suspect.
+    pub fn is_suspect(&self) -> bool {
+        self.suspect != [0; 2] && [true, false].into_iter().all(|v4| self.healthy_count(v4) == 0)
+    }
+
+    /// Returns the rank within the band: 0, then suspect candidates, then those of unresponsive clusters,
+    /// then those that are both.
+    pub fn penalty(&self) -> u8 {
+        (u8::from(self.is_suspect()) * SUSPECT_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
+    }
+
+    pub fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+}
+
+impl AsRef<CandidateState> for VisibleCandidate {
+    fn as_ref(&self) -> &CandidateState {
+        &self.state
+    }
+}

@@ -1,0 +1,118 @@
+//! Random orders of equally preferred addresses.
+
+use crate::random::{Draws, Random};
+
+/// Maximum size of a group that is ordered by weighted random draws. The order of a larger group ignores the weights.
+pub(super) const MAX_WEIGHTED_GROUP: usize = 255;
+
+/// Address for an answer, with its weight and group, before it is written to the message.
+#[derive(Clone, Copy)]
+pub(super) struct WeightedAddress {
+    /// Offset of the address in the entry.
+    pub(super) offset: u32,
+    pub(super) weight: u16,
+    /// Number of its group. Addresses of one group are put into a random order.
+    pub(super) group: u16,
+}
+
+/// Draws the first `count` addresses, group by group. The addresses of a group are consecutive.
+pub(super) fn shuffle_addresses(addresses: &mut [WeightedAddress], count: usize, random: &mut Random) {
+    let mut draws = Draws::new(random);
+    let mut remaining = count;
+    for group in addresses.chunk_by_mut(|a, b| a.group == b.group) {
+        let by_weight =
+            group.len() <= MAX_WEIGHTED_GROUP && group.iter().any(|address| address.weight != group[0].weight);
+        // The last address needs no draw.
+        for n in 0..remaining.min(group.len() - 1) {
+            let rest = &mut group[n..];
+            let drawn = match by_weight {
+                true => draw_weighted(rest.iter().map(|address| address.weight), &mut draws),
+                false => draws.below(rest.len() as u32) as usize,
+            };
+            rest.swap(0, drawn);
+        }
+        if remaining <= group.len() {
+            return;
+        }
+        remaining -= group.len();
+    }
+}
+
+/// Returns the index of a weight, drawn with a probability in proportion to the weight.
+pub(super) fn draw_weighted(weights: impl Iterator<Item = u16> + Clone, draws: &mut Draws<'_>) -> usize {
+    let total: u32 = weights.clone().map(u32::from).sum();
+    let mut ticket = draws.below(total.max(1));
+    for (i, weight) in weights.enumerate() {
+        match ticket.checked_sub(u32::from(weight)) {
+            Some(rest) => ticket = rest,
+            None => return i,
+        }
+    }
+    0
+}
+
+/// Order in which an answer uses the addresses of one cluster. A new order is drawn for each answer, so that all
+/// addresses get the same share of the clients, and none is always left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AddressOrder {
+    first: u32,
+    step: u32,
+}
+
+impl AddressOrder {
+    /// Order of the service's entry.
+    pub const UNCHANGED: AddressOrder = AddressOrder { first: 0, step: 1 };
+
+    /// Prime numbers. A step that has no common factor with the number of addresses reaches each address once.
+    const STEPS: [u32; 8] = [
+        2_147_483_647,
+        2_147_483_629,
+        2_147_483_587,
+        2_147_483_579,
+        2_147_483_563,
+        2_147_483_549,
+        2_147_483_543,
+        2_147_483_497,
+    ];
+
+    pub fn draw(random: &mut Random) -> AddressOrder {
+        let bits = random.draw();
+        AddressOrder { first: (bits >> 32) as u32, step: AddressOrder::STEPS[bits as usize % 8] }
+    }
+
+    /// Returns the index of the address at position `n` of `count`. `n` is below `count`, which is below 2³¹ - 1.
+    pub fn index(self, n: u32, count: u32) -> u32 {
+        ((u64::from(self.first) + u64::from(n) * u64::from(self.step)) % u64::from(count)) as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn weighted_draws_follow_the_weights() {
+        let mut random = Random::new(7);
+        let mut draws = Draws::new(&mut random);
+        let mut hits = [0u32; 3];
+        for _ in 0..60_000 {
+            hits[draw_weighted([100, 200, 300].into_iter(), &mut draws)] += 1;
+        }
+        // The tolerance exceeds five standard deviations of a binomial distribution with n = 60,000.
+        for (hit, expected) in hits.iter().zip([10_000u32, 20_000, 30_000]) {
+            assert!(hit.abs_diff(expected) < 620, "{hits:?}");
+        }
+    }
+
+    #[test]
+    fn every_order_contains_each_address_once() {
+        let mut random = Random::new(6);
+        for round in 0..2_000 {
+            let count = 1 + round % 130;
+            let order = if round < 130 { AddressOrder::UNCHANGED } else { AddressOrder::draw(&mut random) };
+            let mut indexes: Vec<u32> = (0..count).map(|n| order.index(n, count)).collect();
+            indexes.sort();
+            assert_eq!(indexes, (0..count).collect::<Vec<_>>(), "{order:?}");
+        }
+    }
+}

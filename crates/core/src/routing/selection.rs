@@ -1,0 +1,402 @@
+//! Bands, and the rules that select the candidates for an answer. All functions are pure.
+
+use crate::location::Tier;
+use crate::settings::FamilyRule;
+use crate::table::entry::PerFamily;
+
+/// Group of equally preferred clusters, which have the same SRV priority. Bands with lower values come first
+/// in answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Band(u8);
+
+impl Band {
+    pub const COUNT: u8 = 2 * Tier::COUNT;
+
+    /// Returns the band of a tier. The bands of overloaded clusters come after all others.
+    #[inline]
+    pub fn new(tier: Tier, overloaded: bool) -> Band {
+        Band(tier.number() | if overloaded { Tier::COUNT } else { 0 })
+    }
+
+    /// Returns the band of the same tier for overloaded clusters, or for others if `overloaded` is false.
+    pub fn overloaded(self, overloaded: bool) -> Band {
+        Band::new(Tier::new(self.0 % Tier::COUNT), overloaded)
+    }
+
+    pub fn is_overloaded(self) -> bool {
+        self.0 >= Tier::COUNT
+    }
+
+    #[inline]
+    pub fn number(self) -> u8 {
+        self.0
+    }
+}
+
+/// Properties of a candidate (usually a cluster that has the service) that affect its selection and order in
+/// the answers to one view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CandidateState {
+    pub band: Band,
+    /// True if the cluster has a ready endpoint of the service. Candidates that consist of pods are always
+    /// ready, because only ready pods are listed.
+    pub ready: bool,
+    /// True if the weight is 0.
+    pub drained: bool,
+    pub ipv4: bool,
+    pub ipv6: bool,
+    /// Families whose addresses are all down.
+    pub down: PerFamily,
+}
+
+impl CandidateState {
+    #[inline]
+    pub fn has_address(&self) -> bool {
+        self.ipv4 || self.ipv6
+    }
+
+    #[inline]
+    pub fn has_family(&self, v4: bool) -> bool {
+        if v4 { self.ipv4 } else { self.ipv6 }
+    }
+
+    /// Reports whether the candidate is drained, or all its addresses that the answer would include are down.
+    #[inline]
+    fn is_unavailable(&self, requested: RequestedRecords) -> bool {
+        let down = self.down;
+        self.drained
+            | match requested {
+                RequestedRecords::Ipv4 => down.ipv4,
+                RequestedRecords::Ipv6 => down.ipv6,
+                RequestedRecords::Targets => down.any() & (down.ipv4 | !self.ipv4) & (down.ipv6 | !self.ipv6),
+            }
+    }
+}
+
+/// Kind of records that a query requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestedRecords {
+    Ipv4,
+    Ipv6,
+    /// Targets of SRV records, with the addresses of both families.
+    Targets,
+}
+
+impl RequestedRecords {
+    #[inline]
+    pub fn family(v4: bool) -> RequestedRecords {
+        if v4 { RequestedRecords::Ipv4 } else { RequestedRecords::Ipv6 }
+    }
+}
+
+/// Rule that selects the candidates for an answer.
+///
+/// Ready candidates are selected if there are any, otherwise all. Drained and down ones among them are
+/// omitted, unless all of them are drained or down: then the answer fails open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Selection {
+    requested: RequestedRecords,
+    only_ready: bool,
+    /// True if drained and down candidates are omitted, because others are available.
+    skips_unavailable: bool,
+    /// True if a candidate is down.
+    has_down: bool,
+}
+
+impl Selection {
+    /// Returns the selection among the candidates that have the requested data, as `has` reports.
+    pub fn among<T: AsRef<CandidateState>>(
+        candidates: &[T],
+        requested: RequestedRecords,
+        has: impl Fn(&T) -> bool,
+    ) -> Selection {
+        let mut kinds = CandidateKinds::default();
+        for candidate in candidates.iter().filter(|c| c.as_ref().has_address() && has(c)) {
+            kinds.0 |= CandidateKinds::new(candidate.as_ref(), requested).0;
+        }
+        kinds.selection(requested)
+    }
+
+    #[inline]
+    pub fn includes(self, candidate: &CandidateState) -> bool {
+        let ready = candidate.ready || !self.only_ready;
+        candidate.has_address() && ready && !(self.skips_unavailable && candidate.is_unavailable(self.requested))
+    }
+
+    /// Reports whether the answer includes down candidates, because all are drained or down.
+    #[inline]
+    pub fn fails_open(self) -> bool {
+        self.has_down && !self.skips_unavailable
+    }
+}
+
+/// Set of the kinds of candidates that exist. Bits 0 to 3 stand for the combinations of ready and unavailable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct CandidateKinds(u8);
+
+impl CandidateKinds {
+    const READY: u8 = 1;
+    const UNAVAILABLE: u8 = 1 << 1;
+    /// Bit of the set that reports whether any candidate is down. It is no part of a kind.
+    const DOWN: u8 = 1 << 4;
+
+    #[inline]
+    fn new(candidate: &CandidateState, requested: RequestedRecords) -> CandidateKinds {
+        let unavailable = candidate.is_unavailable(requested);
+        let down = u8::from(unavailable & !candidate.drained) * CandidateKinds::DOWN;
+        CandidateKinds(1 << (u8::from(candidate.ready) | u8::from(unavailable) << 1) | down)
+    }
+
+    #[inline]
+    fn has(self, ready: u8, unavailable: u8) -> bool {
+        self.0 >> (ready | unavailable) & 1 != 0
+    }
+
+    #[inline]
+    fn selection(self, requested: RequestedRecords) -> Selection {
+        let only_ready =
+            self.has(CandidateKinds::READY, 0) || self.has(CandidateKinds::READY, CandidateKinds::UNAVAILABLE);
+        let ready = if only_ready { CandidateKinds::READY } else { 0 };
+        Selection {
+            requested,
+            only_ready,
+            skips_unavailable: self.has(ready, 0),
+            has_down: self.0 & CandidateKinds::DOWN != 0,
+        }
+    }
+}
+
+/// Summary of all candidates of a service, collected in one pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CandidateSummary {
+    /// Families that at least one candidate has.
+    any: PerFamily,
+    /// Families that are the only one of an available candidate: one that is ready, not drained and not down.
+    sole: PerFamily,
+    /// Kinds of the candidates that have an IPv4 or IPv6 address.
+    ipv4: CandidateKinds,
+    ipv6: CandidateKinds,
+    /// Bands with an address, one bit each: normal bands by tier, then overloaded bands by tier.
+    bands: [u64; 2],
+    /// True if load affects the bands and weights.
+    loaded: bool,
+    /// Two bands that are swapped in this answer, because the clusters of the better band shed load.
+    swapped: Option<(Band, Band)>,
+}
+
+impl CandidateSummary {
+    #[inline]
+    pub fn add(&mut self, candidate: &CandidateState) {
+        if candidate.has_address() {
+            self.any.ipv4 |= candidate.ipv4;
+            self.any.ipv6 |= candidate.ipv6;
+            let eligible = candidate.ready & !candidate.drained;
+            self.sole.ipv4 |= eligible & !candidate.ipv6 & !candidate.down.ipv4;
+            self.sole.ipv6 |= eligible & !candidate.ipv4 & !candidate.down.ipv6;
+            let kind = |requested| CandidateKinds::new(candidate, requested).0;
+            self.ipv4.0 |= if candidate.ipv4 { kind(RequestedRecords::Ipv4) } else { 0 };
+            self.ipv6.0 |= if candidate.ipv6 { kind(RequestedRecords::Ipv6) } else { 0 };
+            self.add_band(candidate.band);
+        }
+    }
+
+    /// Removes all bands. Each candidate's band is then [added](CandidateSummary::add_band) again, depending on its load.
+    pub fn clear_bands(&mut self) {
+        (self.bands, self.loaded) = ([0; 2], true);
+    }
+
+    #[inline]
+    pub fn add_band(&mut self, band: Band) {
+        self.bands[usize::from(band.0 / Tier::COUNT)] |= 1 << (band.0 % Tier::COUNT);
+    }
+
+    #[inline]
+    pub fn is_loaded(&self) -> bool {
+        self.loaded
+    }
+
+    /// Swaps two bands in this answer.
+    pub fn swap_bands(&mut self, best: Band, next: Band) {
+        self.swapped = Some((best, next));
+    }
+
+    /// Returns the bands in which a candidate has an address, best first.
+    #[inline]
+    pub fn bands(self) -> impl Iterator<Item = Band> {
+        let [mut normal, mut overloaded] = self.bands;
+        std::iter::from_fn(move || {
+            let next = if normal != 0 {
+                let next = normal.trailing_zeros() as u8;
+                normal &= normal - 1;
+                Band(next)
+            } else if overloaded != 0 {
+                let next = overloaded.trailing_zeros() as u8;
+                overloaded &= overloaded - 1;
+                Band(Tier::COUNT | next)
+            } else {
+                return None;
+            };
+            Some(match self.swapped {
+                None => next,
+                Some((a, b)) if a == next => b,
+                Some((a, b)) if b == next => a,
+                Some(_) => next,
+            })
+        })
+    }
+
+    /// Returns the selection for A or AAAA records.
+    #[inline]
+    pub fn selection(self, v4: bool) -> Selection {
+        let kinds = if v4 { self.ipv4 } else { self.ipv6 };
+        kinds.selection(RequestedRecords::family(v4))
+    }
+
+    /// Returns whether the service's own name has A and AAAA records.
+    #[inline]
+    pub fn families(self, rule: FamilyRule) -> (bool, bool) {
+        (self.any.ipv4, self.any.ipv6 && !self.withholds_ipv6(rule))
+    }
+
+    /// Reports whether IPv6 addresses are left out although there are some.
+    ///
+    /// Most clients prefer IPv6. While an available cluster has only IPv4, AAAA records would send these
+    /// clients to the other clusters. IPv4 is never left out, because many clients have no IPv6.
+    #[inline]
+    pub fn withholds_ipv6(self, rule: FamilyRule) -> bool {
+        rule == FamilyRule::Common && self.any.ipv6 && self.sole.ipv4 && !self.sole.ipv6
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct NamedCandidate(&'static str, CandidateState);
+
+    impl AsRef<CandidateState> for NamedCandidate {
+        fn as_ref(&self) -> &CandidateState {
+            &self.1
+        }
+    }
+
+    /// Creates candidates from codes: `r` ready, `d` drained, `4` IPv4, `6` IPv6, `x` IPv4 that is down, `y`
+    /// IPv6 that is down.
+    fn candidates(list: &[&'static str]) -> Vec<NamedCandidate> {
+        let state = |text: &'static str| CandidateState {
+            band: Band::new(Tier::ELSEWHERE, false),
+            ready: text.contains('r'),
+            drained: text.contains('d'),
+            ipv4: text.contains(['4', 'x']),
+            ipv6: text.contains(['6', 'y']),
+            down: PerFamily { ipv4: text.contains('x'), ipv6: text.contains('y') },
+        };
+        list.iter().map(|text| NamedCandidate(text, state(text))).collect()
+    }
+
+    fn summary(candidates: &[NamedCandidate]) -> CandidateSummary {
+        let mut summary = CandidateSummary::default();
+        candidates.iter().for_each(|c| summary.add(&c.1));
+        summary
+    }
+
+    #[test]
+    fn unready_candidates_are_selected_only_if_no_ready_one_has_the_family() {
+        for (list, v4, expected) in [
+            (&["r4", "4", "r4"][..], true, &["r4", "r4"][..]),
+            (&["4", "4"], true, &["4", "4"]),
+            (&["r6", "4"], true, &["r6", "4"]),
+            (&["r6", "4"], false, &["r6"]),
+            (&["r", "4"], true, &["4"]),
+            (&["r", ""], true, &[]),
+            (&["r4", "rd4", "4"], true, &["r4"]),
+            (&["rd4", "rd4", "4"], true, &["rd4", "rd4"]),
+            (&["d4", "4"], true, &["4"]),
+            (&["d4", "d4"], true, &["d4", "d4"]),
+            (&["r6", "rd4"], true, &["r6", "rd4"]),
+            (&["r6", "rd4"], false, &["r6"]),
+            (&["r4", "rx"], true, &["r4"]),
+            (&["rx", "rx", "4"], true, &["rx", "rx"]),
+            (&["rx", "rd4"], true, &["rx", "rd4"]),
+            (&["x", "4"], true, &["4"]),
+            (&["x", "x"], true, &["x", "x"]),
+            (&["rx6", "r46"], true, &["r46"]),
+            (&["rx6", "r46"], false, &["rx6", "r46"]),
+        ] {
+            let candidates = candidates(list);
+            let selection = Selection::among(&candidates, RequestedRecords::family(v4), |c| c.1.has_family(v4));
+            assert_eq!(summary(&candidates).selection(v4), selection, "{list:?}");
+            let selected: Vec<&str> = candidates.iter().filter(|c| selection.includes(&c.1)).map(|c| c.0).collect();
+            assert_eq!(selected, expected, "{list:?}");
+        }
+    }
+
+    #[test]
+    fn a_target_is_down_only_if_all_its_families_are() {
+        for (list, expected, fails_open) in [
+            (&["r4", "rx"][..], &["r4"][..], false),
+            (&["rx6", "ry4", "r4"], &["rx6", "ry4", "r4"], false),
+            (&["rxy", "r4", "d4"], &["r4"], false),
+            (&["rxy", "rx"], &["rxy", "rx"], true),
+            (&["rx", "4"], &["rx"], true),
+        ] {
+            let candidates = candidates(list);
+            let selection = Selection::among(&candidates, RequestedRecords::Targets, |_| true);
+            let selected: Vec<&str> = candidates.iter().filter(|c| selection.includes(&c.1)).map(|c| c.0).collect();
+            assert_eq!((&selected[..], selection.fails_open()), (expected, fails_open), "{list:?}");
+        }
+    }
+
+    #[test]
+    fn ipv6_is_withheld_only_while_an_available_candidate_needs_ipv4_and_none_needs_ipv6() {
+        for (list, common, any) in [
+            (&["r4", "4"][..], (true, false), (true, false)),
+            (&["r46", "r4"], (true, false), (true, true)),
+            (&["r46", "r6"], (true, true), (true, true)),
+            (&["r46", "r46"], (true, true), (true, true)),
+            (&["r4", "r6"], (true, true), (true, true)),
+            // Not ready, drained, down, or without an address yet.
+            (&["r46", "4"], (true, true), (true, true)),
+            (&["r46", "rd4"], (true, true), (true, true)),
+            (&["r46", "rx"], (true, true), (true, true)),
+            (&["r46", "r"], (true, true), (true, true)),
+            (&["r46", "r4", "ry"], (true, false), (true, true)),
+            (&["r46", "r4", "6"], (true, false), (true, true)),
+            (&["4", "6"], (true, true), (true, true)),
+            (&["r6", "r"], (false, true), (false, true)),
+            (&["r"], (false, false), (false, false)),
+            (&[], (false, false), (false, false)),
+        ] {
+            let summary = summary(&candidates(list));
+            assert_eq!(summary.families(FamilyRule::Common), common, "{list:?}");
+            assert_eq!(summary.families(FamilyRule::Any), any, "{list:?}");
+        }
+    }
+
+    #[test]
+    fn bands_without_addresses_are_omitted() {
+        let band = |tier, overloaded| Band::new(Tier::new(tier), overloaded);
+        let mut summary = CandidateSummary::default();
+        assert_eq!(summary.bands().next(), None);
+        for (band, ipv4) in [
+            (band(3, false), true),
+            (band(2, false), false),
+            (band(0, true), true),
+            (band(63, false), true),
+            (band(200, true), true),
+            (band(0, false), true),
+        ] {
+            summary.add(&CandidateState {
+                band,
+                ready: false,
+                drained: false,
+                ipv4,
+                ipv6: false,
+                down: PerFamily::default(),
+            });
+        }
+        let expected = [(0, false), (3, false), (63, false), (0, true), (63, true)]
+            .map(|(tier, overloaded)| band(tier, overloaded));
+        assert_eq!(summary.bands().collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,264 @@
+//! Targets of an answer, with their priorities, weights and ports (RFC 2782).
+
+use std::cmp::Ordering;
+
+use super::selection::RequestedRecords;
+use super::view::in_band;
+use super::{Scratch, Selection, ServiceView, VisibleCandidate};
+use crate::random::Random;
+use crate::table::entry::{Host, PortEntry, flag};
+use crate::wire::record::MAX_RRSET_OCTETS;
+
+/// Targets of one answer. [`ServiceView::for_each_target`] lists them.
+pub struct Targets<'a> {
+    requested: RequestedPorts<'a>,
+    pub selection: Selection,
+    /// Part of the targets that the answer contains, or `None` if it contains all.
+    sample: Option<TargetSample>,
+}
+
+/// Ports whose targets were requested.
+#[derive(Clone, Copy)]
+pub enum RequestedPorts<'a> {
+    /// Complete list of ports, for queries for the service's own name. With `only_named`, it has no unnamed ports.
+    All { only_named: bool },
+    /// Ports with the name and protocol of `port`. `list` is the offset of its port list if
+    /// names in the list are distinct; candidates with this list then need no search.
+    Named { port: PortEntry<'a>, list: Option<u32> },
+}
+
+impl RequestedPorts<'_> {
+    fn matches(&self, port: &PortEntry<'_>) -> bool {
+        match self {
+            RequestedPorts::All { only_named } => !port.repeats_number() && (port.has_label() || !only_named),
+            RequestedPorts::Named { port: requested, .. } => port.is_named_like(requested) && !port.repeats(),
+        }
+    }
+}
+
+/// Target, priority, weight and port of an SRV record.
+pub struct SrvTarget<'a, 's> {
+    pub candidate: &'s VisibleCandidate,
+    pub name: TargetName<'a>,
+    pub numbers: SrvNumbers,
+}
+
+/// Priority, weight and port of an SRV record.
+pub type SrvNumbers = [u16; 3];
+
+/// Target of an SRV record: labels before `S.N.Z`, or an alias.
+#[derive(Clone, Copy)]
+pub struct TargetName<'a> {
+    pub host: Option<Host<'a>>,
+    /// Cluster's label in wire form. If empty, the target is the service's own name.
+    pub cluster: &'a [u8],
+    /// Host name of the load balancer in wire form, which is the whole target.
+    pub alias: Option<&'a [u8]>,
+}
+
+impl<'a> TargetName<'a> {
+    /// `label` is in wire form.
+    #[inline(always)]
+    pub fn for_cluster(label: &'a [u8]) -> TargetName<'a> {
+        TargetName { host: None, cluster: label, alias: None }
+    }
+
+    /// Returns the length of the labels in octets.
+    #[inline(always)]
+    pub fn len(&self) -> usize {
+        self.host.map_or(0, |host| 1 + host.label().len()) + self.cluster.len()
+    }
+}
+
+/// Difference between the priorities of consecutive bands. It leaves space for adding the penalty.
+pub(super) const PRIORITY_STEP: u16 = 10;
+
+/// Returns the factor that raises the highest weight of an answer to the upper end of the 16-bit range. Some
+/// clients, such as HAProxy, only use the upper 8 bits.
+#[inline]
+pub(super) fn weight_scale(weights: impl Iterator<Item = u16>) -> u16 {
+    u16::MAX / weights.fold(1, u16::max)
+}
+
+/// Maximum number of SRV records from which the records of an answer are drawn. It limits the work for one query.
+const MAX_SAMPLED_TARGETS: usize = 4_000;
+
+/// Random part of the SRV records of a service, for an answer that cannot contain all. Records with better
+/// priorities come first.
+#[derive(Debug, Clone)]
+struct TargetSample {
+    /// Priority of the records of which the answer contains a part. It contains all records with better priorities.
+    priority: u16,
+    /// Number of records with this priority that have not been visited yet.
+    remaining: u32,
+    /// Number of them that the answer will contain.
+    wanted: u32,
+    random: Random,
+}
+
+impl TargetSample {
+    /// Reports whether the answer contains neither the next record, which has this priority, nor a later one.
+    fn is_complete(&self, priority: u16) -> bool {
+        priority > self.priority || priority == self.priority && self.wanted == 0
+    }
+
+    /// Decides whether the answer contains the next record. Each visit of all records repeats the decisions if it
+    /// starts with a clone of the same sample.
+    fn includes_next(&mut self, priority: u16) -> bool {
+        match priority.cmp(&self.priority) {
+            Ordering::Less => true,
+            Ordering::Greater => false,
+            Ordering::Equal => {
+                let included = self.random.below(self.remaining) < self.wanted;
+                self.remaining -= 1;
+                self.wanted -= u32::from(included);
+                included
+            }
+        }
+    }
+}
+
+impl<'a> ServiceView<'a> {
+    /// Returns the targets of the requested ports, or `None` if there are none.
+    pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
+        let has = |candidate: &VisibleCandidate| match requested {
+            RequestedPorts::Named { list: Some(list), .. } if candidate.pods.is_none() && candidate.ports == list => {
+                true
+            }
+            _ => self.port_lists(candidate).any(|(_, list)| list.into_iter().any(|port| requested.matches(&port))),
+        };
+        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, has);
+        let targets = Targets { requested, selection, sample: None };
+        let mut any = false;
+        self.for_each_target(&targets, scratch, |_| {
+            any = true;
+            false
+        });
+        any.then_some(targets)
+    }
+
+    /// Calls `visit` for each SRV record of the selected candidates, best first, until it returns false.
+    pub fn for_each_target(
+        &self,
+        targets: &Targets<'_>,
+        scratch: &Scratch,
+        mut visit: impl FnMut(&SrvTarget<'a, '_>) -> bool,
+    ) {
+        let Targets { requested, selection, .. } = *targets;
+        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
+        let scale = weight_scale(selected.map(|candidate| candidate.weight));
+        let mut sample = targets.sample.clone();
+        let mut priority = 0;
+        let mut target_written = false;
+        for band in scratch.summary.bands() {
+            let mut next = priority;
+            for penalty in 0..=scratch.max_penalty {
+                for candidate in in_band(&scratch.candidates, band, selection) {
+                    if scratch.max_penalty > 0 && candidate.penalty() != penalty {
+                        continue;
+                    }
+                    next = priority + PRIORITY_STEP;
+                    // If the cluster's name is too long, the names of its hosts are too.
+                    if candidate.has(flag::NAME_TOO_LONG) {
+                        continue;
+                    }
+                    // Candidates without pods share one target in MCS zones, and their ports are the same.
+                    let cluster = match (self.mcs, candidate.pods) {
+                        (true, None) if target_written => continue,
+                        (true, None) => &[],
+                        _ => self.cluster_label(candidate.cluster),
+                    };
+                    target_written = true;
+                    // The host names of a load balancer share the cluster's weight, so that more of them do not get
+                    // more traffic.
+                    let names = candidate.aliases.map_or(1, |end| self.entry.aliases(end).count().max(1)) as u16;
+                    let weight = (candidate.weight.max(1) * scale / names).max(1);
+                    let mut emit = |host, port: &PortEntry<'_>| {
+                        let priority = priority + u16::from(penalty);
+                        let numbers = [priority, weight, port.number];
+                        let mut emit = |alias| {
+                            if let Some(sample) = &mut sample {
+                                if sample.is_complete(priority) {
+                                    return false;
+                                }
+                                if !sample.includes_next(priority) {
+                                    return true;
+                                }
+                            }
+                            visit(&SrvTarget { candidate, name: TargetName { host, cluster, alias }, numbers })
+                        };
+                        match candidate.aliases {
+                            None => emit(None),
+                            // The alias itself is the target, because a target must not be an alias (RFC 2782).
+                            Some(end) => self.entry.aliases(end).all(|alias| emit(Some(alias))),
+                        }
+                    };
+                    let continues = match (candidate.pods, &requested) {
+                        (None, RequestedPorts::Named { port, list: Some(list) }) if candidate.ports == *list => {
+                            emit(None, port)
+                        }
+                        (None, _) => {
+                            let ports = self.entry.ports(candidate.ports).into_iter();
+                            ports.filter(|port| requested.matches(port)).all(|port| emit(None, &port))
+                        }
+                        (Some(at), _) => {
+                            let hosts = self.entry.pods(at.get()).hosts().filter(|host| !host.has(flag::NAME_TOO_LONG));
+                            let ports = |host: Host<'a>| host.ports().into_iter().map(move |port| (host, port));
+                            let mut ports = hosts.flat_map(ports).filter(|(_, port)| requested.matches(port));
+                            ports.all(|(host, port)| emit(Some(host), &port))
+                        }
+                    };
+                    if !continues {
+                        return;
+                    }
+                }
+            }
+            priority = next;
+        }
+    }
+
+    /// Draws the order of the bands, and a part of the targets if the answer cannot contain all.
+    ///
+    /// `size` returns the octets that a target needs. `space` is the number of free octets if the client prefers a part
+    /// of the targets to a truncated answer.
+    pub fn draw_targets(
+        &self,
+        targets: &mut Targets<'_>,
+        size: impl Fn(&TargetName<'_>) -> usize,
+        space: Option<usize>,
+        scratch: &mut Scratch,
+        random: &mut Random,
+        affinity: Option<u64>,
+    ) {
+        scratch.swap_bands_by_load(random, |candidate| targets.selection.includes(&candidate.state));
+        scratch.draw_address_order(random, affinity);
+        let (mut count, mut longest, mut length) = (0, 0, 0);
+        self.for_each_target(targets, scratch, |target| {
+            let size = size(&target.name);
+            (count, longest, length) = (count + 1, longest.max(size), length + size);
+            count < MAX_SAMPLED_TARGETS
+        });
+        let mut limit = usize::from(self.max_pods).min(MAX_RRSET_OCTETS / longest.max(1));
+        if let Some(space) = space.filter(|space| length > *space) {
+            limit = limit.min(space / longest.max(1)).max(1);
+        }
+        if count <= limit {
+            return;
+        }
+        // Number of records with the priority that is included partly, and of those before it.
+        let (mut priority, mut same, mut before) = (0, 0, 0);
+        self.for_each_target(targets, scratch, |target| {
+            if target.numbers[0] != priority {
+                if before + same > limit {
+                    return false;
+                }
+                (priority, same, before) = (target.numbers[0], 0, before + same);
+            }
+            same += 1;
+            before + same < MAX_SAMPLED_TARGETS
+        });
+        let wanted = limit.saturating_sub(before) as u32;
+        targets.sample =
+            Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(random.draw()) });
+    }
+}

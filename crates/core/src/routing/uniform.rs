@@ -1,0 +1,379 @@
+//! Routing for [uniform](ServiceEntry::is_uniform) services: all their clusters have the same weight and
+//! ports. Most services are uniform.
+//!
+//! Each candidate has one address, so ranking works on one 64-bit word per candidate instead of a list of
+//! candidates. The answers equal those of the full path octet for octet, with the same random numbers.
+
+mod ranked;
+
+use std::hint::cold_path;
+
+pub use ranked::RankedAddress;
+use ranked::{band_length, group_length, sort};
+
+use super::targets::{PRIORITY_STEP, weight_scale};
+use super::{ServiceView, SrvNumbers, TargetName};
+use crate::load::Shedding;
+use crate::location::Tier;
+use crate::model::ClusterId;
+use crate::random::{Draws, Random, SmallDraws};
+use crate::table::entry::MAX_UNIFORM_CANDIDATES;
+use crate::table::{AnswerLimits, ClusterState, PinnedTable, ServiceEntry, Zone};
+
+// 12! is below 2³², as `SmallDraws` requires.
+const _: () = assert!(MAX_UNIFORM_CANDIDATES <= 12);
+
+impl ServiceView<'_> {
+    /// Reports whether load and cluster states do not affect the answer.
+    #[inline(always)]
+    fn ignores_load(&self) -> bool {
+        self.entry.is_uniform_without_load() && self.unimpaired
+    }
+
+    /// Returns each candidate's address in this view, in the order of the entry.
+    #[inline(always)]
+    fn candidate_addresses<'i>(
+        &self,
+        ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES],
+    ) -> &'i mut [RankedAddress] {
+        let ranked = &mut ranked[..self.entry.len().min(MAX_UNIFORM_CANDIDATES)];
+        for (n, (address, (cluster, addresses))) in ranked.iter_mut().zip(self.entry.uniform_candidates()).enumerate() {
+            let tier = self.proximities[cluster.index()].tier;
+            // The ingress address is stored before the clusterIP.
+            let [ingress, cluster_ip] = [addresses as u32, (addresses >> 32) as u32];
+            *address = RankedAddress::new(tier, n, if tier == Tier::OWN_CLUSTER { cluster_ip } else { ingress });
+        }
+        ranked
+    }
+
+    /// Ranks the candidates by band (group of equally preferred clusters), then by penalty.
+    ///
+    /// `ranked` and `loads` are empty buffers. `ONLY_READY` omits unready candidates of an entry that is [uniform among
+    /// ready ones](ServiceEntry::is_uniform_among_ready).
+    #[inline(always)]
+    pub fn rank_uniform<'i, const ONLY_READY: bool>(
+        &'i self,
+        ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES],
+        loads: &'i mut CandidateLoads,
+        random: &mut Random,
+    ) -> UniformRanking<'i> {
+        let ignores_load = self.ignores_load();
+        let ranked = self.candidate_addresses(ranked);
+        let depends_on_load = !ignores_load && self.apply_load(ranked, loads);
+        let ranked = if ONLY_READY { keep_ready(self.entry, ranked) } else { ranked };
+        sort(ranked);
+        let first_band = band_length(ranked, 0);
+        let first_band = if depends_on_load && first_band < ranked.len() {
+            swap_bands_by_load(ranked, first_band, loads, random)
+        } else {
+            first_band
+        };
+        UniformRanking { view: self, ranked, loads, first_band, ignores_load }
+    }
+
+    /// Moves overloaded candidates behind all others, and those of unresponsive clusters to the end of their
+    /// band. Reports whether load affects the answer.
+    #[inline(always)]
+    fn apply_load(&self, ranked: &mut [RankedAddress], loads: &mut CandidateLoads) -> bool {
+        let (mut any_bits, mut common_bits) = (0, Shedding::OVERLOADED);
+        for (n, load) in self.entry.compact_loads().enumerate() {
+            loads.0[n] = load;
+            (any_bits, common_bits) = (any_bits | load, common_bits & load);
+        }
+        if !self.unimpaired {
+            cold_path();
+            (any_bits, common_bits) = apply_impairments(self.entry, self.cluster_states, ranked, loads);
+        }
+        // Load is ignored if no candidate has any, or if all are overloaded.
+        if any_bits == 0 || common_bits != 0 {
+            *loads = CandidateLoads::default();
+            return false;
+        }
+        if any_bits & Shedding::OVERLOADED != 0 {
+            for (address, load) in ranked.iter_mut().zip(loads.0) {
+                *address = if load & Shedding::OVERLOADED == 0 { *address } else { address.overloaded() };
+            }
+        }
+        true
+    }
+}
+
+/// Ranked candidates of a uniform service. The order of candidates with the same rank is not drawn yet.
+pub struct UniformRanking<'a> {
+    view: &'a ServiceView<'a>,
+    ranked: &'a mut [RankedAddress],
+    loads: &'a CandidateLoads,
+    /// Length of the first band.
+    first_band: usize,
+    ignores_load: bool,
+}
+
+impl<'a> UniformRanking<'a> {
+    /// Returns the addresses that [`ServiceView::draw_addresses`] draws from the same `random`.
+    #[inline(always)]
+    pub fn draw_addresses(self, random: &mut Random) -> &'a [RankedAddress] {
+        let UniformRanking { view, ranked, loads, first_band, ignores_load } = self;
+        let count = ranked.len().min(view.limits.address_limit(first_band, None));
+        if has_ties(ranked) {
+            match ignores_load {
+                true => shuffle_bands(ranked, first_band, count, random),
+                false => shuffle_groups(ranked, count, loads, view.entry, random),
+            }
+        }
+        &ranked[..count]
+    }
+
+    #[inline(always)]
+    pub fn targets(self, port: u16) -> UniformTargets<'a> {
+        let UniformRanking { view, ranked, loads, .. } = self;
+        UniformTargets { entry: view.entry, cluster_states: view.cluster_states, ranked, loads, port }
+    }
+}
+
+/// Targets of a uniform service's port. This type does not refer to the `ServiceView`, which would then have to be
+/// stored in memory for each answer.
+pub struct UniformTargets<'a> {
+    entry: ServiceEntry<'a>,
+    cluster_states: &'a [ClusterState],
+    ranked: &'a [RankedAddress],
+    loads: &'a CandidateLoads,
+    port: u16,
+}
+
+impl<'a> UniformTargets<'a> {
+    /// Returns the name and the address of each target, best first.
+    #[inline(always)]
+    pub fn addresses(&self) -> impl ExactSizeIterator<Item = (TargetName<'a>, RankedAddress)> {
+        let (clusters, cluster_states) = (self.entry.uniform_clusters(), self.cluster_states);
+        self.ranked.iter().map(move |address| {
+            let cluster = ClusterId(u16::from_le_bytes(clusters[address.index()]));
+            (TargetName::for_cluster(&cluster_states[cluster.index()].wire_label), *address)
+        })
+    }
+
+    /// Calls `visit` for each target, with the same numbers as [`ServiceView::for_each_target`].
+    #[inline(always)]
+    pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
+        let (ranked, loads, weight) = (self.ranked, self.loads, self.entry.uniform_weight());
+        let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1) as u16;
+        let scale = weight_scale(ranked.iter().map(weights));
+        let (mut priority, mut tier) = (0, ranked[0].tier());
+        for (name, address) in self.addresses() {
+            if address.tier() != tier {
+                (priority, tier) = (priority + PRIORITY_STEP, address.tier());
+            }
+            visit(name, [priority + address.penalty(), weights(&address) * scale, self.port]);
+        }
+    }
+}
+
+/// [Uniform](ServiceEntry::is_uniform) service whose candidates are all equally preferred, and whose answers
+/// do not depend on load. Only the random order of the addresses differs between answers.
+///
+/// External clients get such answers if their location does not matter.
+pub struct EqualCandidates<'a> {
+    addresses: &'a [[u8; 8]],
+    limits: AnswerLimits,
+}
+
+impl<'a> EqualCandidates<'a> {
+    /// Returns `None` unless all candidates are equal for all external clients.
+    #[inline(always)]
+    pub fn new(table: &PinnedTable<'_>, entry: ServiceEntry<'a>, zone: &Zone) -> Option<EqualCandidates<'a>> {
+        if table.depends_on_location() || !table.is_unimpaired() || !entry.is_uniform_without_load() {
+            return None;
+        }
+        Some(EqualCandidates { addresses: entry.uniform_addresses(), limits: zone.policy.external })
+    }
+
+    /// Fills `records` in the order of [`UniformRanking::draw_addresses`], and returns their number. `encode` gets an
+    /// address with its octets in little-endian order.
+    #[inline(always)]
+    pub fn draw_into<T>(self, records: &mut [T], encode: impl Fn(u32) -> T, random: &mut Random) -> usize {
+        // All records are written in the order of the entry and then swapped in place.
+        for (record, addresses) in records.iter_mut().zip(self.addresses) {
+            *record = encode(u64::from_le_bytes(*addresses) as u32);
+        }
+        let len = self.addresses.len().min(MAX_UNIFORM_CANDIDATES);
+        let count = self.limits.equal_address_count(len);
+        let mut draws = SmallDraws::new(random);
+        // The last record needs no draw.
+        for n in 0..count.min(len - 1) {
+            records.swap(n, n + draws.below((len - n) as u32) as usize);
+        }
+        count
+    }
+}
+
+// The following functions do not take a `ServiceView`, which would have to be stored in memory for each answer.
+
+/// Returns the addresses of ready candidates, in the order of the entry.
+fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &'i mut [RankedAddress] {
+    let mut count = 0;
+    for (n, _) in entry.compact_readiness().enumerate().filter(|(_, ready)| *ready) {
+        ranked[count] = ranked[n];
+        count += 1;
+    }
+    &mut ranked[..count]
+}
+
+/// Applies cluster states: combines the loads of cluster and service, and moves candidates of unresponsive
+/// clusters back. Returns the bits that any load has and the [overload bit](Shedding::OVERLOADED) if all have
+/// it.
+#[inline(never)]
+fn apply_impairments(
+    entry: ServiceEntry<'_>,
+    cluster_states: &[ClusterState],
+    ranked: &mut [RankedAddress],
+    loads: &mut CandidateLoads,
+) -> (u16, u16) {
+    let (mut any_bits, mut common_bits) = (0, Shedding::OVERLOADED);
+    for ((address, load), (cluster, _)) in ranked.iter_mut().zip(&mut loads.0).zip(entry.uniform_candidates()) {
+        let cluster_state = &cluster_states[cluster.index()];
+        *load = Shedding::from_bits(*load).combine(cluster_state.shedding()).to_bits();
+        if cluster_state.is_unresponsive() {
+            *address = address.unresponsive();
+        }
+        (any_bits, common_bits) = (any_bits | *load, common_bits & *load);
+    }
+    (any_bits, common_bits)
+}
+
+/// Puts the second band first in the part of the answers that the first band sheds. Returns the length of the
+/// band that is first afterwards.
+#[inline(always)]
+fn swap_bands_by_load(
+    ranked: &mut [RankedAddress],
+    first_band: usize,
+    loads: &CandidateLoads,
+    random: &mut Random,
+) -> usize {
+    let mut fraction = loads.fraction(ranked[0]);
+    for address in &ranked[1..first_band] {
+        fraction = fraction.min(loads.fraction(*address));
+    }
+    let swap = random.below(255) < u32::from(fraction);
+    let next = band_length(ranked, first_band);
+    if (first_band, next) == (1, 1) {
+        // A branch on the random result would often be mispredicted.
+        let (first, second) = (ranked[0], ranked[1]);
+        ranked[usize::from(swap)] = first;
+        ranked[usize::from(!swap)] = second;
+        1
+    } else if swap {
+        ranked[..first_band + next].rotate_left(first_band);
+        next
+    } else {
+        first_band
+    }
+}
+
+/// Reports whether two addresses have the same rank, so that an order has to be drawn.
+#[inline(always)]
+fn has_ties(ranked: &[RankedAddress]) -> bool {
+    for n in 1..ranked.len() {
+        if ranked[n - 1].rank() == ranked[n].rank() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Draws the first `count` addresses, band by band, if no candidate sheds load. `first_band` is the length of
+/// the first band.
+#[inline(always)]
+fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, random: &mut Random) {
+    let mut draws = SmallDraws::new(random);
+    // A band needs no more draws if one address remains or `count` is reached.
+    let (mut n, mut remaining) = (0, first_band);
+    loop {
+        while remaining > 1 && n < count {
+            ranked.swap(n, n + draws.below(remaining as u32) as usize);
+            (n, remaining) = (n + 1, remaining - 1);
+        }
+        n += remaining;
+        if n >= count {
+            break;
+        }
+        remaining = band_length(ranked, n);
+    }
+}
+
+/// Draws the first `count` addresses, rank by rank, with weights reduced by load.
+#[inline(never)]
+fn shuffle_groups(
+    ranked: &mut [RankedAddress],
+    count: usize,
+    loads: &CandidateLoads,
+    entry: ServiceEntry<'_>,
+    random: &mut Random,
+) {
+    let full_weight = entry.uniform_weight();
+    let mut draws = Draws::new(random);
+    let mut n = 0;
+    while n < count {
+        let group = group_length(ranked, n);
+        if group > 1 {
+            shuffle_group(&mut ranked[n..n + group], count - n, loads, full_weight, &mut draws);
+        }
+        n += group;
+    }
+}
+
+/// Draws the first `count` addresses of a group.
+#[inline(always)]
+fn shuffle_group(
+    group: &mut [RankedAddress],
+    count: usize,
+    loads: &CandidateLoads,
+    full_weight: u32,
+    draws: &mut Draws<'_>,
+) {
+    let mut weights = [0; MAX_UNIFORM_CANDIDATES];
+    let weights = &mut weights[..group.len()];
+    for (weight, address) in weights.iter_mut().zip(&*group) {
+        *weight = loads.scale_weight(full_weight, *address);
+    }
+    let even = weights.iter().all(|weight| *weight == weights[0]);
+    let mut total: u32 = weights.iter().sum();
+    // The last address needs no draw.
+    for n in 0..count.min(group.len() - 1) {
+        let drawn = match even {
+            true => draws.below((group.len() - n) as u32) as usize,
+            false => draw_with_total(&weights[n..], total, draws),
+        };
+        group.swap(n, n + drawn);
+        weights.swap(n, n + drawn);
+        total -= weights[n];
+    }
+}
+
+/// Draws the index of a weight like [`draw_weighted`](super::order::draw_weighted). `total` is the sum of the
+/// weights.
+fn draw_with_total(weights: &[u32], total: u32, draws: &mut Draws<'_>) -> usize {
+    let mut ticket = draws.below(total.max(1));
+    for (n, weight) in weights.iter().enumerate() {
+        if ticket < *weight {
+            return n;
+        }
+        ticket -= weight;
+    }
+    0
+}
+
+/// [Shedding bits](Shedding::to_bits) of each candidate, by its index in the entry.
+#[derive(Clone, Copy, Default)]
+pub struct CandidateLoads([u16; MAX_UNIFORM_CANDIDATES]);
+
+impl CandidateLoads {
+    /// Returns the candidate's weight after shedding.
+    #[inline(always)]
+    fn scale_weight(&self, weight: u32, address: RankedAddress) -> u32 {
+        Shedding::from_bits(self.0[address.index()]).scale_weight(weight)
+    }
+
+    #[inline(always)]
+    fn fraction(&self, address: RankedAddress) -> u8 {
+        self.0[address.index()] as u8
+    }
+}

@@ -1,0 +1,237 @@
+//! A service in the view of one client: the visible candidates and their bands.
+
+use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
+use super::order::{AddressOrder, WeightedAddress};
+use super::selection::CandidateSummary;
+use super::{Band, Selection, VisibleCandidate};
+use crate::load::Shedding;
+use crate::location::Proximity;
+use crate::model::ClusterId;
+use crate::random::Random;
+use crate::settings::{FamilyRule, MAX_CLUSTERS};
+use crate::table::entry::{Host, PortList, ServiceSettings, flag};
+use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
+use crate::wire::record::max_rrset_addresses;
+
+/// Service as it is visible in a client's view. The visible candidates are in the [`Scratch`], so only one
+/// view is in use at a time.
+pub struct ServiceView<'a> {
+    pub entry: ServiceEntry<'a>,
+    /// Proximity of each cluster, indexed by `ClusterId`.
+    pub proximities: &'a [Proximity],
+    /// State of each cluster, indexed by `ClusterId`.
+    pub cluster_states: &'a [ClusterState],
+    /// True if no cluster sheds load, is unresponsive or lost most of its services.
+    pub unimpaired: bool,
+    pub families: FamilyRule,
+    /// TTL in seconds.
+    pub ttl: u32,
+    pub limits: AnswerLimits,
+    /// Maximum number of pods, and of SRV records, in an answer.
+    pub max_pods: u16,
+    /// True if the client is inside a cluster.
+    pub internal: bool,
+    /// True if the zone has the names of the MCS DNS specification.
+    pub mcs: bool,
+}
+
+impl<'a> ServiceView<'a> {
+    #[inline(always)]
+    pub fn new(
+        table: &'a PinnedTable<'_>,
+        entry: ServiceEntry<'a>,
+        zone: &Zone,
+        client_context: ClientContext<'a>,
+    ) -> ServiceView<'a> {
+        let policy = &zone.policy;
+        let for_view = |external, internal| if client_context.is_internal() { internal } else { external };
+        let (ttl, limits) = match entry.settings() {
+            None => (policy.ttl, for_view(policy.external, policy.internal)),
+            Some(ServiceSettings { ttl, external, internal, .. }) => (ttl, for_view(external, internal)),
+        };
+        ServiceView {
+            entry,
+            proximities: client_context.proximities(),
+            cluster_states: table.cluster_states(),
+            unimpaired: table.is_unimpaired(),
+            families: policy.families,
+            ttl,
+            limits,
+            max_pods: policy.max_pods,
+            internal: client_context.is_internal(),
+            mcs: zone.is_mcs(),
+        }
+    }
+
+    /// Fills `scratch` with the visible candidates. Returns false if there are none, which means that the
+    /// service does not exist.
+    pub fn gather(&self, scratch: &mut Scratch) -> bool {
+        let candidates = &mut scratch.candidates;
+        candidates.clear();
+        let mut summary = CandidateSummary::default();
+        let (mut has_pods, mut has_several_addresses) = (false, false);
+        let (mut max_penalty, mut has_aliases) = (0, false);
+        let mut loaded = Shedding::default();
+        for candidate in self.entry.candidates() {
+            let cluster = candidate.cluster();
+            let proximity = self.proximities[cluster.index()];
+            if !candidate.is_visible_from(proximity) || !candidate.is_for(self.internal) {
+                continue;
+            }
+            let (mut shedding, mut unresponsive) = (candidate.shedding(), false);
+            if !self.unimpaired {
+                let cluster_state = &self.cluster_states[cluster.index()];
+                if cluster_state.has_lost(candidate, self.entry) {
+                    continue;
+                }
+                (shedding, unresponsive) =
+                    (shedding.combine(cluster_state.shedding()), cluster_state.is_unresponsive());
+                max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
+            }
+            let visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive);
+            summary.add(&visible.state);
+            has_pods |= visible.pods.is_some();
+            has_several_addresses |= visible.addresses.v4.count > 1 || visible.addresses.v6.count > 1;
+            max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
+            has_aliases |= visible.aliases.is_some();
+            loaded = loaded.combine(shedding);
+            candidates.push(visible);
+            if visible.has(flag::IMPORT) {
+                break;
+            }
+        }
+        if loaded != Shedding::default() {
+            apply_shedding(candidates, &mut summary);
+        }
+        scratch.summary = summary;
+        scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
+        scratch.has_several_addresses = has_several_addresses;
+        scratch.max_penalty = max_penalty;
+        scratch.has_aliases = has_aliases;
+        !scratch.candidates.is_empty()
+    }
+
+    pub fn cluster_name(&self, cluster: ClusterId) -> &'a [u8] {
+        self.cluster_states[cluster.index()].name.as_bytes()
+    }
+
+    /// Returns the cluster's name as a label in wire form.
+    pub fn cluster_label(&self, cluster: ClusterId) -> &'a [u8] {
+        &self.cluster_states[cluster.index()].wire_label
+    }
+
+    /// Returns the port lists of a candidate: one for each host if it has pods, otherwise that of the Service.
+    pub fn port_lists(
+        &self,
+        candidate: &VisibleCandidate,
+    ) -> impl Iterator<Item = (Option<Host<'a>>, PortList<'a>)> + use<'a> {
+        let entry = self.entry;
+        let hosts = candidate.pods.map(|at| entry.pods(at.get()).hosts()).into_iter().flatten();
+        let own = candidate.pods.is_none().then(|| (None, entry.ports(candidate.ports)));
+        own.into_iter().chain(hosts.map(|host| (Some(host), host.ports())))
+    }
+
+    /// Returns the TTL. It is short if the answer fails open (includes unavailable clusters), so that clients
+    /// soon repeat their queries.
+    #[inline]
+    pub fn answer_ttl(&self, selection: Selection) -> u32 {
+        let ttl = self.ttl;
+        if selection.fails_open() { ttl.min(MIN_TTL) } else { ttl }
+    }
+}
+
+/// Applies load to bands and weights. Load is ignored if all candidates with an address are overloaded.
+#[cold]
+fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
+    let with_address = || candidates.iter().filter(|c| c.state.has_address());
+    if with_address().all(|c| c.shedding.overloaded) {
+        candidates.iter_mut().for_each(|c| c.shedding = Shedding::default());
+        return;
+    }
+    summary.clear_bands();
+    for c in candidates {
+        c.state.band = c.state.band.overloaded(c.shedding.overloaded);
+        c.weight = c.shedding.scale_weight(c.weight.into()) as u16;
+        if c.state.has_address() {
+            summary.add_band(c.state.band);
+        }
+    }
+}
+
+/// Buffers and intermediate results of the routing for one answer.
+pub struct Scratch {
+    pub candidates: Vec<VisibleCandidate>,
+    pub summary: CandidateSummary,
+    /// True if a candidate has aliases, which are host names of load balancers.
+    pub has_aliases: bool,
+    /// Order of the addresses of each candidate in this answer.
+    pub address_order: AddressOrder,
+    /// True if each band is one group: no shared addresses, no pods, no penalties, and at most one address of
+    /// a family per candidate.
+    pub(super) is_simple: bool,
+    /// Upper bound of the penalties, usually 0.
+    pub(super) max_penalty: u8,
+    /// True if a candidate has several addresses of one family.
+    pub(super) has_several_addresses: bool,
+    pub(super) addresses: Vec<WeightedAddress>,
+}
+
+impl Scratch {
+    pub fn new() -> Scratch {
+        Scratch {
+            candidates: Vec::with_capacity(MAX_CLUSTERS),
+            summary: CandidateSummary::default(),
+            is_simple: false,
+            max_penalty: 0,
+            has_aliases: false,
+            has_several_addresses: false,
+            address_order: AddressOrder::UNCHANGED,
+            addresses: Vec::with_capacity(max_rrset_addresses(true)),
+        }
+    }
+
+    /// Returns the selected candidates of each band that has any, best band first.
+    pub fn bands(&self, selection: Selection) -> impl Iterator<Item = impl Iterator<Item = &VisibleCandidate> + Clone> {
+        let bands = self.summary.bands().map(move |band| in_band(&self.candidates, band, selection));
+        bands.filter(|band| band.clone().next().is_some())
+    }
+
+    /// Draws the order of the addresses within each candidate.
+    pub fn draw_address_order(&mut self, random: &mut Random, affinity: Option<u64>) {
+        // With session affinity, a client also keeps its address within the cluster, so their order must not change.
+        self.address_order = match affinity {
+            None if self.has_several_addresses => AddressOrder::draw(random),
+            _ => AddressOrder::UNCHANGED,
+        };
+    }
+
+    /// Puts the second-best band first in a fraction of the answers if the best band sheds load. `includes`
+    /// reports whether a candidate is in the answer.
+    ///
+    /// This is the lowest shed fraction among the best band's candidates, so a candidate without load does
+    /// not lose clients.
+    #[inline]
+    pub fn swap_bands_by_load(&mut self, random: &mut Random, includes: impl Fn(&VisibleCandidate) -> bool) {
+        if self.summary.is_loaded() {
+            let Scratch { candidates, summary, .. } = self;
+            let includes = &includes;
+            let candidates_in = |band: Band| candidates.iter().filter(move |c| c.state.band == band && includes(c));
+            let mut bands = summary.bands().filter(|band| candidates_in(*band).next().is_some());
+            if let (Some(best), Some(next)) = (bands.next(), bands.next()) {
+                let fraction = candidates_in(best).map(|c| c.shedding.fraction).min().unwrap_or(0);
+                if random.below(255) < u32::from(fraction) {
+                    summary.swap_bands(best, next);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the selected candidates of a band.
+pub(super) fn in_band(
+    candidates: &[VisibleCandidate],
+    band: Band,
+    selection: Selection,
+) -> impl Iterator<Item = &VisibleCandidate> + Clone {
+    candidates.iter().filter(move |c| c.state.band == band && selection.includes(&c.state))
+}

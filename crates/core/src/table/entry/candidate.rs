@@ -1,0 +1,202 @@
+//! Candidates of an entry. A candidate is usually a cluster that has the service.
+
+use std::num::NonZero;
+
+use super::{ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, HEALTH_AT, PORTS_AT, UNREADY, u16_at, u32_at};
+use crate::load::Shedding;
+use crate::location::{Proximity, Tier};
+use crate::model::ClusterId;
+
+/// Decoder for the fields of one candidate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CandidateEntry {
+    pub(super) fields: [u8; CANDIDATE_OCTETS],
+}
+
+/// Flags of a candidate; hosts use [`STATIC`](flag::STATIC) and [`NAME_TOO_LONG`](flag::NAME_TOO_LONG).
+pub(crate) mod flag {
+    /// Flag of a candidate with an endpoint that is ready and serving.
+    pub const READY: u8 = 1;
+    /// Flag of a candidate whose ingress addresses are for other clusters and external clients.
+    pub const EXPOSED: u8 = 1 << 1;
+    /// Flag of a candidate whose Service is headless and has ready pods; [`HEADLESS`] is set too.
+    pub const PODS: u8 = 1 << 2;
+    /// Flag of a name that the zone file replaces: the file has data at this name, or a zone cut or DNAME
+    /// above it. SRV answers do not include the addresses of such a name.
+    pub const STATIC: u8 = 1 << 3;
+    /// Flag of a name that exceeds the limits of DNS and therefore does not exist.
+    pub const NAME_TOO_LONG: u8 = 1 << 4;
+    /// Flag of a candidate whose Service has `clusterIP: None`.
+    pub const HEADLESS: u8 = 1 << 5;
+    /// Flag of a candidate whose service is overloaded in this cluster, see
+    /// [`Shedding::overloaded`](crate::load::Shedding::overloaded).
+    pub const OVERLOADED: u8 = 1 << 6;
+    /// Flag of a candidate that is a ServiceImport. Answers to clients inside its cluster contain only this
+    /// candidate. Other answers never contain it.
+    pub const IMPORT: u8 = 1 << 7;
+}
+
+/// Flags of a candidate for clients that use its ingress addresses.
+pub(super) mod ingress_flag {
+    /// Families whose addresses are all down: bit 0 is IPv4, bit 1 is IPv6.
+    pub const DOWN: u8 = 0b11;
+    // A cluster has two candidates if external and internal clients get different addresses.
+    pub const EXTERNAL_ONLY: u8 = 1 << 2;
+    pub const INTERNAL_ONLY: u8 = 1 << 3;
+    /// Flag of a candidate whose load balancers have host names, which are returned as CNAME records instead
+    /// of addresses.
+    pub const ALIASES: u8 = 1 << 4;
+}
+
+/// State of a candidate that changes while its Service stays the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RuntimeState {
+    pub ready: bool,
+    /// Shedding by the load that was published for this service.
+    pub shedding: Shedding,
+}
+
+impl RuntimeState {
+    /// Returns the bits for a compact entry, or 0 for a ready candidate without load.
+    pub(super) fn to_bits(self) -> u16 {
+        self.shedding.to_bits() | if self.ready { 0 } else { UNREADY }
+    }
+
+    pub(super) fn from_bits(bits: u16) -> RuntimeState {
+        RuntimeState { ready: bits & UNREADY == 0, shedding: Shedding::from_bits(bits) }
+    }
+}
+
+/// Health of a candidate's ingress addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct IngressHealth {
+    /// Families whose addresses are all down. If only some addresses of a family are down, the entry does not
+    /// contain them.
+    pub down: PerFamily,
+    /// Number of suspect IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    pub suspect: [u8; 2],
+}
+
+/// One flag per address family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PerFamily {
+    pub ipv4: bool,
+    pub ipv6: bool,
+}
+
+impl PerFamily {
+    #[inline]
+    pub fn any(self) -> bool {
+        self.ipv4 | self.ipv6
+    }
+}
+
+impl CandidateEntry {
+    #[inline]
+    pub fn cluster(self) -> ClusterId {
+        ClusterId(u16_at(&self.fields, 0))
+    }
+
+    #[inline]
+    pub fn weight(self) -> u16 {
+        u16_at(&self.fields, 2)
+    }
+
+    /// Reports whether the candidate exists for a view with this proximity to its cluster.
+    #[inline]
+    pub fn is_visible_from(self, proximity: Proximity) -> bool {
+        proximity.tier == Tier::OWN_CLUSTER
+            || proximity.reaches_pods && self.has(flag::HEADLESS)
+            || self.has(flag::EXPOSED)
+    }
+
+    /// Reports whether the candidate is for internal or for external clients.
+    #[inline]
+    pub fn is_for(self, internal: bool) -> bool {
+        self.fields[HEALTH_AT] & (if internal { ingress_flag::EXTERNAL_ONLY } else { ingress_flag::INTERNAL_ONLY }) == 0
+    }
+
+    #[inline]
+    pub fn has(self, flag: u8) -> bool {
+        self.flags() & flag != 0
+    }
+
+    #[inline]
+    pub fn flags(self) -> u8 {
+        self.fields[4]
+    }
+
+    /// Returns the shedding by the load that was published for this service in this cluster.
+    #[inline]
+    pub fn shedding(self) -> Shedding {
+        Shedding { fraction: self.fields[5], overloaded: self.has(flag::OVERLOADED) }
+    }
+
+    pub(super) fn state(self) -> RuntimeState {
+        RuntimeState { ready: self.has(flag::READY), shedding: self.shedding() }
+    }
+
+    /// Reports whether any of the fields from [`HEALTH_AT`] on is set.
+    #[inline]
+    pub fn has_ingress_details(self) -> bool {
+        self.fields[HEALTH_AT..] != [0; 3]
+    }
+
+    #[cold]
+    pub fn health(self) -> IngressHealth {
+        let [down, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
+        IngressHealth { down: PerFamily { ipv4: down & 1 != 0, ipv6: down & 2 != 0 }, suspect: [ipv4, ipv6] }
+    }
+
+    /// Returns the offset of the addresses.
+    #[inline]
+    pub fn addresses_at(self) -> u32 {
+        u32_at(&self.fields, ADDRESSES_AT)
+    }
+
+    /// Returns the offset after the [aliases](ServiceEntry::aliases), if there are any.
+    #[inline]
+    pub fn aliases_at(self) -> Option<NonZero<u32>> {
+        if self.fields[HEALTH_AT] & ingress_flag::ALIASES == 0 { None } else { NonZero::new(self.addresses_at()) }
+    }
+
+    /// Returns the offset of the port list.
+    #[inline]
+    pub fn ports_at(self) -> u32 {
+        u32_at(&self.fields, PORTS_AT)
+    }
+
+    /// Returns the number of ingress IPv4, clusterIP IPv4, ingress IPv6 and clusterIP IPv6 addresses, in
+    /// storage order.
+    #[inline]
+    pub(super) fn counts(self) -> [u32; 4] {
+        let f = self.fields;
+        [f[6], f[8], f[7], f[9]].map(u32::from)
+    }
+
+    #[inline]
+    pub fn ingress(self) -> AddressSpans {
+        let [i4, c4, i6, _] = self.counts();
+        let at = self.addresses_at();
+        AddressSpans {
+            v4: AddressSpan { offset: at, count: i4 },
+            v6: AddressSpan { offset: at + 4 * (i4 + c4), count: i6 },
+        }
+    }
+
+    #[inline]
+    pub fn cluster_ips(self) -> AddressSpans {
+        let [i4, c4, i6, c6] = self.counts();
+        let at = self.addresses_at();
+        AddressSpans {
+            v4: AddressSpan { offset: at + 4 * i4, count: c4 },
+            v6: AddressSpan { offset: at + 4 * (i4 + c4) + 16 * i6, count: c6 },
+        }
+    }
+
+    /// Returns the offset of the pods, which exist if [`flag::PODS`] is set.
+    pub fn pods_at(self) -> u32 {
+        let [i4, c4, i6, c6] = self.counts();
+        self.addresses_at() + 4 * (i4 + c4) + 16 * (i6 + c6)
+    }
+}

@@ -1,0 +1,305 @@
+//! Encoder for entries. The parent module describes the layout.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use super::candidate::ingress_flag;
+use super::ports::DISTINCT_NAMES;
+use super::{
+    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES, PORTS_AT,
+    RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE, UNREADY,
+    WITH_SETTINGS, WITH_STATES, WITH_UNREADY, encode_limits, flag,
+};
+use crate::load::Shedding;
+use crate::model::{ClusterId, Label, Port};
+use crate::names::Name;
+use crate::table::map::{NameKey, append_head, name_end};
+use crate::table::port_comparison::PortComparison;
+
+/// Data from which a candidate (usually a cluster that has the service) is encoded.
+pub(in crate::table) struct CandidateParts<'a> {
+    pub cluster: ClusterId,
+    pub clients: ClientGroup,
+    pub weight: u16,
+    /// Flags except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
+    pub flags: u8,
+    pub shedding: Shedding,
+    pub health: IngressHealth,
+    /// Host names of the load balancers, which other clusters and external clients get instead of ingress addresses.
+    pub aliases: &'a [Name],
+    pub ingress: &'a [IpAddr],
+    pub cluster_ips: &'a [IpAddr],
+    pub ports: &'a [Port],
+    /// Hosts of a headless service's ready pods, ordered by label.
+    pub hosts: &'a [HostParts<'a>],
+    /// Addresses of all hosts, sorted and without duplicates.
+    pub pod_addresses: &'a [IpAddr],
+}
+
+pub(in crate::table) struct HostParts<'a> {
+    pub label: &'a Label,
+    pub flags: u8,
+    pub addresses: Vec<IpAddr>,
+    pub ports: Cow<'a, [Port]>,
+}
+
+/// Clients that a candidate is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::table) enum ClientGroup {
+    All,
+    /// Clients outside all clusters.
+    External,
+    /// Clients inside any cluster.
+    Internal,
+}
+
+/// Maximum number of ingress addresses or clusterIPs of a family. The counter is one octet.
+pub(in crate::table) const MAX_CANDIDATE_ADDRESSES: usize = 255;
+
+/// Maximum number of port lists that a new list is compared with.
+const MAX_COMPARED_PORT_LISTS: usize = 16;
+
+/// Encoder for the entries of services in the name map. It reuses its buffers.
+#[derive(Default)]
+pub(in crate::table) struct Encoder {
+    octets: Vec<u8>,
+    candidates: usize,
+    next: usize,
+    /// Offset and length of the first port lists. Equal lists are stored once, and most are equal.
+    port_lists: Vec<(usize, usize)>,
+    port_comparison: PortComparison,
+    /// Entry in the compact layout.
+    compact: Vec<u8>,
+}
+
+impl Encoder {
+    /// Starts an entry. `settings` is `None` if the zone's settings apply.
+    pub fn begin(&mut self, key: NameKey<'_>, candidates: usize, settings: Option<ServiceSettings>) {
+        let count = u16::try_from(candidates).expect("validation limits clusters to 1,024");
+        self.octets.clear();
+        let kind = SERVICE | if settings.is_some() { WITH_SETTINGS } else { 0 };
+        append_head(&mut self.octets, key, kind, count.to_le_bytes());
+        if let Some(ServiceSettings { ttl, external, internal, sticky }) = settings {
+            self.octets.extend_from_slice(&ttl.to_le_bytes());
+            self.octets.extend_from_slice(&encode_limits(external));
+            self.octets.extend_from_slice(&encode_limits(internal));
+            self.octets.push(sticky.into());
+        }
+        self.octets.resize(self.octets.len() + candidates * CANDIDATE_OCTETS, 0);
+        self.candidates = candidates;
+        self.next = 0;
+        self.port_lists.clear();
+    }
+
+    /// Appends a candidate. Imports come first, then all others ordered by cluster. Addresses beyond
+    /// [`MAX_CANDIDATE_ADDRESSES`] are omitted.
+    pub fn push(&mut self, parts: &CandidateParts<'_>) {
+        debug_assert!(self.next < self.candidates);
+        let ports = self.append_ports(parts.ports);
+        // Port lists of hosts come first, because pods must directly follow the addresses.
+        let mut host_ports: Vec<u32> = Vec::with_capacity(parts.hosts.len());
+        for (n, host) in parts.hosts.iter().enumerate() {
+            // Most pods share one list in memory.
+            let same = n.checked_sub(1).filter(|before| std::ptr::eq(&*parts.hosts[*before].ports, &*host.ports));
+            let at = same.map_or_else(|| self.append_ports(&host.ports), |before| host_ports[before]);
+            host_ports.push(at);
+        }
+        if !parts.aliases.is_empty() {
+            let before = self.octets.len();
+            parts.aliases.iter().for_each(|name| self.octets.extend_from_slice(name.as_wire()));
+            let length = (self.octets.len() - before) as u16;
+            self.octets.extend_from_slice(&length.to_le_bytes());
+        }
+        let at = self.octets.len() as u32;
+        // Same order as in `CandidateEntry::counts`.
+        let counts =
+            [true, false].map(|v4| [parts.ingress, parts.cluster_ips].map(|list| self.append_family(list, v4)));
+        let [[i4, c4], [i6, c6]] = counts;
+        let mut flags = parts.flags;
+        if !parts.hosts.is_empty() {
+            flags |= flag::PODS;
+            self.append_pods(parts, &host_ports);
+        }
+        let start = ServiceEntry(&self.octets).candidates_at() + self.next * CANDIDATE_OCTETS;
+        let fields = &mut self.octets[start..start + CANDIDATE_OCTETS];
+        fields[..2].copy_from_slice(&parts.cluster.0.to_le_bytes());
+        fields[2..4].copy_from_slice(&parts.weight.to_le_bytes());
+        let Shedding { fraction, overloaded } = parts.shedding;
+        flags |= if overloaded { flag::OVERLOADED } else { 0 };
+        fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, i4, i6, c4, c6]);
+        fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
+        fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
+        let IngressHealth { down, suspect: [suspect4, suspect6] } = parts.health;
+        let down = u8::from(down.ipv4) | u8::from(down.ipv6) << 1;
+        let clients = match parts.clients {
+            ClientGroup::All => 0,
+            ClientGroup::External => ingress_flag::EXTERNAL_ONLY,
+            ClientGroup::Internal => ingress_flag::INTERNAL_ONLY,
+        };
+        let aliases = if parts.aliases.is_empty() { 0 } else { ingress_flag::ALIASES };
+        fields[HEALTH_AT..].copy_from_slice(&[down | clients | aliases, suspect4.min(i4), suspect6.min(i6)]);
+        self.next += 1;
+    }
+
+    /// Appends the addresses of a family and returns their number.
+    fn append_family(&mut self, list: &[IpAddr], v4: bool) -> u8 {
+        let addresses = list.iter().filter(|a| a.is_ipv4() == v4).take(MAX_CANDIDATE_ADDRESSES);
+        let mut count = 0;
+        for address in addresses {
+            append_address(&mut self.octets, address);
+            count += 1;
+        }
+        count
+    }
+
+    fn append_pods(&mut self, parts: &CandidateParts<'_>, host_ports: &[u32]) {
+        let (hosts, all) = (parts.hosts, parts.pod_addresses);
+        let v4 = all.iter().filter(|a| a.is_ipv4()).count();
+        for count in [v4, all.len() - v4, hosts.len()] {
+            self.octets.extend_from_slice(&(count as u32).to_le_bytes());
+        }
+        // Sorted addresses: IPv4 comes before IPv6.
+        all.iter().for_each(|address| append_address(&mut self.octets, address));
+        let index = self.octets.len();
+        self.octets.resize(index + 4 * hosts.len(), 0);
+        for (n, (host, ports)) in hosts.iter().zip(host_ports).enumerate() {
+            let at = self.octets.len() as u32;
+            self.octets[index + 4 * n..][..4].copy_from_slice(&at.to_le_bytes());
+            self.octets.push(host.label.as_bytes().len() as u8);
+            self.octets.extend_from_slice(host.label.as_bytes());
+            self.octets.push(host.flags);
+            let max_addresses = usize::from(u16::MAX);
+            let families =
+                [true, false].map(|v4| host.addresses.iter().filter(move |a| a.is_ipv4() == v4).take(max_addresses));
+            for family in families.clone() {
+                self.octets.extend_from_slice(&(family.count() as u16).to_le_bytes());
+            }
+            self.octets.extend_from_slice(&ports.to_le_bytes());
+            families.into_iter().flatten().for_each(|address| append_address(&mut self.octets, address));
+        }
+    }
+
+    /// Returns the offset of an equal port list, which is appended if there is none.
+    fn append_ports(&mut self, ports: &[Port]) -> u32 {
+        let ports = &ports[..ports.len().min(usize::from(!DISTINCT_NAMES))];
+        let at = self.octets.len();
+        let has_distinct_names = self.port_comparison.compare(ports);
+        let head = ports.len() as u16 | if has_distinct_names { DISTINCT_NAMES } else { 0 };
+        self.octets.extend_from_slice(&head.to_le_bytes());
+        for (port, flags) in ports.iter().zip(&self.port_comparison.flags) {
+            let name = port.name.as_ref().map_or(&[][..], Label::as_bytes);
+            self.octets.push(flags | port.protocol as u8);
+            self.octets.extend_from_slice(&port.number.get().to_le_bytes());
+            self.octets.push(name.len() as u8);
+            self.octets.extend_from_slice(name);
+        }
+        let (before, list) = self.octets.split_at(at);
+        let known = self.port_lists.iter().find(|&&(at, length)| before[at..at + length] == *list);
+        if let Some(&(known, _)) = known {
+            self.octets.truncate(at);
+            return known as u32;
+        }
+        if self.port_lists.len() < MAX_COMPARED_PORT_LISTS {
+            self.port_lists.push((at, list.len()));
+        }
+        at as u32
+    }
+
+    /// Finishes the entry and returns it. `shares_addresses`: several candidates have the same address.
+    pub fn end(&mut self, shares_addresses: bool) -> &[u8] {
+        debug_assert_eq!(self.next, self.candidates);
+        let entry = ServiceEntry(&self.octets);
+        let first = entry.candidates().next().map(|c| (c.weight(), c.ports_at()));
+        let uniform = |c: CandidateEntry| {
+            let has_details = c.fields[HEALTH_AT] & !ingress_flag::DOWN != 0;
+            let flags = c.flags() & !(flag::OVERLOADED | flag::READY);
+            let healthy = c.health() == IngressHealth::default() && !has_details;
+            let is_uniform = healthy && flags == flag::EXPOSED && c.counts() == [1, 1, 0, 0];
+            is_uniform && first == Some((c.weight(), c.ports_at()))
+        };
+        if shares_addresses {
+            self.octets[1] |= SERVICE_WITH_SHARED_ADDRESSES;
+        } else if self.octets[1] == SERVICE
+            && (1..=MAX_UNIFORM_CANDIDATES).contains(&self.candidates)
+            && entry.candidates().all(uniform)
+        {
+            return self.write_compact();
+        }
+        &self.octets
+    }
+
+    /// Converts the entry to the compact layout.
+    fn write_compact(&mut self) -> &[u8] {
+        let Encoder { octets, compact, .. } = self;
+        let entry = ServiceEntry(octets);
+        let (start, count) = (name_end(octets), entry.len());
+        let first = entry.candidate(0);
+        // The entry has one port list, directly followed by the addresses.
+        let (ports, addresses) = (first.ports_at() as usize, first.addresses_at() as usize);
+        compact.clear();
+        compact.extend_from_slice(&octets[..start]);
+        compact[1] = UNIFORM_SERVICE;
+        compact.extend_from_slice(&first.weight().to_le_bytes());
+        entry.candidates().for_each(|c| compact.extend_from_slice(&c.cluster().0.to_le_bytes()));
+        compact.extend_from_slice(&octets[addresses..addresses + 8 * count]);
+        append_compact_states(compact, entry.candidates().map(CandidateEntry::state));
+        compact.extend_from_slice(&octets[ports..addresses]);
+        compact
+    }
+}
+
+impl ServiceEntry<'_> {
+    /// Writes this entry with new states to `octets`. `change` updates the state of each cluster's backend.
+    pub(in crate::table) fn write_with_states(
+        self,
+        octets: &mut Vec<u8>,
+        change: impl Fn(ClusterId, &mut RuntimeState),
+    ) {
+        let changed_state = |candidate: CandidateEntry| {
+            let mut state = candidate.state();
+            // An import is no backend of the cluster.
+            if !candidate.has(flag::IMPORT) {
+                change(candidate.cluster(), &mut state);
+            }
+            state
+        };
+        octets.clear();
+        if self.is_compact() {
+            octets.extend_from_slice(&self.0[..self.compact_states_at()]);
+            octets[1] = UNIFORM_SERVICE;
+            append_compact_states(octets, self.candidates().map(changed_state));
+            octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
+            return;
+        }
+        octets.extend_from_slice(self.0);
+        let fields = octets[self.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
+        for (candidate, fields) in self.candidates().zip(fields) {
+            let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate);
+            let mut flags = candidate.flags() & !(flag::READY | flag::OVERLOADED);
+            flags |= if ready { flag::READY } else { 0 };
+            flags |= if overloaded { flag::OVERLOADED } else { 0 };
+            fields[4..6].copy_from_slice(&[flags, fraction]);
+        }
+    }
+}
+
+/// Appends the states of a compact entry's candidates, in order. If all are 0, no state is stored.
+fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = RuntimeState>) {
+    let (at, mut any) = (octets.len(), 0);
+    for state in states.map(RuntimeState::to_bits) {
+        octets.extend_from_slice(&state.to_le_bytes());
+        any |= state;
+    }
+    if any == 0 {
+        octets.truncate(at);
+        return;
+    }
+    octets[1] |= WITH_STATES | if any & UNREADY == 0 { 0 } else { WITH_UNREADY };
+}
+
+fn append_address(octets: &mut Vec<u8>, address: &IpAddr) {
+    match address {
+        IpAddr::V4(a) => octets.extend_from_slice(&a.octets()),
+        IpAddr::V6(a) => octets.extend_from_slice(&a.octets()),
+    }
+}

@@ -1,0 +1,80 @@
+//! Pods of headless services in an entry.
+
+use super::{AddressSpan, AddressSpans, PortList, offset_at, u16_at, u32_at};
+
+/// Ready pods of a headless service in one cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PodList<'a> {
+    pub(super) octets: &'a [u8],
+    pub(super) offset: usize,
+}
+
+/// Pods with the same hostname. Their records have the owner name `H.C.S.N.Z`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Host<'a> {
+    pub(super) octets: &'a [u8],
+    /// Offset in the entry.
+    pub offset: usize,
+}
+
+impl<'a> PodList<'a> {
+    pub fn addresses(self) -> AddressSpans {
+        let (v4, v6) = (u32_at(self.octets, self.offset), u32_at(self.octets, self.offset + 4));
+        let at = self.offset as u32 + 12;
+        AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
+    }
+
+    /// Returns the offset of the hosts' offsets and the number of hosts.
+    fn hosts_at(self) -> (usize, usize) {
+        let addresses = self.addresses();
+        let at = addresses.v6.offset + 16 * addresses.v6.count;
+        (at as usize, offset_at(self.octets, self.offset + 8))
+    }
+
+    /// Returns the hosts ordered by label.
+    pub fn hosts(self) -> impl Iterator<Item = Host<'a>> {
+        let (at, count) = self.hosts_at();
+        (0..count).map(move |n| Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * n) })
+    }
+
+    pub fn host(self, label: &[u8]) -> Option<Host<'a>> {
+        let (at, count) = self.hosts_at();
+        let host = |n: usize| Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * n) };
+        let (mut low, mut high) = (0, count);
+        while low < high {
+            let middle = low.midpoint(high);
+            match host(middle).label().cmp(label) {
+                std::cmp::Ordering::Less => low = middle + 1,
+                std::cmp::Ordering::Equal => return Some(host(middle)),
+                std::cmp::Ordering::Greater => high = middle,
+            }
+        }
+        None
+    }
+}
+
+impl<'a> Host<'a> {
+    pub fn label(self) -> &'a [u8] {
+        &self.octets[self.offset + 1..][..usize::from(self.octets[self.offset])]
+    }
+
+    /// Returns the offset after the label.
+    fn after_label(self) -> usize {
+        self.offset + 1 + usize::from(self.octets[self.offset])
+    }
+
+    pub fn has(self, flag: u8) -> bool {
+        self.octets[self.after_label()] & flag != 0
+    }
+
+    pub fn addresses(self) -> AddressSpans {
+        let at = self.after_label();
+        let [v4, v6] = [1, 3].map(|n| u32::from(u16_at(self.octets, at + n)));
+        let at = at as u32 + 9;
+        AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
+    }
+
+    pub fn ports(self) -> PortList<'a> {
+        PortList { octets: self.octets, offset: offset_at(self.octets, self.after_label() + 5) }
+    }
+}

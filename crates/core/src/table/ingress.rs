@@ -1,0 +1,56 @@
+//! Addresses of load balancers that may be published.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::model::ClusterBackend;
+use crate::settings::{ClusterConfig, Visibility};
+
+/// Ingress addresses of a cluster backend that may be published: globally routable ones, and those in the
+/// cluster's declared ranges.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct IngressAddresses {
+    /// Addresses for external clients, in the order of the Kubernetes object and without duplicates.
+    pub external: Vec<IpAddr>,
+    /// Addresses for internal clients. They include all external ones.
+    pub internal: Vec<IpAddr>,
+    /// Addresses outside the cluster's declared ranges, which are not published.
+    pub undeclared: Vec<IpAddr>,
+}
+
+/// Number of a backend's first addresses that are compared with each other to find repeated ones.
+const DIRECTLY_COMPARED: usize = 32;
+
+impl IngressAddresses {
+    pub fn new(backend: &ClusterBackend, cluster: &ClusterConfig) -> IngressAddresses {
+        let mut ingress = IngressAddresses::default();
+        ingress.set(backend, cluster);
+        ingress
+    }
+
+    /// Sets the addresses like [`new`](IngressAddresses::new) and reuses the memory.
+    pub fn set(&mut self, backend: &ClusterBackend, cluster: &ClusterConfig) {
+        let IngressAddresses { external, internal, undeclared } = self;
+        for list in [&mut *external, internal, undeclared] {
+            list.clear();
+        }
+        // Most backends have a few addresses, which are compared directly. Host names can resolve to over a thousand.
+        let mut seen = BTreeSet::new();
+        for (n, &address) in backend.ingress.iter().enumerate() {
+            if n == DIRECTLY_COMPARED {
+                seen.extend(&backend.ingress[..n]);
+            }
+            let is_repeated =
+                if n < DIRECTLY_COMPARED { backend.ingress[..n].contains(&address) } else { !seen.insert(address) };
+            if is_repeated {
+                continue;
+            }
+            let lists: &mut [&mut Vec<IpAddr>] = match cluster.ingress.visibility(address) {
+                Visibility::Everywhere => &mut [external, internal],
+                Visibility::InsideClusters => &mut [internal],
+                Visibility::Nowhere => &mut [undeclared],
+            };
+            lists.iter_mut().for_each(|list| list.push(address));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Entries of namespaces. A namespace exists in a view while one of its services does (RFC 8020).
+
+use std::collections::HashMap;
+
+use foldhash::fast::FixedState;
+
+use super::entry::{NAMESPACE, flag};
+use super::map::NameKey;
+use super::{AnswerTable, ServiceEntry, hash_key, map};
+
+/// Writer of the name map with the state that only the writer needs.
+pub(super) struct NameWriter {
+    pub(super) map: map::MapWriter,
+    /// Number of services per view, by zone and namespace.
+    pub(super) namespaces: Vec<HashMap<Box<[u8]>, Vec<u32>, FixedState>>,
+}
+
+impl NameWriter {
+    /// Inserts or replaces the entry of a service. `after` contains the views in which the new entry is
+    /// visible.
+    pub(super) fn insert(&mut self, table: &AnswerTable, hash: u64, new_entry: &[u8], after: &ViewSet) {
+        let key = map::entry_key(new_entry);
+        let before = match self.map.get(hash, key) {
+            // A repeated list mostly returns unchanged objects.
+            Some(entry) if entry == new_entry => return,
+            Some(entry) => table.visible_in(entry),
+            None => ViewSet::default(),
+        };
+        let namespace = namespace_of(key);
+        // The namespace must exist before its first service and until its last one is removed.
+        self.update_namespace(table, namespace, after, &before, 1);
+        self.map.insert(hash, new_entry);
+        self.update_namespace(table, namespace, &before, after, -1);
+    }
+
+    pub(super) fn remove(&mut self, table: &AnswerTable, hash: u64, key: NameKey<'_>) {
+        let Some(entry) = self.map.get(hash, key).filter(|entry| ServiceEntry::new(entry).is_some()) else { return };
+        let before = table.visible_in(entry);
+        self.map.remove(hash, key);
+        self.update_namespace(table, namespace_of(key), &before, &ViewSet::default(), -1);
+    }
+
+    /// Adds `change` to the namespace's number of services in those `views` that are not in `except`.
+    fn update_namespace(
+        &mut self,
+        table: &AnswerTable,
+        namespace: NameKey<'_>,
+        views: &ViewSet,
+        except: &ViewSet,
+        change: i32,
+    ) {
+        if views.is_subset(except) {
+            return;
+        }
+        let zone = &mut self.namespaces[usize::from(namespace.zone)];
+        if !zone.contains_key(namespace.name) {
+            zone.insert(namespace.name.into(), vec![0; table.views.len()]);
+        }
+        let counts = zone.get_mut(namespace.name).expect("the namespace was inserted above");
+        let mut set = ViewSet::default();
+        let mut changed = false;
+        for (view, count) in counts.iter_mut().enumerate() {
+            if views.contains(view) && !except.contains(view) {
+                let was_visible = *count > 0;
+                *count = count.saturating_add_signed(change);
+                changed |= was_visible != (*count > 0);
+            }
+            if *count > 0 {
+                set.insert(view);
+            }
+        }
+        if set.is_empty() {
+            zone.remove(namespace.name);
+            if changed {
+                self.map.remove(hash_key(&table.hasher, namespace), namespace);
+            }
+        } else if changed {
+            self.map.insert(hash_key(&table.hasher, namespace), &encode_namespace(namespace, &set));
+        }
+    }
+}
+
+/// Returns the key of the service's namespace.
+fn namespace_of(service: NameKey<'_>) -> NameKey<'_> {
+    NameKey { name: &service.name[1 + usize::from(service.name[0])..], ..service }
+}
+
+impl AnswerTable {
+    /// Returns the views that a service exists in: all if a cluster exposes it, otherwise those of its own
+    /// clusters and those that reach its pods. Returns an empty set for a namespace.
+    pub(super) fn visible_in(&self, entry: &[u8]) -> ViewSet {
+        let mut set = ViewSet::default();
+        let Some(service) = ServiceEntry::new(entry) else { return set };
+        let exposed = service.candidates().any(|candidate| candidate.has(flag::EXPOSED));
+        for (view, proximities) in self.proximities.iter().enumerate() {
+            let mut candidates = service.candidates();
+            if exposed
+                || candidates.any(|candidate| candidate.is_visible_from(proximities[candidate.cluster().index()]))
+            {
+                set.insert(view);
+            }
+        }
+        set
+    }
+}
+
+/// Returns the entry of a namespace, which has the views that a service of the namespace exists in.
+fn encode_namespace(key: NameKey<'_>, views: &ViewSet) -> Vec<u8> {
+    let mut octets = Vec::new();
+    map::append_head(&mut octets, key, NAMESPACE, [0; 2]);
+    octets.extend(views.0.iter().flat_map(|bits| bits.to_le_bytes()));
+    octets
+}
+
+/// Returns the views of a namespace's entry, or `None` if the entry is a service.
+pub(super) fn decode_namespace(octets: &[u8]) -> Option<ViewSet> {
+    if octets[1] != NAMESPACE {
+        return None;
+    }
+    let words = octets[map::name_end(octets)..].chunks_exact(8);
+    let mut set = ViewSet::default();
+    for (bits, octets) in set.0.iter_mut().zip(words) {
+        *bits = u64::from_le_bytes(octets.try_into().expect("each chunk has eight octets"));
+    }
+    Some(set)
+}
+
+/// Set of views, stored as their indexes in `AnswerTable::views`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct ViewSet([u64; 4]);
+
+impl ViewSet {
+    pub(super) fn insert(&mut self, view: usize) {
+        self.0[view / 64] |= 1 << (view % 64);
+    }
+
+    pub(super) fn contains(&self, view: usize) -> bool {
+        self.0[view / 64] >> (view % 64) & 1 == 1
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0 == [0; 4]
+    }
+
+    pub(super) fn is_subset(&self, other: &ViewSet) -> bool {
+        self.0.iter().zip(other.0).all(|(views, other_views)| views & !other_views == 0)
+    }
+}

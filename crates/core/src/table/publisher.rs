@@ -1,0 +1,300 @@
+//! Writing side of the table.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+
+use super::cluster_state::{MASS_UNREADY, SHEDDING, UNRESPONSIVE};
+use super::compile::Compiler;
+use super::entry::RuntimeState;
+use super::exports::Exports;
+use super::namespaces::NameWriter;
+use super::{
+    AnswerTable, GeoMap, GeoMapPublisher, Omission, RuntimeOverrides, ServiceEntry, TableReader, hash_key, map,
+};
+use crate::load::Shedding;
+use crate::model::{ClusterId, FederatedService, ServiceKey};
+use crate::names::write_service_name;
+use crate::settings::Config;
+use crate::zonefile::ZoneData;
+
+/// Writer of the answer table, which has no other writer.
+///
+/// A table has only one writer, so this does not compile:
+///
+/// ```compile_fail,E0277
+/// fn needs_clone<T: Clone>() {}
+/// needs_clone::<signpost_core::table::Publisher>();
+/// ```
+pub struct Publisher {
+    config: Arc<Config>,
+    pub(super) table: Arc<AnswerTable>,
+    names: NameWriter,
+    published: Arc<ArcSwap<AnswerTable>>,
+    compiler: Compiler,
+    /// Buffer for a name in wire form.
+    name: Vec<u8>,
+    /// Buffer for a changed entry.
+    entry_buffer: Vec<u8>,
+    zone_labeler: Option<Box<ZoneLabeler>>,
+}
+
+/// Function that returns the number of a zone in metrics, see [`Publisher::label_zones`].
+type ZoneLabeler = dyn Fn(&str) -> u8 + Send + Sync;
+
+impl Publisher {
+    /// Creates an empty table. `zones` has the data of `config.zones` in the same order. `seed` must be
+    /// random, so that attackers cannot choose names that collide.
+    pub fn new(config: Arc<Config>, zones: &[ZoneData], seed: u64) -> (Publisher, TableReader) {
+        let (table, names) = AnswerTable::new(&config, zones, seed);
+        let table = Arc::new(table);
+        let published = Arc::new(ArcSwap::from(table.clone()));
+        let reader = TableReader { published: published.clone() };
+        (Publisher::with_table(config, table, names, published), reader)
+    }
+
+    fn with_table(
+        config: Arc<Config>,
+        table: Arc<AnswerTable>,
+        names: map::MapWriter,
+        published: Arc<ArcSwap<AnswerTable>>,
+    ) -> Publisher {
+        let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
+        let names = NameWriter { map: names, namespaces };
+        let (compiler, name, entry_buffer) = (Compiler::default(), Vec::new(), Vec::new());
+        Publisher { config, table, names, published, compiler, name, entry_buffer, zone_labeler: None }
+    }
+
+    /// Replaces the table by a new one for `config` and returns the old one.
+    ///
+    /// `fill` publishes all services in the new table before it is swapped in. `synced` reports whether a
+    /// cluster is already synced.
+    pub fn replace(
+        &mut self,
+        config: Arc<Config>,
+        zones: &[ZoneData],
+        fill: impl FnOnce(&mut Publisher),
+        synced: impl Fn(ClusterId) -> bool,
+    ) -> Retired {
+        let (table, names) = AnswerTable::new(&config, zones, self.table.seed);
+        let mut next = Publisher::with_table(config, Arc::new(table), names, self.published.clone());
+        next.zone_labeler = self.zone_labeler.take();
+        next.apply_zone_labels();
+        fill(&mut next);
+        for i in 0..next.config.clusters.len() {
+            let id = ClusterId(i as u16);
+            if synced(id) {
+                next.set_synced(id);
+            }
+        }
+        let old = next.published.swap(next.table.clone());
+        *self = next;
+        Retired(old)
+    }
+
+    /// Publishes a service in all zones, or removes it if `service` is `None`. Returns the data that answers omit.
+    pub fn publish(&mut self, key: &ServiceKey, service: Option<&FederatedService>) -> Vec<Omission> {
+        self.publish_with(key, service, &RuntimeOverrides::NONE)
+    }
+
+    /// Publishes a service like [`publish`](Publisher::publish), with its load and health.
+    pub fn publish_with(
+        &mut self,
+        key: &ServiceKey,
+        service: Option<&FederatedService>,
+        overrides: &RuntimeOverrides<'_>,
+    ) -> Vec<Omission> {
+        let Publisher { config, table, names, compiler, name, .. } = self;
+        let mut omissions = Vec::new();
+        let mut exports = Exports::new(service, config);
+        for zone in table.zones.iter().filter(|zone| zone.has_services()) {
+            let service = match zone.is_mcs() {
+                true => exports.in_mcs(&mut omissions),
+                false => exports.in_federation(),
+            };
+            if write_service_name(name, &key.name, &key.namespace, &zone.apex).is_err() {
+                // Names that are too long were never added.
+                omissions
+                    .extend(service.map(|_| Omission::LongName { zone: zone.apex.clone(), name: key.to_string() }));
+                continue;
+            }
+            let key = zone.key(name);
+            let hash = hash_key(&table.hasher, key);
+            names.map.prefetch(hash);
+            match service.map(|service| compiler.compile(service, name, zone, config, overrides)) {
+                Some(Ok(compiled)) => {
+                    let views = table.visible_in(compiled.entry);
+                    if views.is_empty() {
+                        names.remove(table, hash, key);
+                    } else {
+                        omissions.extend(compiled.omissions);
+                        names.insert(table, hash, compiled.entry, &views);
+                    }
+                }
+                Some(Err(omission)) => {
+                    omissions.push(omission);
+                    names.remove(table, hash, key);
+                }
+                None => names.remove(table, hash, key),
+            }
+        }
+        for backend in service.into_iter().flat_map(|service| &service.backends) {
+            self.add_survivor(backend.cluster, key);
+        }
+        omissions.sort();
+        omissions.dedup();
+        omissions
+    }
+
+    /// Updates the load shedding of a service in each cluster. [`publish_with`](Publisher::publish_with) is
+    /// slower, and only necessary if other data of the service changed too.
+    pub fn set_service_shedding(&mut self, key: &ServiceKey, shedding: impl Fn(ClusterId) -> Shedding) {
+        self.update_states(key, |cluster, state| state.shedding = shedding(cluster));
+    }
+
+    /// Updates whether a cluster has a ready endpoint of a service. The service must not be headless there,
+    /// and nothing else may have changed.
+    pub fn set_ready(&mut self, key: &ServiceKey, cluster: ClusterId, ready: bool) {
+        self.update_states(key, |id, state| {
+            if id == cluster {
+                state.ready = ready;
+            }
+        });
+    }
+
+    /// Changes the state of the service's candidates in all zones.
+    fn update_states(&mut self, key: &ServiceKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
+        let Publisher { table, names, name, entry_buffer, .. } = self;
+        for zone in table.zones.iter().filter(|zone| zone.has_services()) {
+            if write_service_name(name, &key.name, &key.namespace, &zone.apex).is_err() {
+                // Names that are too long were never added.
+                continue;
+            }
+            let key = zone.key(name);
+            let hash = hash_key(&table.hasher, key);
+            let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
+            entry.write_with_states(entry_buffer, &change);
+            if *entry_buffer != *entry.octets() {
+                names.map.insert(hash, entry_buffer);
+            }
+        }
+    }
+
+    /// Marks a cluster as synced, or as absent because it did not sync in time. From now on, names that it does not
+    /// have count as nonexistent.
+    pub fn set_synced(&mut self, cluster: ClusterId) {
+        let cluster_state = &self.table.cluster_states[cluster.index()];
+        if !cluster_state.synced.swap(true, Ordering::AcqRel) {
+            self.table.unsynced.fetch_sub(1, Ordering::Release);
+        }
+    }
+
+    /// Ends the wait for the registration Secrets. From now on, names that only registered clusters may have count
+    /// as nonexistent.
+    pub fn ignore_pending_registrations(&mut self) {
+        if self.table.awaits_registrations.swap(false, Ordering::AcqRel) {
+            self.table.unsynced.fetch_sub(1, Ordering::Release);
+        }
+    }
+
+    /// Sets whether a cluster's data is from a snapshot. Its answers then have the extended error Stale
+    /// Answer (RFC 8914).
+    pub fn set_from_snapshot(&mut self, cluster: ClusterId, from_snapshot: bool) {
+        let before = self.table.cluster_states[cluster.index()].from_snapshot.swap(from_snapshot, Ordering::AcqRel);
+        self.count_full_path_reason(before, from_snapshot);
+    }
+
+    /// Updates the number of reasons for the full path when a reason of a cluster changes from `before` to `now`.
+    pub(super) fn count_full_path_reason(&mut self, before: bool, now: bool) {
+        match (before, now) {
+            (false, true) => self.table.full_path_reasons.fetch_add(1, Ordering::Release),
+            (true, false) => self.table.full_path_reasons.fetch_sub(1, Ordering::Release),
+            _ => 0,
+        };
+    }
+
+    /// Updates the load shedding of a whole cluster. No entry is rewritten.
+    pub fn set_cluster_shedding(&mut self, cluster: ClusterId, shedding: Shedding) {
+        self.set_impairments(cluster, SHEDDING, shedding.to_bits());
+    }
+
+    /// Sets whether a cluster's API server is unresponsive. Its data may be outdated, so its candidates come
+    /// last in their band. No entry is rewritten.
+    pub fn set_unresponsive(&mut self, cluster: ClusterId, unresponsive: bool) {
+        self.set_impairments(cluster, UNRESPONSIVE, if unresponsive { UNRESPONSIVE } else { 0 });
+    }
+
+    /// Sets whether most services of a cluster became unready at once. It then comes behind all other clusters. No
+    /// entry is rewritten.
+    pub fn set_mass_unready(&mut self, cluster: ClusterId, unready: bool) {
+        self.set_impairments(cluster, MASS_UNREADY, if unready { MASS_UNREADY } else { 0 });
+    }
+
+    /// Replaces the bits in `mask` of the cluster's impairments.
+    pub(super) fn set_impairments(&mut self, cluster: ClusterId, mask: u16, bits: u16) {
+        let impairments = &self.table.cluster_states[cluster.index()].impairments;
+        let before = impairments.load(Ordering::Relaxed);
+        let after = before & !mask | bits;
+        impairments.store(after, Ordering::Release);
+        match (before, after) {
+            (0, 1..) => self.table.impaired_clusters.fetch_add(1, Ordering::Release),
+            (1.., 0) => self.table.impaired_clusters.fetch_sub(1, Ordering::Release),
+            _ => 0,
+        };
+    }
+
+    /// Reserves space for this total number of services. Growing once is faster than growing repeatedly.
+    pub fn reserve(&mut self, services: usize) {
+        let zones = self.table.zones.iter().filter(|zone| zone.has_services()).count();
+        self.names.map.reserve(services * zones);
+    }
+
+    /// Sets the function that numbers zones for metrics by their configured name. It also applies to later
+    /// configurations.
+    pub fn label_zones(&mut self, label: impl Fn(&str) -> u8 + Send + Sync + 'static) {
+        self.zone_labeler = Some(Box::new(label));
+        self.apply_zone_labels();
+    }
+
+    fn apply_zone_labels(&self) {
+        let Some(label) = &self.zone_labeler else { return };
+        for zone in &self.table.zones {
+            zone.set_label(label(&self.config.zones[zone.config_index].name.to_string()));
+        }
+    }
+
+    /// Sets the geo map, which must match the clusters of the current configuration.
+    pub fn set_geo_map(&mut self, geo_map: GeoMap) {
+        self.table.geo_map.store(Arc::new(geo_map));
+    }
+
+    /// Returns a publisher for later geo maps. It is valid until [`replace`](Publisher::replace).
+    pub fn geo_map_publisher(&self) -> GeoMapPublisher {
+        GeoMapPublisher(self.published.clone())
+    }
+
+    pub fn config(&self) -> &Arc<Config> {
+        &self.config
+    }
+
+    /// Returns the number of services and namespaces in all zones.
+    pub fn name_count(&self) -> usize {
+        self.names.map.len()
+    }
+}
+
+/// Replaced data that readers may still use for a moment.
+///
+/// Freeing it takes milliseconds. The owner therefore waits until it [is unused](Retired::is_unused) before
+/// dropping it. Otherwise, the last worker that uses it would free it between queries.
+#[must_use = "if dropped immediately, a worker may have to free it"]
+pub struct Retired(pub(super) Arc<dyn Send + Sync>);
+
+impl Retired {
+    /// Reports whether all readers have finished using the data.
+    pub fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}

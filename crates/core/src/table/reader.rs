@@ -1,0 +1,319 @@
+//! Reading side of the table.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+
+use super::map::NameKey;
+use super::namespaces::decode_namespace;
+use super::{
+    AnswerTable, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit, ServiceEntry, ViewIndex,
+    Zone, hash_key, map,
+};
+use crate::location::{LookupProgress, Proximity};
+use crate::model::{ClusterId, CookieSecrets, View, ViewRule, is_label};
+use crate::names::names_equal;
+use crate::wire::Question;
+
+/// Reader of the answer table. Each worker thread has its own reader.
+#[derive(Clone)]
+pub struct TableReader {
+    pub(super) published: Arc<ArcSwap<AnswerTable>>,
+}
+
+impl TableReader {
+    /// Calls `read` with the published table, usually for a batch of queries. Replaced entries stay in memory
+    /// until `read` returns, so it must not wait.
+    pub fn with<T>(&self, read: impl FnOnce(&PinnedTable<'_>) -> T) -> T {
+        let table = self.published.load();
+        let geo_map = table.geo_map.load();
+        let common_proximities = geo_map.common_proximities();
+        // Read before any name is looked up: a name that is missing later may belong to a cluster that was
+        // unsynced here.
+        let all_synced = table.unsynced.load(Ordering::Acquire) == 0;
+        let needs_full_path = table.full_path_reasons.load(Ordering::Relaxed) != 0;
+        let unimpaired = table.impaired_clusters.load(Ordering::Relaxed) == 0;
+        let names = table.names.pin();
+        read(&PinnedTable {
+            names,
+            table: &table,
+            geo_map: &geo_map,
+            common_proximities,
+            all_synced,
+            needs_full_path,
+            unimpaired,
+        })
+    }
+}
+
+/// Published table during a batch of queries. Services can change during the batch; each lookup returns the
+/// old or the new state.
+pub struct PinnedTable<'a> {
+    table: &'a AnswerTable,
+    geo_map: &'a GeoMap,
+    /// Proximity of each cluster if it is the same for all external clients.
+    common_proximities: Option<&'a [Proximity]>,
+    /// True if every cluster was synced when the batch began.
+    all_synced: bool,
+    needs_full_path: bool,
+    /// True if no cluster sheds load, is unresponsive or lost most of its services.
+    unimpaired: bool,
+    names: map::PinnedMap<'a>,
+}
+
+/// Index in the table's zones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct ZoneIndex(usize);
+
+/// Hash of a name for [`PinnedTable::service`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct NameHash(u64);
+
+/// View of a client, and for external clients the effect of their location.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientContext<'a> {
+    view: ViewIndex,
+    /// Proximity of each cluster, indexed by `ClusterId`.
+    proximities: &'a [Proximity],
+    scope: u8,
+}
+
+impl<'a> ClientContext<'a> {
+    /// Reports whether the client is inside a cluster.
+    #[inline(always)]
+    pub fn is_internal(&self) -> bool {
+        self.view != EXTERNAL
+    }
+
+    /// Returns the proximity of each cluster, indexed by `ClusterId`.
+    #[inline]
+    pub fn proximities(&self) -> &'a [Proximity] {
+        self.proximities
+    }
+
+    /// Returns the scope prefix length for client subnets (RFC 7871 section 7.2.1). All clients within this
+    /// prefix get the same order.
+    #[inline]
+    pub fn scope(&self) -> u8 {
+        self.scope
+    }
+}
+
+impl PinnedTable<'_> {
+    /// Returns the closest enclosing zone of the name.
+    pub fn find_zone(&self, query: &Question) -> Option<ZoneIndex> {
+        self.table.zones.iter().position(|zone| zone.contains(query)).map(ZoneIndex)
+    }
+
+    /// Returns the zone with services whose apex begins at the start of `name`, and the length of the apex in
+    /// octets. Returns `None` if there is none, or if a zone below it could be closer.
+    #[inline(always)]
+    pub fn find_service_zone(&self, name: &[u8]) -> Option<((ZoneIndex, &Zone), usize)> {
+        for (n, zone) in self.table.zones.iter().enumerate() {
+            let apex = zone.apex.as_wire();
+            if name.get(..apex.len()).is_some_and(|name| names_equal(name, apex)) {
+                return zone.is_innermost.then_some(((ZoneIndex(n), zone), apex.len()));
+            }
+        }
+        None
+    }
+
+    /// Returns the zone that answers DS queries: for an apex the zone above it, if the table has it,
+    /// otherwise the closest enclosing zone.
+    pub fn find_ds_zone(&self, query: &Question) -> Option<ZoneIndex> {
+        let closest = self.find_zone(query)?;
+        let zones = &self.table.zones[closest.0..];
+        let is_apex = zones[0].label_count() == query.label_count();
+        let parent = zones[1..].iter().position(|zone| is_apex && zone.contains(query));
+        Some(parent.map_or(closest, |n| ZoneIndex(closest.0 + 1 + n)))
+    }
+
+    #[inline]
+    pub fn zone_at(&self, index: ZoneIndex) -> &Zone {
+        &self.table.zones[index.0]
+    }
+
+    /// Returns the hash of a name, which has the labels before the apex in wire form.
+    #[inline]
+    pub fn hash_name(&self, zone: &Zone, name: &[u8]) -> NameHash {
+        NameHash(hash_key(&self.table.hasher, NameKey { zone: zone.number, name }))
+    }
+
+    /// Prefetches the slot of a name. Call it some queries before [`prefetch_entry`](PinnedTable::prefetch_entry).
+    #[inline]
+    pub fn prefetch_slot(&self, hash: NameHash) {
+        self.names.prefetch_slot(hash.0);
+    }
+
+    /// Prefetches the entry of a name. Call it some queries before [`service`](PinnedTable::service). `ports`
+    /// includes the port list.
+    #[inline]
+    pub fn prefetch_entry(&self, hash: NameHash, ports: bool) {
+        self.names.prefetch_entry(hash.0, ports);
+    }
+
+    /// Starts the lookup of a client's location and prefetches memory for it. Pass the result to
+    /// [`ClientAddress::with_progress`].
+    #[inline(always)]
+    pub fn prefetch_location<'o>(&self, address: impl FnOnce() -> ClientAddress<'o>) -> Option<LookupProgress> {
+        self.common_proximities.is_none().then(|| self.geo_map.begin_lookup(address()))
+    }
+
+    /// Continues the lookup of a client's location and prefetches memory for it. Call it some queries after
+    /// [`prefetch_location`](PinnedTable::prefetch_location).
+    #[inline(always)]
+    pub fn prefetch_ordering(&self, address: ClientAddress<'_>) -> Option<LookupProgress> {
+        self.geo_map.continue_lookup(address)
+    }
+
+    /// Returns the service with this name, which is `S.N` in wire form.
+    #[inline]
+    pub fn service(&self, hash: NameHash, zone: &Zone, name: &[u8]) -> Option<ServiceEntry<'_>> {
+        self.names.get(hash.0, NameKey { zone: zone.number, name }).and_then(ServiceEntry::new)
+    }
+
+    /// Returns the state of each cluster, indexed by `ClusterId`.
+    #[inline(always)]
+    pub(crate) fn cluster_states(&self) -> &[ClusterState] {
+        &self.table.cluster_states
+    }
+
+    /// Reports whether no cluster sheds load, is unresponsive or lost most of its services.
+    #[inline(always)]
+    pub(crate) fn is_unimpaired(&self) -> bool {
+        self.unimpaired
+    }
+
+    /// Reports whether the proximities of the clusters differ between external clients.
+    #[inline(always)]
+    pub(crate) fn depends_on_location(&self) -> bool {
+        self.common_proximities.is_none()
+    }
+
+    /// Reports whether the client at `address` may query `_explain` names.
+    pub fn allows_explain(&self, address: IpAddr) -> bool {
+        self.table.explain_to.iter().any(|cidr| cidr.contains(&address.to_canonical()))
+    }
+
+    /// Reports whether this client gets REFUSED for every name of the zone.
+    #[inline]
+    pub fn refuses(&self, zone: &Zone, client_context: ClientContext<'_>) -> bool {
+        zone.is_internal_only() && client_context.view == EXTERNAL
+    }
+
+    /// Reports whether a service of the namespace exists in the client's view. `name` is a label in wire form.
+    pub fn has_namespace(&self, zone: &Zone, name: &[u8], client_context: ClientContext<'_>) -> bool {
+        let entry = self.names.get(self.hash_name(zone, name).0, NameKey { zone: zone.number, name });
+        entry.and_then(decode_namespace).is_some_and(|views| views.contains(client_context.view.0))
+    }
+
+    /// Reports whether some answers need the full path, because a cluster [is from a
+    /// snapshot](super::Publisher::set_from_snapshot) or [lost most of its
+    /// services](super::Publisher::set_surviving_services).
+    #[inline]
+    pub fn needs_full_path(&self) -> bool {
+        self.needs_full_path
+    }
+
+    /// Reports whether a cluster that [is from a snapshot](super::Publisher::set_from_snapshot) has a backend of
+    /// this service.
+    #[inline]
+    pub fn is_from_snapshot(&self, entry: ServiceEntry<'_>) -> bool {
+        self.needs_full_path && self.has_snapshot_backend(entry)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn has_snapshot_backend(&self, entry: ServiceEntry<'_>) -> bool {
+        let is_restored =
+            |cluster: ClusterId| self.table.cluster_states[cluster.index()].from_snapshot.load(Ordering::Relaxed);
+        entry.candidates().any(|candidate| is_restored(candidate.cluster()))
+    }
+
+    /// Reports whether a cluster was not synced when the batch began.
+    #[inline]
+    pub fn has_unsynced_clusters(&self) -> bool {
+        !self.all_synced
+    }
+
+    /// Reports whether an unsynced cluster can export services in this namespace. With `cluster`, only the
+    /// cluster of this name counts. Call it before the lookup: a cluster's services are in the table before it
+    /// counts as synced.
+    pub fn may_miss_services(&self, namespace: &[u8], cluster: Option<&[u8]>) -> bool {
+        if !is_label(namespace) || !cluster.is_none_or(is_label) {
+            return false;
+        }
+        let Ok(namespace) = std::str::from_utf8(namespace) else { return false };
+        let is_unsynced = |cluster_state: &&ClusterState| {
+            !cluster_state.synced.load(Ordering::Acquire)
+                && cluster.is_none_or(|name| cluster_state.name.as_bytes() == name)
+        };
+        let is_pending = self.table.awaits_registrations.load(Ordering::Acquire)
+            && self.table.pending_registrations.as_ref().is_some_and(|namespaces| namespaces.allows(namespace));
+        is_pending
+            || self
+                .table
+                .cluster_states
+                .iter()
+                .filter(is_unsynced)
+                .any(|cluster_state| cluster_state.namespaces.allows(namespace))
+    }
+
+    /// Returns the view of a client. With [`ViewRule::BySource`], a query with a client subnet is external,
+    /// because it concerns other clients.
+    #[inline(always)]
+    pub fn view(&self, rule: ViewRule, client: &IpAddr, has_subnet: bool) -> View {
+        match rule {
+            ViewRule::Fixed(view) => view,
+            ViewRule::BySource if has_subnet => View::External,
+            ViewRule::BySource => self.table.clients.cluster_of(*client).map_or(View::External, View::Internal),
+        }
+    }
+
+    /// Returns the context of a client. `address` is only called if the location matters. The table has the
+    /// views of all listeners.
+    #[inline(always)]
+    pub fn client_context<'o>(&self, view: View, address: impl FnOnce() -> ClientAddress<'o>) -> ClientContext<'_> {
+        let (view, proximities, scope) = match view {
+            View::External => {
+                let (proximities, scope) = match self.common_proximities {
+                    Some(proximities) => (proximities, 0),
+                    None => self.geo_map.look_up(address()),
+                };
+                (EXTERNAL, proximities, scope)
+            }
+            View::Internal(cluster) => {
+                let view = self.table.internal_views.get(cluster.index()).copied().unwrap_or(EXTERNAL);
+                (view, &*self.table.proximities[view.0], 0)
+            }
+        };
+        ClientContext { view, proximities, scope }
+    }
+
+    pub fn version(&self) -> Option<&[u8]> {
+        self.table.version.as_deref()
+    }
+
+    pub fn server(&self) -> Option<&[u8]> {
+        self.table.server.as_deref()
+    }
+
+    #[inline]
+    pub fn cookie_secrets(&self) -> &CookieSecrets {
+        &self.table.cookie_secrets
+    }
+
+    /// Returns the settings of response rate limiting, or `None` if it is disabled.
+    #[inline]
+    pub fn response_limit(&self) -> Option<&ResponseLimit> {
+        self.table.response_limit.as_ref()
+    }
+
+    /// Reports why the limit for responses does not apply to a client; `None` if it does.
+    pub fn limit_exemption(&self, client: &IpAddr) -> Option<LimitExemption> {
+        let is_cluster_client = self.table.clients.cluster_of(*client).is_some();
+        self.table.response_limit.as_ref()?.exemption(*client, is_cluster_client)
+    }
+}

@@ -1,0 +1,57 @@
+//! Format of resource records (RFC 1035 section 4.1.3) whose owner is a compression pointer.
+
+use super::{QUESTION_POINTER, class, rtype};
+
+/// Maximum length of an RRset in octets. With header, question and OPT record, it fits into a message of
+/// 65,535 octets.
+pub(crate) const MAX_RRSET_OCTETS: usize = 64_000;
+/// Length of a resource record before its RDATA, with a compression pointer as owner: 2 + 2 + 2 + 4 + 2 octets.
+pub(crate) const RR_HEADER: usize = 12;
+
+/// Maximum number of addresses of one family per SRV target in the additional section.
+pub(crate) const MAX_ADDITIONAL_ADDRESSES: usize = 255;
+
+/// Returns the maximum number of addresses in an RRset.
+pub(crate) const fn max_rrset_addresses(v4: bool) -> usize {
+    MAX_RRSET_OCTETS / (RR_HEADER + if v4 { 4 } else { 16 })
+}
+
+/// Length in octets of an A record whose owner is a compression pointer.
+pub(crate) const A_RECORD: usize = RR_HEADER + 4;
+
+/// Returns the part of a record before its RDATA. `owner` is a compression pointer.
+pub(crate) fn rr_header(owner: [u8; 2], rtype: u16, ttl: u32, rdata_length: u16) -> [u8; RR_HEADER] {
+    let mut header = [0; RR_HEADER];
+    header[..2].copy_from_slice(&owner);
+    header[2..4].copy_from_slice(&rtype.to_be_bytes());
+    header[4..6].copy_from_slice(&class::IN.to_be_bytes());
+    header[6..10].copy_from_slice(&ttl.to_be_bytes());
+    header[10..].copy_from_slice(&rdata_length.to_be_bytes());
+    header
+}
+
+/// Appends a record without its owner.
+pub(crate) fn append_record(octets: &mut Vec<u8>, rtype: u16, ttl: u32, rdata: &[u8]) {
+    octets.extend_from_slice(&rr_header([0; 2], rtype, ttl, rdata.len() as u16)[2..]);
+    octets.extend_from_slice(rdata);
+}
+
+/// A record at the question's name, without its address.
+#[derive(Clone, Copy)]
+pub(crate) struct ARecordHeader(u128);
+
+impl ARecordHeader {
+    /// `ttl` is in seconds.
+    #[inline(always)]
+    pub fn new(ttl: u32) -> ARecordHeader {
+        let mut header = [0; A_RECORD];
+        header[..RR_HEADER].copy_from_slice(&rr_header(QUESTION_POINTER, rtype::A, ttl, 4));
+        ARecordHeader(u128::from_le_bytes(header))
+    }
+
+    /// Returns the record with this address, whose octets are in little-endian order.
+    #[inline(always)]
+    pub(crate) fn with_address(self, address: u32) -> [u8; A_RECORD] {
+        (self.0 | u128::from(address) << (8 * RR_HEADER)).to_le_bytes()
+    }
+}
