@@ -403,7 +403,13 @@ impl QuerySlot {
     /// Sets the client subnet from EDNS, if the listener uses it.
     #[inline(always)]
     fn set_subnet(&mut self) {
-        self.subnet = if self.client.policy.client_subnet { self.plain.subnet() } else { None };
+        // Two assignments, so that no address is copied for a query without a subnet.
+        self.subnet = None;
+        if let Some(subnet) = self.plain.subnet()
+            && self.client.policy.client_subnet
+        {
+            self.subnet = Some(subnet);
+        }
     }
 
     /// Returns the address that determines the client's location.

@@ -125,13 +125,20 @@ pub fn names_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
-    match a.len() {
-        33..=64 => ends_equal::<32>(a, b),
-        16..=32 => ends_equal::<16>(a, b),
-        8..=15 => ends_equal::<8>(a, b),
-        4..=7 => ends_equal::<4>(a, b),
-        _ => a == b,
+    // A binary search needs fewer comparisons than a `match` with ranges.
+    let length = a.len();
+    if length < 16 {
+        if length >= 8 {
+            return ends_equal::<8>(a, b);
+        } else if length >= 4 {
+            return ends_equal::<4>(a, b);
+        }
+    } else if length <= 32 {
+        return ends_equal::<16>(a, b);
+    } else if length <= 64 {
+        return ends_equal::<32>(a, b);
     }
+    a == b
 }
 
 /// Compares the first and the last `N` octets, which can overlap.

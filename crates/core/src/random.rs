@@ -6,11 +6,13 @@
 pub struct Random(u64);
 
 impl Random {
+    #[inline]
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
 
     /// Returns 64 random bits.
+    #[inline]
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0xA076_1D64_78BD_642F);
         let product = u128::from(self.0) * u128::from(self.0 ^ 0xE703_7ED1_A0B4_28DB);
@@ -18,6 +20,7 @@ impl Random {
     }
 
     /// Returns a random number below `n`, which must not be 0.
+    #[inline]
     pub fn below(&mut self, n: u32) -> u32 {
         Draws::new(self).below(n)
     }
@@ -33,11 +36,13 @@ pub(crate) struct Draws<'a> {
 }
 
 impl<'a> Draws<'a> {
+    #[inline]
     pub fn new(random: &'a mut Random) -> Draws<'a> {
         Draws { random, bits: 0, consumed: u64::MAX }
     }
 
     /// Returns a random number below `n`, which must not be 0.
+    #[inline]
     pub fn below(&mut self, n: u32) -> u32 {
         self.consumed = self.consumed.saturating_mul(u64::from(n));
         if self.consumed > u64::from(u32::MAX) {
@@ -57,6 +62,7 @@ pub(crate) struct SmallDraws<'a> {
 }
 
 impl<'a> SmallDraws<'a> {
+    #[inline]
     pub fn new(random: &'a mut Random) -> SmallDraws<'a> {
         SmallDraws { random: Some(random), bits: 0 }
     }

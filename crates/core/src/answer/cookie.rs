@@ -3,11 +3,13 @@
 //! A server cookie proves that the client has received an earlier answer at its address. The server stores nothing
 //! about the client: the cookie contains a keyed hash of its other fields and of the client's address.
 
+use std::hash::Hasher;
 use std::net::IpAddr;
 
 use siphasher::sip::SipHasher24;
 
 use crate::model::{CookieSecret, CookieSecrets};
+use crate::names::octets_at;
 use crate::wire::{COOKIE_LENGTH, QueryCookie, ServerCookieForm};
 
 /// Version of the format (RFC 9018 section 4.1).
@@ -82,23 +84,15 @@ fn split(cookie: &[u8; COOKIE_LENGTH]) -> (&[u8; HASHED_LENGTH], &[u8; COOKIE_LE
 
 /// Returns the hash of a cookie's fields and the client's address (RFC 9018 section 4.4).
 fn compute_hash(secret: &CookieSecret, fields: &[u8; HASHED_LENGTH], client: &IpAddr) -> [u8; 8] {
-    let hasher = SipHasher24::new_with_key(&secret.0);
-    // Two arrays of constant length, for which the compiler generates code without loops.
-    let hash = match client {
-        IpAddr::V4(address) => {
-            let mut input = [0; HASHED_LENGTH + 4];
-            input[..HASHED_LENGTH].copy_from_slice(fields);
-            input[HASHED_LENGTH..].copy_from_slice(&address.octets());
-            hasher.hash(&input)
-        }
-        IpAddr::V6(address) => {
-            let mut input = [0; HASHED_LENGTH + 16];
-            input[..HASHED_LENGTH].copy_from_slice(fields);
-            input[HASHED_LENGTH..].copy_from_slice(&address.octets());
-            hasher.hash(&input)
-        }
-    };
-    hash.to_le_bytes()
+    let mut hasher = SipHasher24::new_with_key(&secret.0);
+    // Whole words need no loops. The hasher reads a word's octets in native order.
+    hasher.write_u64(u64::from_ne_bytes(*octets_at(fields, 0)));
+    hasher.write_u64(u64::from_ne_bytes(*octets_at(fields, 8)));
+    match client {
+        IpAddr::V4(address) => hasher.write_u32(u32::from_ne_bytes(address.octets())),
+        IpAddr::V6(address) => hasher.write(&address.octets()),
+    }
+    hasher.finish().to_le_bytes()
 }
 
 #[cfg(test)]

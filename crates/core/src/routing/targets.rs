@@ -28,6 +28,7 @@ pub enum RequestedPorts<'a> {
 }
 
 impl RequestedPorts<'_> {
+    #[inline]
     fn matches(&self, port: &PortEntry<'_>) -> bool {
         match self {
             RequestedPorts::All { only_named } => !port.repeats_number() && (port.has_label() || !only_named),
@@ -98,12 +99,14 @@ struct TargetSample {
 
 impl TargetSample {
     /// Reports whether the answer contains neither the next record, which has this priority, nor a later one.
+    #[inline]
     fn is_complete(&self, priority: u16) -> bool {
         priority > self.priority || priority == self.priority && self.wanted == 0
     }
 
     /// Decides whether the answer contains the next record. Each visit of all records repeats the decisions if it
     /// starts with a clone of the same sample.
+    #[inline]
     fn includes_next(&mut self, priority: u16) -> bool {
         match priority.cmp(&self.priority) {
             Ordering::Less => true,

@@ -399,12 +399,12 @@ fn decode_limits([mode, spare, max_addresses]: [u8; 3]) -> AnswerLimits {
 
 #[inline]
 fn u16_at(octets: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes([octets[at], octets[at + 1]])
+    u16::from_le_bytes(*octets_at(octets, at))
 }
 
 #[inline]
 fn u32_at(octets: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes([octets[at], octets[at + 1], octets[at + 2], octets[at + 3]])
+    u32::from_le_bytes(*octets_at(octets, at))
 }
 
 fn offset_at(octets: &[u8], at: usize) -> usize {

@@ -117,6 +117,7 @@ struct EntryHead {
 
 /// Returns the tag of a hash, which consists of its upper bits. The lower bits select the slot. No tag is 0,
 /// because free and [`REMOVED`] slots have the tag 0.
+#[inline]
 fn tag(hash: u64) -> usize {
     (hash >> TAG_SHIFT) as usize | 1
 }
@@ -217,6 +218,7 @@ fn allocate_entry(allocator: &mut arena::BlockAllocator, octets: &[u8]) -> NonNu
 /// # Safety
 ///
 /// `entry` came from [`allocate_entry`] and is not freed while the octets are used.
+#[inline]
 unsafe fn entry_octets<'a>(entry: *const EntryHead) -> &'a [u8] {
     // SAFETY: guaranteed by the caller. The octets follow the head and never change.
     unsafe {
@@ -307,6 +309,7 @@ pub(super) struct PinnedMap<'a> {
 impl PinnedMap<'_> {
     /// Returns the current slot array, not the one at the time of [`MapReader::pin`]. Names that were added
     /// meanwhile are therefore found.
+    #[inline]
     fn slots(&self) -> &Slots {
         // SAFETY: the pointer is never null. The guard is older than this load, so the array exists while
         // `self` is borrowed.
@@ -325,7 +328,7 @@ impl PinnedMap<'_> {
         if names_equal(entry_name(octets), key.name) && octets[ZONE_AT] == key.zone {
             return Some(octets);
         }
-        self.search_all(hash, key)
+        self.search_all(hash, key.zone, key.name)
     }
 
     /// Returns the first entry with the hash's tag, after at most as many slots as `attempts` has items.
@@ -344,14 +347,17 @@ impl PinnedMap<'_> {
         None
     }
 
+    // The key's fields are passed in registers. A `NameKey` would be stored in memory for each lookup.
     #[inline(never)]
-    fn search_all(&self, hash: u64, key: NameKey<'_>) -> Option<&[u8]> {
+    fn search_all(&self, hash: u64, zone: u8, name: &[u8]) -> Option<&[u8]> {
+        let key = NameKey { zone, name };
         // SAFETY: the guard is older than the load of any entry and lives as long as `self`.
         let found = unsafe { self.slots().find(hash, key, |cell| self.guard.protect(cell, Ordering::Acquire)) };
         found.map(|(_, octets)| octets)
     }
 
     /// Prefetches the slot that [`get`](PinnedMap::get) reads first.
+    #[inline]
     pub fn prefetch_slot(&self, hash: u64) {
         self.slots().prefetch(hash);
     }
@@ -427,6 +433,7 @@ impl MapWriter {
         true
     }
 
+    #[inline]
     fn slots(&self) -> &Slots {
         // SAFETY: the pointer is never null. Only `resize` retires an array, and it borrows `self` mutably.
         unsafe { &*self.shared.slots.load(Ordering::Relaxed) }

@@ -165,6 +165,7 @@ impl ZoneNode {
 
 impl Zone {
     /// Returns the number of the zone in metrics.
+    #[inline]
     pub fn label(&self) -> u8 {
         self.label.load(Ordering::Relaxed)
     }

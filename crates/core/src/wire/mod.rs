@@ -95,11 +95,13 @@ pub enum ExtendedError {
     InvalidQueryType = 30,
 }
 
+#[inline]
 pub fn read_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([bytes[at], bytes[at + 1]])
 }
 
 /// Returns a compression pointer (RFC 1035 section 4.1.4). Pointers reach only the first 16,384 octets of a message.
+#[inline]
 pub fn pointer_to(offset: usize) -> [u8; 2] {
     debug_assert!(offset < 0x4000);
     (0xC000 | offset as u16).to_be_bytes()

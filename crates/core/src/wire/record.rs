@@ -20,6 +20,7 @@ pub(crate) const fn max_rrset_addresses(v4: bool) -> usize {
 pub(crate) const A_RECORD: usize = RR_HEADER + 4;
 
 /// Returns the part of a record before its RDATA. `owner` is a compression pointer.
+#[inline]
 pub(crate) fn rr_header(owner: [u8; 2], rtype: u16, ttl: u32, rdata_length: u16) -> [u8; RR_HEADER] {
     let mut header = [0; RR_HEADER];
     header[..2].copy_from_slice(&owner);

@@ -140,6 +140,7 @@ impl<'a> MessageWriter<'a> {
 
     /// Reserves `length` octets for `count` records of a section. The caller fills them. Returns `None` if
     /// there is no space.
+    #[inline]
     pub fn reserve_records(&mut self, section: MessageSection, length: usize, count: u16) -> Option<&mut [u8]> {
         if length > self.free_space() {
             return None;

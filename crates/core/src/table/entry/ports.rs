@@ -28,6 +28,7 @@ pub(crate) struct PortEntry<'a> {
     pub name: &'a [u8],
 }
 
+#[inline]
 fn read_port(octets: &[u8], at: usize) -> PortEntry<'_> {
     PortEntry {
         flags: octets[at],
@@ -45,6 +46,7 @@ pub(crate) struct PortListIter<'a> {
 impl<'a> Iterator for PortListIter<'a> {
     type Item = PortEntry<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<PortEntry<'a>> {
         self.remaining = self.remaining.checked_sub(1)?;
         let port = read_port(self.octets, self.offset);
@@ -57,6 +59,7 @@ impl<'a> IntoIterator for PortList<'a> {
     type Item = PortEntry<'a>;
     type IntoIter = PortListIter<'a>;
 
+    #[inline]
     fn into_iter(self) -> PortListIter<'a> {
         PortListIter {
             octets: self.octets,
