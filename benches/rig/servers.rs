@@ -28,6 +28,8 @@ use super::peers;
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Longest wait for one answer during the start. Then the query is repeated.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
+/// Consecutive correct answers after which a server counts as started. It may answer while it still loads names.
+const START_QUERIES: usize = 200;
 /// Name of the current build of Signpost.
 pub const SIGNPOST: &str = "signpost";
 /// Name of the other build of Signpost, see `--baseline`.
@@ -66,7 +68,7 @@ pub struct ServerCommand<'a> {
 }
 
 impl Server {
-    /// Starts the server on these cores and waits for a correct answer. Errors contain the server's output.
+    /// Starts the server on these cores and waits for correct answers. Errors contain the server's output.
     pub fn start(command: ServerCommand<'_>, cores: &[usize]) -> Result<Server, String> {
         let addresses = command.addresses;
         Server::start_and_check(command, cores, &|answer| check_answer(answer, addresses, 0))
@@ -127,7 +129,10 @@ impl Server {
             {
                 return Ok(Err(error));
             }
-            check(&server.query(&mut random).map_err(|error| error.to_string())?).map(Ok)
+            for _ in 0..START_QUERIES {
+                check(&server.query(&mut random).map_err(|error| error.to_string())?)?;
+            }
+            Ok(Ok(()))
         });
         answered.map_err(|last| format!("{last}; output of the server:\n{}", server.process.log()))??;
         if let &[core] = cores {
