@@ -1,13 +1,14 @@
 //! Tests with three real clusters: changes must show in the answers, and failures must not.
 
+mod directives;
+mod load;
+
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{IpAddr, TcpListener};
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::thread;
 use std::time::Duration;
 
-use signpost_testkit::cluster::{Cluster, User, testbed_directory, workload};
+use signpost_testkit::cluster::{Cluster, testbed_directory, workload};
 use signpost_testkit::dig::{Dig, sorted_addresses};
 use signpost_testkit::proxy::PausableProxy;
 use signpost_testkit::shared::{FixtureGuard, SharedFixture};
@@ -83,105 +84,6 @@ fn status(dig: &Dig<'_>, name: &str) -> Result<(String, Vec<u16>), String> {
 
 fn code(status: &str, extended_errors: &[u16]) -> (String, Vec<u16>) {
     (status.to_string(), extended_errors.to_vec())
-}
-
-/// Deadline for a directive to take effect at all instances. The actual times are printed.
-const DIRECTIVE_DEADLINE: Duration = Duration::from_secs(20);
-
-#[test]
-fn directives_apply_at_all_instances() {
-    let clusters = federation();
-    for (cluster, ingress) in clusters.iter().zip(INGRESS) {
-        publish(cluster, "steered", "cart", ingress);
-    }
-    let setup = || Setup {
-        sections: "directives: {namespace: signpost}\n".to_owned(),
-        ..Setup::new(clusters.iter().map(direct).collect())
-    };
-    let mut instances = [Signpost::start(&setup()), Signpost::start(&setup()), Signpost::start(&setup())];
-    let name = format!("cart.steered.{ZONE}");
-    let expect_everywhere = |instances: &[Signpost], what: &str, expected: &[&str]| {
-        let begun = std::time::Instant::now();
-        for instance in instances {
-            wait_for_answer(&Dig::at(instance.ports.external), &name, expected, DIRECTIVE_DEADLINE);
-        }
-        println!("{what}: after {:?} at all instances", begun.elapsed());
-    };
-    expect_everywhere(&instances, "without directives", &INGRESS);
-    // The operator only has the role from config/rbac/rbac.yaml.
-    let binding =
-        ["-n", "signpost", "create", "rolebinding", "operators", "--role=signpost-operator", "--user=unprivileged"];
-    for cluster in clusters.iter() {
-        cluster.apply(include_str!("../../config/rbac/rbac.yaml"));
-        cluster.kubectl(&binding);
-    }
-    let run = |instances: &[Signpost], words: &[&str]| {
-        let number =
-            words[1].strip_prefix("cluster-").and_then(|rest| rest[..1].parse::<usize>().ok()).expect("a cluster");
-        let kubeconfig = clusters[number - 1].kubeconfig_for(User::Unprivileged).display().to_string();
-        let words = [words, &["--kubeconfig", &kubeconfig]].concat();
-        instances[0].run_command(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
-    };
-    let output = run(&instances, &["drain", "cluster-2/steered/cart", "--until", "1h", "--reason", "a new rack"]);
-    assert!(output.contains("drain from 2") && output.contains("signpost undrain cluster-2/steered/cart"), "{output}");
-    expect_everywhere(&instances, "drained", &[INGRESS[0], INGRESS[2]]);
-    // Directives survive the restart of an instance.
-    let old = std::mem::replace(&mut instances[1], Signpost::start(&setup()));
-    old.stop();
-    expect_everywhere(&instances, "after a restart", &[INGRESS[0], INGRESS[2]]);
-    run(&instances, &["force-up", "cluster-2/steered/cart"]);
-    expect_everywhere(&instances, "forced up instead", &INGRESS);
-    run(&instances, &["force-down", "cluster-1"]);
-    expect_everywhere(&instances, "forced down", &INGRESS[1..]);
-    run(&instances, &["undrain", "cluster-1"]);
-    run(&instances, &["undrain", "cluster-2/steered/cart"]);
-    expect_everywhere(&instances, "without directives again", &INGRESS);
-    // A directive ends at its time.
-    run(&instances, &["drain", "cluster-3", "--until", "8s"]);
-    expect_everywhere(&instances, "drained for 8 s", &INGRESS[..2]);
-    expect_everywhere(&instances, "after its end", &INGRESS);
-    // With a duration, the drain shifts the answers gradually.
-    let begun = std::time::Instant::now();
-    run(&instances, &["drain", "cluster-3/steered/cart", "--over", "10s"]);
-    expect_everywhere(&instances, "shifted", &INGRESS[..2]);
-    assert!(begun.elapsed() > Duration::from_secs(9), "the shift was too fast: {:?}", begun.elapsed());
-    run(&instances, &["undrain", "cluster-3/steered/cart"]);
-    // `release` affects the circuit breakers in this cluster only. All instances show the directive. They have no
-    // probes, so the command must not check whether the directive has an effect.
-    run(&instances, &["release", "cluster-1", "--until", "1h", "--no-wait"]);
-    let released = "signpost_directives{action=\"release\",cluster=\"cluster-1\",phase=\"active\"}";
-    for instance in &instances {
-        wait_for("the directive's metric", DIRECTIVE_DEADLINE, || {
-            let metrics = http_get(instance.ports.admin, "/metrics").map_err(|error| error.to_string())?;
-            check_equal(metric(&metrics, released), Some(1.0))
-        });
-    }
-    run(&instances, &["undrain", "cluster-1", "--release"]);
-    expect_everywhere(&instances, "without directives again", &INGRESS);
-    let stranger = clusters[0].kubeconfig_for(User::Unprivileged).display().to_string();
-    let refused = instances[0]
-        .run_command(&["undrain", "cluster-1", "--kubeconfig", &stranger])
-        .expect_err("no directive is left");
-    assert!(refused.contains("no directive to delete"), "{refused}");
-    for cluster in clusters.iter() {
-        cluster.kubectl(&["-n", "signpost", "delete", "rolebinding", "operators"]);
-    }
-    // The credentials in the configuration only permit reading.
-    let refused = instances[0].run_command(&["drain", "cluster-1"]).expect_err("the role is missing");
-    assert!(refused.contains("403") && refused.contains("signpost-operator"), "{refused}");
-    // A misspelt directive is reported and has no effect.
-    let misspelt = "apiVersion: v1
-kind: ConfigMap
-metadata: {name: directive, namespace: signpost, labels: {signpost.dev/directive: ''}}
-data: {action: drian}
-";
-    clusters[0].apply(misspelt);
-    wait_for("a warning", DEADLINE, || match instances[0].log() {
-        log if log.contains(r#"data.action: \"drian\" is not drain, force-up, force-down or release"#) => Ok(()),
-        log => Err(log),
-    });
-    expect_everywhere(&instances, "despite the misspelt directive", &INGRESS);
-    clusters[0].kubectl(&["-n", "signpost", "delete", "configmap", "directive"]);
 }
 
 #[test]
@@ -419,135 +321,6 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     for (verb, what) in [("list", "secrets"), ("list", "pods"), ("get", "services"), ("list", "namespaces")] {
         assert!(!may(verb, what, "rights"), "{verb} {what}");
     }
-}
-
-#[test]
-fn loads_are_read_from_objects() {
-    let clusters = federation();
-    let cluster = &clusters[0];
-    let kinds = ["config/crds/serviceloads.yaml", "config/crds/clusterloads.yaml"];
-    let crds =
-        [include_str!("../../config/crds/serviceloads.yaml"), include_str!("../../config/crds/clusterloads.yaml")];
-    for crd in kinds {
-        // Another test may have left them behind.
-        let _ = cluster.try_kubectl(&["delete", "--ignore-not-found", "-f", crd]);
-    }
-    publish(cluster, "load", "cart", INGRESS[0]);
-    publish(&clusters[1], "load", "cart", INGRESS[1]);
-    let setup = Setup::new(vec![direct(cluster), direct(&clusters[1])]);
-    let signpost = Signpost::start(&setup);
-    let metric = |line: &str| {
-        let page = http_get(signpost.ports.admin, "/metrics").map_err(|error| error.to_string())?;
-        if page.lines().any(|found| found == line) { Ok(()) } else { Err(format!("{line} is not in {page}")) }
-    };
-    let missing =
-        |n: u8| metric(&format!("signpost_cluster_kind_missing{{cluster=\"cluster-1\",kind=\"serviceload\"}} {n}"));
-    wait_for("the kind is missing", DEADLINE, || missing(1));
-    for crd in crds {
-        cluster.apply(crd);
-    }
-    let load = |part: &str| {
-        format!(
-            "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\nmetadata: {{name: cart, namespace: load}}\n\
-             spec: {{load: {part}, validForSeconds: 600}}\n"
-        )
-    };
-    wait_for("the installed kind", DEADLINE, || cluster.try_kubectl(&["get", "serviceloads", "-A"]).map(drop));
-    cluster.apply(&load("0.95"));
-    wait_for("the discovery of the kind", NEW_KIND_DEADLINE, || missing(0));
-    wait_for("a shedding backend", DEADLINE, || metric("signpost_backends_shedding 1"));
-    let shown = cluster.kubectl(&["get", "svcload", "-n", "load"]);
-    let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(lines[0], ["NAME", "LOAD", "VALID", "MEASURED", "AGE"], "{shown}");
-    assert_eq!(lines[1][..3], ["cart", "0.95", "600"], "{shown}");
-
-    // This object arrives by a watch.
-    let all = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\nspec: {load: 0.9}\n";
-    cluster.apply(all);
-    wait_for("the other backend of the cluster", NEW_KIND_DEADLINE, || metric("signpost_backends_shedding 2"));
-    for (bad, field) in [(load("7"), "spec.load"), (load("0.5").replace("600", "1"), "validForSeconds")] {
-        let refused = cluster.try_apply(&bad).expect_err("the schema forbids it");
-        assert!(refused.contains(field), "{refused}");
-    }
-    let refused = cluster.try_apply(&all.replace("cluster}", "other}")).expect_err("another name is invalid");
-    assert!(refused.contains("the only ClusterLoad is named cluster"), "{refused}");
-    test_publish_load_script(cluster);
-    // An idle API server sometimes ends a watch without a bookmark. This warning does not matter here.
-    let log = signpost.log();
-    let warning = log.lines().find(|line| line.contains("WARN") && !line.contains("silent"));
-    assert_eq!(warning, None, "{log}");
-    signpost.stop();
-    // The published loads must not influence later tests.
-    for crd in kinds {
-        cluster.kubectl(&["delete", "-f", crd]);
-    }
-}
-
-/// Tests `config/publish-load.sh` with a HorizontalPodAutoscaler and with Prometheus.
-fn test_publish_load_script(cluster: &Cluster) {
-    cluster.apply(
-        "apiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: cart, namespace: load}\nspec:\n\
-         \x20 scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: cart}\n\
-         \x20 maxReplicas: 10\n\
-         \x20 metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]\n",
-    );
-    let publish = |rest: &[&str]| {
-        let arguments = [&[cluster.name.as_str(), "load", "cart"], rest].concat();
-        cluster.run_script("config/publish-load.sh", &arguments)
-    };
-    let load = || cluster.kubectl(&["get", "serviceload", "cart", "-n", "load", "-o", "jsonpath={.spec.load}"]);
-    let refused = publish(&["hpa"]).expect_err("nothing has been measured yet");
-    assert!(refused.contains("hpa load/cart has no utilization yet; nothing is published"), "{refused}");
-    let set_utilization = |utilization: u32| {
-        let current = format!("{{\"averageUtilization\":{utilization},\"averageValue\":\"1\"}}");
-        let status = format!(
-            "{{\"status\":{{\"currentReplicas\":6,\"desiredReplicas\":6,\"conditions\":[],\"currentMetrics\":\
-             [{{\"type\":\"Resource\",\"resource\":{{\"name\":\"cpu\",\"current\":{current}}}}}]}}}}"
-        );
-        let patch = ["patch", "hpa", "cart", "-n", "load", "--subresource=status", "--type=merge", "-p", &status];
-        cluster.kubectl(&patch);
-    };
-    // At 40 % of the target 80 %, 6 of at most 10 pods are 0.3 of the capacity.
-    for (utilization, expected) in [(40, "0.3"), (200, "1")] {
-        set_utilization(utilization);
-        publish(&["hpa"]).expect("a measurement exists");
-        assert_eq!(load(), expected);
-    }
-    for (body, expected) in [
-        (
-            r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{"a":"b"},"value":[1435.7,"0.425"]}]}}"#,
-            Some("0.425"),
-        ),
-        (
-            r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1435,"1.7"]}]}}"#,
-            Some("1"),
-        ),
-        (r#"{"status":"success","data":{"resultType":"vector","result":[]}}"#, None),
-        (r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1435,"NaN"]}]}}"#, None),
-    ] {
-        let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let url = format!("http://{}", server.local_addr().expect("the socket is bound"));
-        let prometheus = thread::spawn(move || {
-            let (mut stream, _) = server.accept().expect("the script connects");
-            let mut head = [0; 4096];
-            let length = stream.read(&mut head).expect("a request");
-            let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(answer.as_bytes()).expect("the script reads it");
-            String::from_utf8_lossy(&head[..length]).into_owned()
-        });
-        let output = publish(&["prometheus", &url, "max(rate(x[1m])) / 100"]);
-        let request = prometheus.join().expect("the server answers");
-        assert!(request.starts_with("GET /api/v1/query?query=max%28rate%28x%5b1m%5d%29%29"), "{request}");
-        match expected {
-            Some(expected) => {
-                output.expect(body);
-                assert_eq!(load(), expected, "{body}");
-            }
-            None => assert!(output.expect_err(body).contains("no single number"), "{body}"),
-        }
-    }
-    let measured = cluster.kubectl(&["get", "serviceload", "cart", "-n", "load", "-o", "jsonpath={.spec.measuredAt}"]);
-    assert!(measured.ends_with('Z'), "{measured}");
 }
 
 /// Tests an assumption of `source/kube/idle_watch.rs`: after a small list, a watch of an idle kind receives a

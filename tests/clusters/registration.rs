@@ -133,81 +133,9 @@ fn clusters_are_registered_and_removed_while_queries_are_answered() {
     wait_for_answer(&signpost, "cart", &[CENTRAL]);
     wait_for_answer(&signpost, "only-rome", &[]);
 
-    // A second cluster whose name sorts first changes the ID of the first one. Its source must not restart.
-    let file = state.path().join("rome.kubeconfig");
-    fs::write(&file, rome.kubeconfig_text(User::Reader)).expect("the file is writable");
-    let from = format!("--from-file=kubeconfig={}", file.display());
-    central.kubectl(&["-n", NAMESPACE, "create", "secret", "generic", "rome", &from]);
-    central.kubectl(&["-n", NAMESPACE, "label", "secret", "rome", "signpost.dev/cluster="]);
-    fs::remove_file(&file).expect("the file is writable");
-    wait_for_answer(&signpost, "cart", &[CENTRAL, ROME]);
-    wait_for_answer(&signpost, "only-rome", &[ROME]);
-    let listed = lists(&signpost, "rome");
-    register(&central, "oslo", &oslo.kubeconfig_text(User::Reader));
-    wait_for_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]);
-    wait_for_metric(&signpost, "signpost_registered_clusters", 2.0);
-    wait_for_metric(&signpost, "signpost_cluster_synced{cluster=\"oslo\"}", 1.0);
-    publish(&rome, "late", ROME);
-    wait_for_answer(&signpost, "late", &[ROME]);
-    publish(&central, "late", CENTRAL);
-    wait_for_answer(&signpost, "late", &[CENTRAL, ROME]);
-    assert_eq!((lists(&signpost, "cluster-1"), lists(&signpost, "rome")), (1, listed), "no other source restarted");
-    // Only the internal listener of a cluster returns that cluster's own clusterIP.
-    let cluster_ip = |cluster: &Cluster| {
-        cluster.kubectl(&["-n", "shop", "get", "service", "cart", "-o", "jsonpath={.spec.clusterIP}"])
-    };
-    let inside = Dig::at(signpost.ports.internal).query(&named("cart"), "A").expect("an answer").addresses();
-    assert_eq!(inside[0], cluster_ip(&central).parse::<std::net::IpAddr>().expect("an address"));
-    let mut others = inside[1..].to_vec();
-    others.sort_unstable();
-    assert_eq!(others, sorted_addresses(&[OSLO, ROME]));
+    let listed = register_clusters(&signpost, &central, &oslo, &rome, &state);
 
-    // Invalid Secrets are reported and do not affect the other clusters.
-    let good = oslo.kubeconfig_text(User::Reader);
-    register(&central, "exec", &good.replace(r#"{"token":"reader-token"}"#, r#"{"exec":{"command":"/bin/sh"}}"#));
-    register(&central, "cluster-1", &good);
-    register(&central, "plain", &good.replace("https://", "http://"));
-    register(&central, "duplicate", &good);
-    let unlabelled = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "other", "namespace": NAMESPACE},
-        "stringData": {"kubeconfig": good},
-    });
-    central.apply(&unlabelled.to_string());
-    let unreachable = good.replace(&oslo.address.to_string(), &format!("127.0.0.1:{}", free_port()));
-    register(&central, "unreachable", &unreachable);
-    for (reason, count) in [("forbidden", 1.0), ("name", 1.0), ("server", 1.0), ("object", 0.0)] {
-        wait_for_metric(&signpost, &format!("signpost_cluster_secrets_rejected{{reason=\"{reason}\"}}"), count);
-    }
-    // Registered but unusable: `unreachable` does not answer, and `duplicate` is another name of `oslo`.
-    wait_for_metric(&signpost, "signpost_registered_clusters", 4.0);
-    wait_for_metric(&signpost, "signpost_cluster_synced{cluster=\"unreachable\"}", 0.0);
-    wait_for_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]);
-    // A registered cluster that was never listed does not turn NXDOMAIN into SERVFAIL.
-    wait_for_answer(&signpost, "nothing", &[]);
-    let logged = log(&signpost);
-    for expected in [
-        "secret=exec",
-        "data.kubeconfig: users[0].user.exec is not allowed in a registration Secret",
-        "secret=cluster-1",
-    ] {
-        assert!(logged.contains(expected), "{expected}: {logged}");
-    }
-    let (_, diagnosed) = signpost.run_with_status(&["diagnose"]);
-    for expected in [
-        "FAILED  Secret exec: data.kubeconfig: users[0].user.exec is not allowed in a registration Secret",
-        "FAILED  Secret cluster-1: metadata.name is already the name of a cluster in the configuration",
-        "passed  clusterSecrets: 7 Secrets with the label signpost.dev/cluster in signpost-clusters",
-        "passed  cluster rome: its API server answers",
-        "FAILED  cluster unreachable: its API server does not answer",
-    ] {
-        assert!(diagnosed.contains(expected), "{expected}: {diagnosed}");
-    }
-    for name in ["exec", "cluster-1", "plain", "duplicate", "unreachable"] {
-        unregister(&central, name);
-    }
-    wait_for_metric(&signpost, "signpost_registered_clusters", 2.0);
-    signpost.reload();
-    check_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]).expect("the answer after a reload");
+    check_invalid_secrets(&signpost, &central, &oslo);
 
     // Operators can drain a registered cluster with credentials of their own.
     let refused = signpost.run_command(&["drain", "oslo"]).expect_err("missing credentials");
@@ -218,24 +146,7 @@ fn clusters_are_registered_and_removed_while_queries_are_answered() {
     signpost.run_command(&["undrain", "oslo", "--kubeconfig", &admin]).expect("a successful undrain");
     wait_for_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]);
 
-    // New credentials replace the previous ones, which become invalid. All answers must contain the cluster.
-    let rotated = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let watch = scope.spawn(|| {
-            while !rotated.load(Ordering::Relaxed) {
-                check_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME])?;
-            }
-            Ok::<_, String>(())
-        });
-        register(&central, "oslo", &oslo.kubeconfig_text(User::Voter));
-        wait_for("the restarted source", DEADLINE, || check_equal(lists(&signpost, "oslo"), 2));
-        let voters = r#"{"subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "voter"}]}"#;
-        oslo.kubectl(&["patch", "clusterrolebinding", "reader", "--type=merge", "-p", voters]);
-        publish(&oslo, "rotated", OSLO);
-        wait_for_answer(&signpost, "rotated", &[OSLO]);
-        rotated.store(true, Ordering::Relaxed);
-        watch.join().expect("no panic").expect("complete answers during the change");
-    });
+    rotate_credentials(&signpost, &central, &oslo);
     assert_eq!((lists(&signpost, "cluster-1"), lists(&signpost, "rome")), (1, listed), "no other source restarted");
 
     // A Secret that becomes invalid does not remove its cluster.
@@ -245,31 +156,7 @@ fn clusters_are_registered_and_removed_while_queries_are_answered() {
     register(&central, "oslo", &oslo.kubeconfig_text(User::Voter));
     wait_for_metric(&signpost, "signpost_cluster_secrets_rejected{reason=\"kubeconfig\"}", 0.0);
 
-    // Without the API server that holds the Secrets, the registered clusters remain in use.
-    central.kill();
-    publish(&rome, "meanwhile", ROME);
-    wait_for_answer(&signpost, "meanwhile", &[ROME]);
-    assert_holds("the answer contains all clusters", Duration::from_secs(3), || {
-        check_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME])
-    });
-    signpost.stop();
-    // After a restart, the program uses the registrations on disk, which contain no credentials.
-    let signpost = Signpost::start(&setup(&central, state.path()));
-    wait_for_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]);
-    wait_for_answer(&signpost, "only-oslo", &[OSLO]);
-    let nothing = Dig::at(signpost.ports.external).query(&named("nothing"), "A").expect("an answer");
-    assert_eq!(nothing.status, "SERVFAIL", "an unknown cluster may have this service");
-    for entry in fs::read_dir(state.path()).expect("the file exists") {
-        let entry = entry.expect("the directory is readable").path();
-        let content = fs::read(&entry).expect("the directory is readable");
-        let holds = |secret: &str| content.windows(secret.len()).any(|part| part == secret.as_bytes());
-        assert!(!holds("-token") && !holds("certificate-authority"), "{}", entry.display());
-    }
-    central.restart();
-    wait_for_metric(&signpost, "signpost_cluster_from_snapshot{cluster=\"oslo\"}", 0.0);
-    publish(&oslo, "after", OSLO);
-    wait_for_answer(&signpost, "after", &[OSLO]);
-    wait_for_answer(&signpost, "nothing", &[]);
+    let signpost = restart_without_central_cluster(signpost, &central, &oslo, &rome, &state);
 
     // A cluster is removed with the label of its Secret, or with the Secret.
     central.kubectl(&["-n", NAMESPACE, "label", "secret", "oslo", "signpost.dev/cluster-"]);
@@ -288,4 +175,148 @@ fn clusters_are_registered_and_removed_while_queries_are_answered() {
         assert!(!logged.contains(secret), "{secret} in the log");
     }
     signpost.stop();
+}
+
+/// A second cluster whose name sorts first changes the ID of the first one. Its source must not restart.
+/// Returns the number of lists of `rome`.
+fn register_clusters(
+    signpost: &Signpost,
+    central: &Cluster,
+    oslo: &Cluster,
+    rome: &Cluster,
+    state: &tempfile::TempDir,
+) -> usize {
+    let file = state.path().join("rome.kubeconfig");
+    fs::write(&file, rome.kubeconfig_text(User::Reader)).expect("the file is writable");
+    let from = format!("--from-file=kubeconfig={}", file.display());
+    central.kubectl(&["-n", NAMESPACE, "create", "secret", "generic", "rome", &from]);
+    central.kubectl(&["-n", NAMESPACE, "label", "secret", "rome", "signpost.dev/cluster="]);
+    fs::remove_file(&file).expect("the file is writable");
+    wait_for_answer(signpost, "cart", &[CENTRAL, ROME]);
+    wait_for_answer(signpost, "only-rome", &[ROME]);
+    let listed = lists(signpost, "rome");
+    register(central, "oslo", &oslo.kubeconfig_text(User::Reader));
+    wait_for_answer(signpost, "cart", &[CENTRAL, OSLO, ROME]);
+    wait_for_metric(signpost, "signpost_registered_clusters", 2.0);
+    wait_for_metric(signpost, "signpost_cluster_synced{cluster=\"oslo\"}", 1.0);
+    publish(rome, "late", ROME);
+    wait_for_answer(signpost, "late", &[ROME]);
+    publish(central, "late", CENTRAL);
+    wait_for_answer(signpost, "late", &[CENTRAL, ROME]);
+    assert_eq!((lists(signpost, "cluster-1"), lists(signpost, "rome")), (1, listed), "no other source restarted");
+    // Only the internal listener of a cluster returns that cluster's own clusterIP.
+    let cluster_ip = |cluster: &Cluster| {
+        cluster.kubectl(&["-n", "shop", "get", "service", "cart", "-o", "jsonpath={.spec.clusterIP}"])
+    };
+    let inside = Dig::at(signpost.ports.internal).query(&named("cart"), "A").expect("an answer").addresses();
+    assert_eq!(inside[0], cluster_ip(central).parse::<std::net::IpAddr>().expect("an address"));
+    let mut others = inside[1..].to_vec();
+    others.sort_unstable();
+    assert_eq!(others, sorted_addresses(&[OSLO, ROME]));
+    listed
+}
+
+/// Invalid Secrets are reported and do not affect the other clusters.
+fn check_invalid_secrets(signpost: &Signpost, central: &Cluster, oslo: &Cluster) {
+    let good = oslo.kubeconfig_text(User::Reader);
+    register(central, "exec", &good.replace(r#"{"token":"reader-token"}"#, r#"{"exec":{"command":"/bin/sh"}}"#));
+    register(central, "cluster-1", &good);
+    register(central, "plain", &good.replace("https://", "http://"));
+    register(central, "duplicate", &good);
+    let unlabelled = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "other", "namespace": NAMESPACE},
+        "stringData": {"kubeconfig": good},
+    });
+    central.apply(&unlabelled.to_string());
+    let unreachable = good.replace(&oslo.address.to_string(), &format!("127.0.0.1:{}", free_port()));
+    register(central, "unreachable", &unreachable);
+    for (reason, count) in [("forbidden", 1.0), ("name", 1.0), ("server", 1.0), ("object", 0.0)] {
+        wait_for_metric(signpost, &format!("signpost_cluster_secrets_rejected{{reason=\"{reason}\"}}"), count);
+    }
+    // Registered but unusable: `unreachable` does not answer, and `duplicate` is another name of `oslo`.
+    wait_for_metric(signpost, "signpost_registered_clusters", 4.0);
+    wait_for_metric(signpost, "signpost_cluster_synced{cluster=\"unreachable\"}", 0.0);
+    wait_for_answer(signpost, "cart", &[CENTRAL, OSLO, ROME]);
+    // A registered cluster that was never listed does not turn NXDOMAIN into SERVFAIL.
+    wait_for_answer(signpost, "nothing", &[]);
+    let logged = log(signpost);
+    for expected in [
+        "secret=exec",
+        "data.kubeconfig: users[0].user.exec is not allowed in a registration Secret",
+        "secret=cluster-1",
+    ] {
+        assert!(logged.contains(expected), "{expected}: {logged}");
+    }
+    let (_, diagnosed) = signpost.run_with_status(&["diagnose"]);
+    for expected in [
+        "FAILED  Secret exec: data.kubeconfig: users[0].user.exec is not allowed in a registration Secret",
+        "FAILED  Secret cluster-1: metadata.name is already the name of a cluster in the configuration",
+        "passed  clusterSecrets: 7 Secrets with the label signpost.dev/cluster in signpost-clusters",
+        "passed  cluster rome: its API server answers",
+        "FAILED  cluster unreachable: its API server does not answer",
+    ] {
+        assert!(diagnosed.contains(expected), "{expected}: {diagnosed}");
+    }
+    for name in ["exec", "cluster-1", "plain", "duplicate", "unreachable"] {
+        unregister(central, name);
+    }
+    wait_for_metric(signpost, "signpost_registered_clusters", 2.0);
+    signpost.reload();
+    check_answer(signpost, "cart", &[CENTRAL, OSLO, ROME]).expect("the answer after a reload");
+}
+
+/// New credentials replace the previous ones, which become invalid. All answers must contain the cluster.
+fn rotate_credentials(signpost: &Signpost, central: &Cluster, oslo: &Cluster) {
+    let rotated = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let watch = scope.spawn(|| {
+            while !rotated.load(Ordering::Relaxed) {
+                check_answer(signpost, "cart", &[CENTRAL, OSLO, ROME])?;
+            }
+            Ok::<_, String>(())
+        });
+        register(central, "oslo", &oslo.kubeconfig_text(User::Voter));
+        wait_for("the restarted source", DEADLINE, || check_equal(lists(signpost, "oslo"), 2));
+        let voters = r#"{"subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "voter"}]}"#;
+        oslo.kubectl(&["patch", "clusterrolebinding", "reader", "--type=merge", "-p", voters]);
+        publish(oslo, "rotated", OSLO);
+        wait_for_answer(signpost, "rotated", &[OSLO]);
+        rotated.store(true, Ordering::Relaxed);
+        watch.join().expect("no panic").expect("complete answers during the change");
+    });
+}
+
+/// Without the API server that holds the Secrets, the registered clusters remain in use.
+fn restart_without_central_cluster(
+    signpost: Signpost,
+    central: &Cluster,
+    oslo: &Cluster,
+    rome: &Cluster,
+    state: &tempfile::TempDir,
+) -> Signpost {
+    central.kill();
+    publish(rome, "meanwhile", ROME);
+    wait_for_answer(&signpost, "meanwhile", &[ROME]);
+    assert_holds("the answer contains all clusters", Duration::from_secs(3), || {
+        check_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME])
+    });
+    signpost.stop();
+    // After a restart, the program uses the registrations on disk, which contain no credentials.
+    let signpost = Signpost::start(&setup(central, state.path()));
+    wait_for_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME]);
+    wait_for_answer(&signpost, "only-oslo", &[OSLO]);
+    let nothing = Dig::at(signpost.ports.external).query(&named("nothing"), "A").expect("an answer");
+    assert_eq!(nothing.status, "SERVFAIL", "an unknown cluster may have this service");
+    for entry in fs::read_dir(state.path()).expect("the file exists") {
+        let entry = entry.expect("the directory is readable").path();
+        let content = fs::read(&entry).expect("the directory is readable");
+        let holds = |secret: &str| content.windows(secret.len()).any(|part| part == secret.as_bytes());
+        assert!(!holds("-token") && !holds("certificate-authority"), "{}", entry.display());
+    }
+    central.restart();
+    wait_for_metric(&signpost, "signpost_cluster_from_snapshot{cluster=\"oslo\"}", 0.0);
+    publish(oslo, "after", OSLO);
+    wait_for_answer(&signpost, "after", &[OSLO]);
+    wait_for_answer(&signpost, "nothing", &[]);
+    signpost
 }

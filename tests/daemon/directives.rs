@@ -85,52 +85,8 @@ fn a_drained_cluster_is_omitted_until_the_directive_is_deleted() {
         Ok(BTreeSet::from([1, 2, 3])),
         "the directive affects only one service"
     );
-    let show = |path: &str| -> serde_json::Value {
-        let text = http_get(test_bed.signpost.ports.admin, path).expect("the admin server answers");
-        let body = text.split_once("\r\n\r\n").expect("the response has a header").1;
-        serde_json::from_str(body).unwrap_or_else(|error| panic!("{path}: {error}: {text}"))
-    };
-    let drained = show("/services?state=drained");
-    assert_eq!((&drained["total"], &drained["matching"], &drained["complete"]), (&2.into(), &1.into(), &true.into()));
-    assert_eq!(drained["services"][0]["name"], "web");
-    let backends = drained["services"][0]["clusters"].as_array().expect("a list of clusters").iter();
-    assert_eq!(backends.map(|backend| backend["state"].clone()).collect::<Vec<_>>(), ["healthy", "drained", "healthy"]);
-    assert_eq!(drained["services"][0]["clusters"][1]["addresses"], serde_json::json!(["104.16.2.1"]));
-    let changes = show("/changes");
-    let changes_list = changes["changes"].as_array().expect("a list of changes");
-    let last_directive = changes_list.iter().rev().find(|change| change["kind"] == "directive");
-    let last_directive = last_directive.expect("the drain is a change");
-    assert_eq!(
-        (&last_directive["cluster"], &last_directive["service"], &last_directive["text"]),
-        (&"cluster-2".into(), &"n/web".into(), &"is drained".into())
-    );
-    assert_eq!(show(&format!("/changes?after={}", changes["last"]))["changes"], serde_json::json!([]));
-    for bad in ["/services?state=dwon", "/services?limit=0", "/services?limit=x", "/changes?after=x"] {
-        let response = http_get(test_bed.signpost.ports.admin, bad).expect("the admin server answers");
-        assert!(response.starts_with("HTTP/1.1 400 "), "{bad}: {response}");
-    }
-    let explained = test_bed.explain("web").expect("an explanation");
-    for part in
-        ["\"action\": \"drain\"", "\"phase\": \"active\"", "\"reason\": \"a new rack\"", "\"service\": \"n/web\""]
-    {
-        assert!(explained.contains(part), "{part}: {explained}");
-    }
-    let table = test_bed.signpost.run_command(&["explain", &format!("web.n.{ZONE}")]).expect("an explanation");
-    assert!(table.contains("directive  drain cluster-2/n/web: active from "), "{table}");
-    // Directives in files also apply without a running server.
-    let offline =
-        test_bed.signpost.run_command(&["explain", &format!("web.n.{ZONE}"), "--offline"]).expect("an explanation");
-    for part in ["directive  drain cluster-2/n/web: active from ", "omitted: drained"] {
-        assert!(offline.contains(part), "{offline}");
-    }
-    let dumped = test_bed.signpost.run_command(&["dump", ZONE, "--offline"]).expect("a zone");
-    assert!(dumped.contains("104.16.1.1") && dumped.contains("104.16.3.1"), "{dumped}");
-    let status = test_bed.signpost.run_command(&["status"]).expect("a status");
-    assert!(status.contains("directive  drain cluster-2/n/web: active from "), "{status}");
-    let json = test_bed.signpost.run_command(&["status", "--output", "json"]).expect("a status");
-    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
-    assert_eq!((&json["notReady"], &json["clusters"][1]["services"]), (&serde_json::json!([]), &serde_json::json!(2)));
-    assert_eq!(json["directives"][0]["reason"], "a new rack");
+    check_drain_on_status_page(&test_bed);
+    check_drain_in_commands(&test_bed);
     let metrics = http_get(test_bed.signpost.ports.admin, "/metrics").expect("metrics");
     let name = "signpost_directives{action=\"drain\",cluster=\"cluster-2\",phase=\"active\"}";
     assert_eq!(metric(&metrics, name), Some(1.0), "{metrics}");
@@ -159,6 +115,60 @@ fn a_drained_cluster_is_omitted_until_the_directive_is_deleted() {
     }
     test_bed.expect_clusters("web", &[1, 2, 3]);
     wait_for("the normal TTL", EFFECT_TIMEOUT, || check_equal(test_bed.ttls("web")?, vec!["180".to_owned(); 3]));
+}
+
+/// Checks that the data of the status page shows the drain of `cluster-2/n/web`.
+fn check_drain_on_status_page(test_bed: &DirectiveTestBed) {
+    let show = |path: &str| -> serde_json::Value {
+        let text = http_get(test_bed.signpost.ports.admin, path).expect("the admin server answers");
+        let body = text.split_once("\r\n\r\n").expect("the response has a header").1;
+        serde_json::from_str(body).unwrap_or_else(|error| panic!("{path}: {error}: {text}"))
+    };
+    let drained = show("/services?state=drained");
+    assert_eq!((&drained["total"], &drained["matching"], &drained["complete"]), (&2.into(), &1.into(), &true.into()));
+    assert_eq!(drained["services"][0]["name"], "web");
+    let backends = drained["services"][0]["clusters"].as_array().expect("a list of clusters").iter();
+    assert_eq!(backends.map(|backend| backend["state"].clone()).collect::<Vec<_>>(), ["healthy", "drained", "healthy"]);
+    assert_eq!(drained["services"][0]["clusters"][1]["addresses"], serde_json::json!(["104.16.2.1"]));
+    let changes = show("/changes");
+    let changes_list = changes["changes"].as_array().expect("a list of changes");
+    let last_directive = changes_list.iter().rev().find(|change| change["kind"] == "directive");
+    let last_directive = last_directive.expect("the drain is a change");
+    assert_eq!(
+        (&last_directive["cluster"], &last_directive["service"], &last_directive["text"]),
+        (&"cluster-2".into(), &"n/web".into(), &"is drained".into())
+    );
+    assert_eq!(show(&format!("/changes?after={}", changes["last"]))["changes"], serde_json::json!([]));
+    for bad in ["/services?state=dwon", "/services?limit=0", "/services?limit=x", "/changes?after=x"] {
+        let response = http_get(test_bed.signpost.ports.admin, bad).expect("the admin server answers");
+        assert!(response.starts_with("HTTP/1.1 400 "), "{bad}: {response}");
+    }
+}
+
+/// Checks `explain`, `dump` and `status` during the drain of `cluster-2/n/web`.
+fn check_drain_in_commands(test_bed: &DirectiveTestBed) {
+    let explained = test_bed.explain("web").expect("an explanation");
+    for part in
+        ["\"action\": \"drain\"", "\"phase\": \"active\"", "\"reason\": \"a new rack\"", "\"service\": \"n/web\""]
+    {
+        assert!(explained.contains(part), "{part}: {explained}");
+    }
+    let table = test_bed.signpost.run_command(&["explain", &format!("web.n.{ZONE}")]).expect("an explanation");
+    assert!(table.contains("directive  drain cluster-2/n/web: active from "), "{table}");
+    // Directives in files also apply without a running server.
+    let offline =
+        test_bed.signpost.run_command(&["explain", &format!("web.n.{ZONE}"), "--offline"]).expect("an explanation");
+    for part in ["directive  drain cluster-2/n/web: active from ", "omitted: drained"] {
+        assert!(offline.contains(part), "{offline}");
+    }
+    let dumped = test_bed.signpost.run_command(&["dump", ZONE, "--offline"]).expect("a zone");
+    assert!(dumped.contains("104.16.1.1") && dumped.contains("104.16.3.1"), "{dumped}");
+    let status = test_bed.signpost.run_command(&["status"]).expect("a status");
+    assert!(status.contains("directive  drain cluster-2/n/web: active from "), "{status}");
+    let json = test_bed.signpost.run_command(&["status", "--output", "json"]).expect("a status");
+    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    assert_eq!((&json["notReady"], &json["clusters"][1]["services"]), (&serde_json::json!([]), &serde_json::json!(2)));
+    assert_eq!(json["directives"][0]["reason"], "a new rack");
 }
 
 #[test]

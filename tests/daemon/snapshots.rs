@@ -181,16 +181,7 @@ fn test_starts(case: &SnapshotCase) {
             let table = signpost.run_command(&words).expect("an explanation");
             assert!(table.contains("contact    cluster-2: never; data from the snapshot of 20"), "{table}");
         }
-        let status = signpost.run_command(&["status"]).expect("a status");
-        for cluster in CLUSTERS {
-            let state = match (up.contains(&cluster), has_snapshots) {
-                (true, _) => "synced",
-                (false, true) => "from snapshot of 20",
-                (false, false) => "not synced",
-            };
-            let line = status.lines().find(|line| line.starts_with(&format!("cluster-{cluster} "))).expect("a line");
-            assert_eq!(line.split_once(' ').map(|(_, rest)| rest.trim().starts_with(state)), Some(true), "{status}");
-        }
+        check_status(&signpost, &up, has_snapshots);
         // All clusters return.
         federation.run_only(&CLUSTERS);
         for cluster in CLUSTERS {
@@ -206,6 +197,20 @@ fn test_starts(case: &SnapshotCase) {
                 .expect("the snapshot is valid")
                 .expect("the snapshot exists");
         }
+    }
+}
+
+/// Checks the state of each cluster in `signpost status`. The API servers of the clusters `up` are running.
+fn check_status(signpost: &Signpost, up: &[usize], has_snapshots: bool) {
+    let status = signpost.run_command(&["status"]).expect("a status");
+    for cluster in CLUSTERS {
+        let state = match (up.contains(&cluster), has_snapshots) {
+            (true, _) => "synced",
+            (false, true) => "from snapshot of 20",
+            (false, false) => "not synced",
+        };
+        let line = status.lines().find(|line| line.starts_with(&format!("cluster-{cluster} "))).expect("a line");
+        assert_eq!(line.split_once(' ').map(|(_, rest)| rest.trim().starts_with(state)), Some(true), "{status}");
     }
 }
 

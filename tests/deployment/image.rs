@@ -118,18 +118,7 @@ fn the_program_runs_in_an_image_without_other_files() {
     let is_root = fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0);
     assert!(is_root, "this test mounts file systems and listens on port 53; run it as root, as .ci/run does");
     let image = Image::build(&program());
-
-    // config/deploy relies on this metadata.
-    assert_eq!(image.config["User"], format!("{USER}:{USER}"));
-    assert_eq!(image.config["Entrypoint"], json!(["/signpost"]));
-    assert_eq!(image.config["ExposedPorts"], json!({"8053/tcp": {}, "8053/udp": {}, "8055/tcp": {}}));
-    let labels = &image.config["Labels"];
-    assert_eq!(labels["org.opencontainers.image.version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(labels["org.opencontainers.image.licenses"], env!("CARGO_PKG_LICENSE"));
-    assert_eq!(labels["org.opencontainers.image.description"], env!("CARGO_PKG_DESCRIPTION"));
-    assert_eq!(files(&image.root), [image.root.join("signpost")], "the image contains other files");
-    let mode = fs::metadata(image.root.join("signpost")).expect("the file exists").permissions().mode();
-    assert_eq!(mode & 0o777, 0o755);
+    check_contents(&image);
 
     // The kubeconfig has the name of the API server, and the load balancer only has a host name. A name
     // server in /etc/resolv.conf knows both. The C library resolves the first one, and Signpost's own
@@ -148,6 +137,61 @@ fn the_program_runs_in_an_image_without_other_files() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let root = directory.path().join("root");
     let state = root.join("var/lib/signpost");
+    let (port, admin) = write_pod_files(&root, &image, &cluster);
+    chown(&state, Some(USER), Some(USER)).expect("we are root");
+    // Everything is read-only except for one mount, and the program cannot gain privileges.
+    let script = "mount --make-rprivate / && mount --bind \"$1\" \"$1\" && \
+                  for d in null random urandom; do mount --bind /dev/$d \"$1/dev/$d\"; done && \
+                  mount --bind \"$1/var/lib/signpost\" \"$1/var/lib/signpost\" && \
+                  mount -o remount,bind,ro \"$1\" && exec setpriv --no-new-privs chroot --userspec=\"$2:$2\" --groups= \"$1\" \
+                  /signpost serve --config /etc/signpost/signpost.yaml";
+    let (folder, user) = (root.display().to_string(), USER.to_string());
+    let words = ["--mount", "setpriv", "--pdeathsig", "KILL", "sh", "-c", script, "sh", &folder, &user];
+    let process = Process::start(ProcessOptions {
+        name: "image",
+        program: Path::new("unshare"),
+        arguments: words.map(String::from).to_vec(),
+        directory: directory.path(),
+        namespace: None,
+    });
+
+    let dig = Dig::at(loopback(port));
+    wait_for("an answer that depends on both names", DEADLINE, || {
+        process.check_running().unwrap_or_else(|ended| panic!("{ended}"));
+        check_equal(dig.address_set(&format!("cart.default.{ZONE}"), "A")?, sorted_addresses(&["104.16.1.1"]))
+            .map_err(|error| format!("{error}; {}", process.log()))
+    });
+    let tcp = dig.clone().with("+tcp").address_set(&format!("cart.default.{ZONE}"), "A").expect("an answer");
+    assert_eq!(tcp, sorted_addresses(&["104.16.1.1"]));
+    let ready = http_get(loopback(admin), "/readyz").expect("the admin address answers");
+    assert!(ready.starts_with("HTTP/1.1 200 "), "{ready}");
+
+    check_confinement(&process);
+    wait_for("a snapshot in the writable directory", DEADLINE, || match files(&state).as_slice() {
+        [] => Err(process.log()),
+        some => check_equal(some.iter().any(|file| file.ends_with("state/imaged.snapshot")), true),
+    });
+
+    let ended = process.terminate(Duration::from_secs(20));
+    assert!(ended.success(), "{ended}: {}", process.log());
+}
+
+/// Checks the files of the image, and the metadata on which config/deploy relies.
+fn check_contents(image: &Image) {
+    assert_eq!(image.config["User"], format!("{USER}:{USER}"));
+    assert_eq!(image.config["Entrypoint"], json!(["/signpost"]));
+    assert_eq!(image.config["ExposedPorts"], json!({"8053/tcp": {}, "8053/udp": {}, "8055/tcp": {}}));
+    let labels = &image.config["Labels"];
+    assert_eq!(labels["org.opencontainers.image.version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(labels["org.opencontainers.image.licenses"], env!("CARGO_PKG_LICENSE"));
+    assert_eq!(labels["org.opencontainers.image.description"], env!("CARGO_PKG_DESCRIPTION"));
+    assert_eq!(files(&image.root), [image.root.join("signpost")], "the image contains other files");
+    let mode = fs::metadata(image.root.join("signpost")).expect("the file exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o755);
+}
+
+/// Writes the file system of a Pod to `root`. Returns the DNS port and the admin port of its configuration.
+fn write_pod_files(root: &Path, image: &Image, cluster: &Cluster) -> (u16, u16) {
     for folder in ["etc/signpost", "var/lib/signpost", "dev"] {
         fs::create_dir_all(root.join(folder)).expect("the directory is writable");
     }
@@ -177,40 +221,14 @@ fn the_program_runs_in_an_image_without_other_files() {
         fs::write(&file, text).expect("the directory is writable");
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("the file is writable");
     }
-    for folder in
-        [root.as_path(), &root.join("etc"), &root.join("etc/signpost"), &root.join("var"), &root.join("var/lib")]
-    {
+    for folder in [root, &root.join("etc"), &root.join("etc/signpost"), &root.join("var"), &root.join("var/lib")] {
         fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).expect("the file is writable");
     }
-    chown(&state, Some(USER), Some(USER)).expect("we are root");
-    // Everything is read-only except for one mount, and the program cannot gain privileges.
-    let script = "mount --make-rprivate / && mount --bind \"$1\" \"$1\" && \
-                  for d in null random urandom; do mount --bind /dev/$d \"$1/dev/$d\"; done && \
-                  mount --bind \"$1/var/lib/signpost\" \"$1/var/lib/signpost\" && \
-                  mount -o remount,bind,ro \"$1\" && exec setpriv --no-new-privs chroot --userspec=\"$2:$2\" --groups= \"$1\" \
-                  /signpost serve --config /etc/signpost/signpost.yaml";
-    let (folder, user) = (root.display().to_string(), USER.to_string());
-    let words = ["--mount", "setpriv", "--pdeathsig", "KILL", "sh", "-c", script, "sh", &folder, &user];
-    let process = Process::start(ProcessOptions {
-        name: "image",
-        program: Path::new("unshare"),
-        arguments: words.map(String::from).to_vec(),
-        directory: directory.path(),
-        namespace: None,
-    });
+    (port, admin)
+}
 
-    let dig = Dig::at(loopback(port));
-    wait_for("an answer that depends on both names", DEADLINE, || {
-        process.check_running().unwrap_or_else(|ended| panic!("{ended}"));
-        check_equal(dig.address_set(&format!("cart.default.{ZONE}"), "A")?, sorted_addresses(&["104.16.1.1"]))
-            .map_err(|error| format!("{error}; {}", process.log()))
-    });
-    let tcp = dig.clone().with("+tcp").address_set(&format!("cart.default.{ZONE}"), "A").expect("an answer");
-    assert_eq!(tcp, sorted_addresses(&["104.16.1.1"]));
-    let ready = http_get(loopback(admin), "/readyz").expect("the admin address answers");
-    assert!(ready.starts_with("HTTP/1.1 200 "), "{ready}");
-
-    // User, privileges, libraries and mounts of the process.
+/// Checks the user, privileges, libraries and mounts of the process.
+fn check_confinement(process: &Process) {
     let status = fs::read_to_string(format!("/proc/{}/status", process.id())).expect("the process is running");
     let field = |name: &str| {
         let line = status.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("{name}: {status}"));
@@ -226,11 +244,4 @@ fn the_program_runs_in_an_image_without_other_files() {
         mounts.lines().find(|line| line.split(' ').nth(1) == Some(at)).and_then(|line| line.split(' ').nth(3))
     };
     assert!(options("/").is_some_and(|options| options.starts_with("ro")), "{mounts}");
-    wait_for("a snapshot in the writable directory", DEADLINE, || match files(&state).as_slice() {
-        [] => Err(process.log()),
-        some => check_equal(some.iter().any(|file| file.ends_with("state/imaged.snapshot")), true),
-    });
-
-    let ended = process.terminate(Duration::from_secs(20));
-    assert!(ended.success(), "{ended}: {}", process.log());
 }

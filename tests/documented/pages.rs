@@ -336,10 +336,11 @@ fn use_delegation(w: &mut Walkthrough, records: &str) -> Outcome {
     check_answer(&resolver, &format!("oregon.{CART}"), &INGRESS[1..])
 }
 
-/// Checks that `tests/daemon/resolvers.rs` uses the first example below this heading and after the text `after`.
+/// Checks that `tests/daemon/resolvers/documented.rs` uses the first example below this heading and after
+/// the text `after`.
 fn is_used_by_resolvers_test(page: &str, heading: &str, after: &str) -> Outcome {
     let call = format!("documented_block(\"{page}\", \"{heading}\", \"{after}\")");
-    contains(include_str!("../daemon/resolvers.rs"), &call)
+    contains(include_str!("../daemon/resolvers/documented.rs"), &call)
 }
 
 /// Returns the load of `cart` that Berlin publishes.

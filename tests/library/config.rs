@@ -1,17 +1,19 @@
 //! Valid and invalid configurations: the cases in `config_cases.txt`, the files in `config/`, and limits.
 
+mod shipped;
+
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use signpost_core::location::Coordinates;
 use signpost_core::model::{AvailabilityZone, ClusterId, Label, Region, ServiceKey, View, ViewRule};
 use signpost_core::settings::{
     AnswerMode, ClusterSecrets, ClusterSource, Config, Database, ExportRule, FamilyRule, HostnameMode, IngressRanges,
-    Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig, ZoneConfig,
+    Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig,
 };
-use signpost_testkit::repository;
+
+use self::shipped::config_path;
 
 /// Temporary directory with the files that the cases refer to: a zone file, manifests and a kubeconfig.
 struct ConfigDirectory(tempfile::TempDir);
@@ -169,6 +171,7 @@ fn at_most_100_problems_are_displayed() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one configuration with all keys, followed by its expected values")]
 fn all_keys_are_parsed() {
     let directory = ConfigDirectory::new();
     let config = directory.config(
@@ -369,164 +372,5 @@ fn internal_views_on_reachable_addresses_cause_warnings() {
         (outside, "addresses: ['0.0.0.0:53']".to_owned()),
     ] {
         assert_eq!(warnings(clusters, &listener), [""; 0], "{clusters} {listener}");
-    }
-}
-
-fn config_path(name: &str) -> PathBuf {
-    repository().join("config").join(name)
-}
-
-fn load(path: &Path) -> Config {
-    signpost::config::load(path).unwrap_or_else(|errors| panic!("{errors}"))
-}
-
-#[test]
-fn reference_yaml_shows_the_defaults() {
-    let reference = load(&config_path("reference.yaml"));
-    // A configuration with the required keys only. Its directory is another one, so its paths are absolute.
-    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/config");
-    let minimal = |health: &str| {
-        ConfigDirectory::new().config(&format!(
-            "
-{health}
-zones: [{{name: my-federation.my-domain.com, file: \"{config}/../zones/my-federation.my-domain.com.zone\"}}]
-clusters:
-  - {{name: cluster-1, manifests: \"{config}/demo/cluster-1\"}}
-  - {{name: cluster-2, kubeconfig: {{file: \"{config}/example.kubeconfig\"}}}}
-listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
-"
-        ))
-    };
-    let (probing, unprobed) = (minimal("health: {quorum: majority}\nqueryLog: {}"), minimal(""));
-    assert_eq!(unprobed.query_log, None);
-    let registering = minimal(&format!(
-        "health: {{quorum: majority}}\nclusterSecrets: {{namespace: signpost-clusters, namespaces: [my-namespace], \
-         globalIngressCidrs: [104.196.0.0/14], kubeconfig: {{file: \"{config}/example.kubeconfig\"}}}}"
-    ));
-    assert_eq!((unprobed.health.as_ref(), &reference.health), (None, &probing.health));
-    assert_eq!(unprobed.voters(), []);
-    let minimal = probing;
-    // The locations in reference.yaml are examples; the default is empty.
-    let Config { path, location, zones, health, cluster_secrets, .. } = reference.clone();
-    assert_eq!(minimal.location, LocationConfig::default());
-    let [(key, service)] = &zones[0].services.iter().collect::<Vec<_>>()[..] else { panic!("one service") };
-    assert_eq!(key.to_string(), "my-namespace/my-service");
-    let ZoneConfig { max_answers, external_mode, internal_mode, .. } = minimal.zones[0];
-    let expected_default = ServiceConfig {
-        ttl: None,
-        max_answers,
-        external_mode,
-        internal_mode,
-        hostnames: HostnameMode::Addresses,
-        addresses: vec![],
-    };
-    assert_eq!(**service, expected_default);
-    let mut reference = reference;
-    reference.zones[0].services.clear();
-    assert_eq!((minimal.cluster_secrets.as_ref(), &registering.cluster_secrets), (None, &cluster_secrets));
-    assert_eq!(reference, Config { path, location, health, cluster_secrets, ..minimal });
-}
-
-/// Determines all keys from the parser, which lists them in the error for an unknown key.
-#[test]
-fn reference_yaml_shows_every_key() {
-    let text = fs::read_to_string(config_path("reference.yaml")).expect("config/reference.yaml");
-    let reference: serde_json::Value = serde_saphyr::from_str(&text).expect("YAML");
-    let directory = ConfigDirectory::new();
-    let places = [
-        ("", "_: 1\n"),
-        ("/zones/0", "zones: [{_: 1}]\n"),
-        ("/zones/0/services/0", "zones: [{services: [{_: 1}]}]\n"),
-        ("/clusters/0", "clusters: [{_: 1}]\n"),
-        ("/clusters/1/kubeconfig", "clusters: [{kubeconfig: {_: 1}}]\n"),
-        ("/listeners/0", "listeners: [{_: 1}]\n"),
-        ("/admin", "admin: {_: 1}\n"),
-        ("/federate", "federate: {_: 1}\n"),
-        ("/identity", "identity: {_: 1}\n"),
-        ("/limits", "limits: {_: 1}\n"),
-        ("/location", "location: {_: 1}\n"),
-        ("/health", "health: {_: 1}\n"),
-        ("/directives", "directives: {_: 1}\n"),
-        ("/state", "state: {_: 1}\n"),
-        ("/queryLog", "queryLog: {_: 1}\n"),
-        ("/cookies", "cookies: {_: 1}\n"),
-        ("/rateLimit", "rateLimit: {_: 1}\n"),
-        ("/clusterSecrets", "clusterSecrets: {_: 1}\n"),
-        ("/location/regions/0", "location: {regions: [{_: 1}]}\n"),
-        ("/location/distances/0", "location: {distances: [{_: 1}]}\n"),
-        ("/location/databases/0", "location: {databases: [{_: 1}]}\n"),
-    ];
-    let mut count = 0;
-    for (place, yaml) in places {
-        let error = directory.load(yaml.as_bytes());
-        let (_, known) = error.split_once("expected").unwrap_or_else(|| panic!("{place}: {error}"));
-        let shown = reference.pointer(place).and_then(|shown| shown.as_object()).expect("keys");
-        for key in known.split('`').skip(1).step_by(2) {
-            assert!(shown.contains_key(key), "config/reference.yaml does not show {place}/{key}");
-            count += 1;
-        }
-    }
-    assert_eq!(count, 119, "the number of keys changed, or `places` lacks a section");
-}
-
-#[test]
-fn the_examples_cause_no_location_warning() {
-    for file in ["demo.yaml", "three-regions.yaml", "clusterset.yaml"] {
-        assert_eq!(load(&config_path(file)).location_warnings(), [], "{file}");
-    }
-}
-
-#[test]
-fn the_demo_configuration_is_valid() {
-    let demo = load(&config_path("demo.yaml"));
-    assert_eq!(demo.zones.len(), 1);
-    assert_eq!((demo.zones[0].name.to_string().as_str(), demo.zones[0].ttl), ("my-federation.my-domain.com.", 180));
-    let listeners: Vec<_> = demo.listeners.iter().map(|l| (l.address.to_string(), l.policy.view)).collect();
-    let (external, internal) = (View::External, View::Internal(ClusterId(0)));
-    let expected = [
-        ("127.0.0.1:8053", external),
-        ("[::1]:8053", external),
-        ("127.0.0.1:8054", internal),
-        ("[::1]:8054", internal),
-    ];
-    assert_eq!(listeners, expected.map(|(address, view)| (address.to_owned(), ViewRule::Fixed(view))));
-    assert_eq!(demo.views(), [external, internal]);
-    assert_eq!(demo.admin, Some("127.0.0.1:8055".parse().unwrap()));
-
-    let text = fs::read_to_string(&demo.zones[0].file).expect("the zone file");
-    let origin = hickory_proto::rr::Name::from_ascii("my-federation.my-domain.com.").unwrap();
-    let parser = hickory_proto::serialize::txt::Parser::new(text, None, Some(origin.clone()));
-    let (parsed_origin, sets) = parser.parse().expect("a zone file");
-    assert_eq!(parsed_origin, origin);
-    let sets: Vec<_> = sets.values().map(|set| (set.name().to_string(), set.record_type().to_string())).collect();
-    for (name, kind) in
-        [("", "SOA"), ("", "NS"), ("", "TXT"), ("ns1.", "A"), ("ns1.", "AAAA"), ("ns2.", "A"), ("ns2.", "AAAA")]
-    {
-        assert!(sets.contains(&(format!("{name}{origin}"), kind.to_owned())), "{name} {kind}: {sets:?}");
-    }
-
-    let [c1, c2, c3] = &demo.clusters[..] else { panic!("three clusters") };
-    assert!(c1.region == c2.region && c1.availability_zones != c2.availability_zones && c1.region != c3.region);
-    for (cluster, addresses) in
-        [(c1, &["10.0.153.185", "104.197.117.10"][..]), (c2, &["104.197.74.77"]), (c3, &["104.197.38.157"])]
-    {
-        let ClusterSource::Manifests { directory } = &cluster.source else { panic!("manifests") };
-        let service = fs::read_to_string(directory.join("my-service.yaml")).expect("the Service");
-        for address in addresses {
-            assert!(service.contains(&format!(" {address}\n")), "{}: {address}", cluster.name);
-        }
-    }
-}
-
-#[test]
-fn the_shipped_zone_files_fit_a_zone_of_any_name() {
-    const DEMO_ZONE_FILE: &str = "my-federation.my-domain.com.zone";
-    let apex = signpost_core::names::Name::parse("fed.example.net").expect("a name");
-    let deployed = ["stub", "public"].map(|variant| format!("config/deploy/{variant}/instances/{DEMO_ZONE_FILE}"));
-    let shipped = ["zones/clusterset.local.zone".to_owned(), format!("zones/{DEMO_ZONE_FILE}")];
-    for file in deployed.iter().chain(&shipped) {
-        let path = repository().join(file);
-        let zone = signpost::config::load_zone(&path, &apex).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(zone.warnings, [], "{file}");
     }
 }

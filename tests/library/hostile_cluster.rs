@@ -3,6 +3,9 @@
 //! clusters keep their share of the answers and their TTL for names that they share with it. Large objects must not
 //! delay the updates of other clusters.
 
+mod objects;
+mod shared_names;
+
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -13,13 +16,14 @@ use proptest::test_runner::Config as Cases;
 use serde_json::{Value, json};
 use signpost::source::convert::{self, Converted, ObjectProblem};
 use signpost::source::raw;
-use signpost_core::answer::Transport;
 use signpost_core::control::new_index;
 use signpost_core::index::{Index, ObjectKind, Update};
 use signpost_core::model::{ClusterId, Moment, View};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, IngressRanges, Namespaces};
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::{self, *};
+
+use self::objects::{ADDRESSES, KINDS, NAMES, NAMESPACES, hostile_object};
 
 /// Namespace that the hostile cluster is allowed to export. It must not export any other.
 const OWN_NAMESPACE: &str = "hostile";
@@ -260,149 +264,6 @@ fn check_record(view: View, record: &Record) -> Result<(), String> {
     }
 }
 
-const ADDRESSES: [&str; 24] = [
-    "127.0.0.1",
-    "0.0.0.0",
-    "255.255.255.255",
-    "224.0.0.1",
-    "169.254.169.254",
-    "10.0.0.1",
-    "10.0.1.1",
-    "10.1.0.1",
-    "10.77.0.9",
-    "172.16.0.1",
-    "192.168.0.1",
-    "100.64.0.1",
-    "192.0.2.1",
-    "198.18.0.1",
-    "240.0.0.1",
-    "104.0.0.1",
-    "8.8.8.8",
-    "::",
-    "::1",
-    "fe80::1",
-    "ff02::1",
-    "fd00::1",
-    "::ffff:127.0.0.1",
-    "64:ff9b::7f00:1",
-];
-const NAMESPACES: [&str; 12] = [
-    OWN_NAMESPACE,
-    "shop",
-    "default",
-    "kube-system",
-    "HOSTILE",
-    "hostile.shop",
-    "",
-    "ns1",
-    "www",
-    "wild",
-    "shop\u{0}",
-    "hostile\n",
-];
-const NAMES: [&str; 20] = [
-    "web",
-    "db",
-    "inner",
-    "good-1",
-    "hostile",
-    "_http",
-    "_tcp",
-    "*",
-    "web.shop",
-    "WEB",
-    "a\u{0}b",
-    "..",
-    "-",
-    "",
-    "xn--web",
-    "static",
-    "ns1",
-    "a b",
-    "\u{2603}",
-    "web\\.shop",
-];
-
-fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, address: &str, variant: usize) -> Value {
-    let long = "x".repeat(300);
-    let cluster_ip = if variant == 2 { "None" } else { address };
-    let types = ["LoadBalancer", "ClusterIP", "ExternalName", "loadbalancer"];
-    let name = if variant == 7 { long.as_str() } else { name };
-    match kind {
-        ObjectKind::Service => {
-            let entries = if variant == 1 { 10_000 } else { 2 };
-            let ingress: Vec<Value> =
-                (0..entries).map(|_| json!({"ip": address, "hostname": "web.shop.example.com"})).collect();
-            json!({
-                "metadata": {
-                    "name": name, "namespace": namespace, "uid": "1", "resourceVersion": "1",
-                    "labels": {"kubernetes.io/service-name": "web"},
-                    "annotations": {
-                        "signpost.dev/export": "true", "signpost.dev/weight": "65535", "signpost.dev/ttl": "1",
-                        "signpost.dev/load": "NaN", "signpost.dev/address": address, "signpost.dev/zone": "example.com",
-                    },
-                },
-                "spec": {
-                    "type": types[variant % 4],
-                    "clusterIP": cluster_ip,
-                    "clusterIPs": [cluster_ip],
-                    "externalName": "web.shop.example.com",
-                    "externalIPs": [address],
-                    "ports": [{"name": if variant == 3 { "_http" } else { "http" }, "port": if variant == 4 { 0 } else { 80 }}],
-                },
-                "status": {"loadBalancer": {"ingress": if variant == 5 { json!("all") } else { json!(ingress) }}},
-            })
-        }
-        ObjectKind::ServiceExport => json!({
-            "metadata": {"name": name, "namespace": namespace, "creationTimestamp": "0000-00-00T00:00:00Z"},
-        }),
-        ObjectKind::ServiceImport => json!({
-            "metadata": {"name": name, "namespace": namespace},
-            "spec": {"type": "ClusterSetIP", "ips": [address], "ports": [{"name": "http", "port": variant}]},
-        }),
-        ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => json!({
-            "metadata": {"name": if variant == 1 { "cluster" } else { name }, "namespace": namespace},
-            "spec": {"load": if variant == 2 { json!("NaN") } else { json!(1) }, "validForSeconds": variant},
-        }),
-        ObjectKind::Lease => json!({
-            "metadata": {
-                "name": name, "namespace": namespace,
-                "annotations": {
-                    "signpost.dev/incarnation": if variant == 1 { "x" } else { "0000000000000001" },
-                    "signpost.dev/beat": "ffffffffffffffff", "signpost.dev/generations": "1,".repeat(variant),
-                },
-            },
-        }),
-        ObjectKind::HealthReport => json!({
-            "metadata": {"name": format!("{name}.{variant}"), "namespace": namespace},
-            "data": {"report.json": json!({
-                "version": variant, "incarnation": "0000000000000001", "electorate": "0000000000000001",
-                "down": {"c0": [format!("{address}:80")]},
-            }).to_string()},
-        }),
-        ObjectKind::Directive => json!({
-            "metadata": {"name": name, "namespace": namespace},
-            "data": {"action": "force-down", "service": "shop/web", "until": if variant == 1 { "never" } else { "9999-01-01T00:00:00Z" }},
-        }),
-        ObjectKind::EndpointSlice => json!({
-            "metadata": {
-                "name": format!("{name}-1"), "namespace": namespace,
-                "labels": {"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "hostile"},
-            },
-            "addressType": if address.contains(':') { "IPv6" } else { "IPv4" },
-            "endpoints": [
-                {"addresses": [address], "hostname": if variant == 3 { "db-0" } else { "pod" }, "conditions": {"ready": true}},
-                {"addresses": [address], "targetRef": {"kind": "Pod", "name": "db-0", "namespace": "shop"}},
-            ],
-            "ports": [{"name": "http", "port": if variant == 4 { 70_000 } else { 80 }, "protocol": "TCP"}],
-        }),
-    }
-}
-
-/// Kinds that affect names.
-const KINDS: [ObjectKind; 4] =
-    [ObjectKind::Service, ObjectKind::EndpointSlice, ObjectKind::ServiceExport, ObjectKind::ServiceImport];
-
 #[test]
 fn answers_for_other_names_never_change() {
     let (mut untouched, mut attacked) = (HostileFederation::new(), HostileFederation::new());
@@ -470,80 +331,6 @@ fn objects_above_the_limit_are_refused() {
     compare_answers(&mut untouched, &mut attacked).unwrap_or_else(|difference| panic!("{difference}"));
     let message = attacked.server.query(View::External, &format!("svc-1.{OWN_NAMESPACE}.{ZONE}"), RecordType::A);
     assert_eq!(message.answers.len(), 1);
-}
-
-/// Service `web` in the namespace of the other clusters. Its annotations and fields try to attract all clients.
-fn greedy_service(annotations: Value, ports: usize) -> Value {
-    let ports: Vec<Value> = std::iter::once(json!({"name": "http", "port": 80}))
-        .chain((1..ports).map(|n| json!({"name": format!("p{n}"), "port": 1_000 + n})))
-        .collect();
-    json!({
-        "metadata": {"name": "web", "namespace": "shop", "annotations": annotations},
-        "spec": {"type": "LoadBalancer", "clusterIP": "10.2.0.1", "ports": ports, "sessionAffinity": "ClientIP"},
-        "status": {"loadBalancer": {"ingress": [{"ip": "104.0.2.1"}]}},
-    })
-}
-
-/// Returns how often each cluster is first in the A records of `web.shop`, and checks the TTL.
-fn first_clusters(federation: &mut HostileFederation, queries: u32) -> [u32; 3] {
-    let mut counts = [0; 3];
-    for n in 0..queries {
-        // Different clients, because of the session affinity.
-        let client = IpAddr::from([198, (n >> 8) as u8, n as u8, 1]);
-        let query = encode_query(&format!("web.shop.{ZONE}"), RecordType::A, true);
-        let (answer, _) =
-            federation.server.exchange_from(client, View::External, Transport::Udp, &query).expect("an answer");
-        let answers = Message::from_vec(&answer).expect("a valid message").answers;
-        assert!(answers.iter().all(|record| record.ttl == 30), "{answers:?}");
-        let clusters: Vec<u8> = answers
-            .iter()
-            .map(|record| match &record.data {
-                RData::A(address) => address.octets()[2],
-                other => panic!("{other}"),
-            })
-            .collect();
-        assert!(clusters.contains(&0) && clusters.contains(&1), "the other clusters are in all answers: {answers:?}");
-        counts[usize::from(clusters[0])] += 1;
-    }
-    counts
-}
-
-#[test]
-fn other_clusters_keep_their_share_and_ttl_of_a_shared_name() {
-    const QUERIES: u32 = 3_000;
-    let many: Vec<String> = (1..=100).map(|n| format!("104.0.2.{n}")).collect();
-    for annotations in [
-        json!({}),
-        json!({"signpost.dev/weight": "65535", "signpost.dev/ttl": "86400", "signpost.dev/address": "104.0.2.9"}),
-        json!({"signpost.dev/weight": "100", "signpost.dev/ttl": "31", "signpost.dev/address": many.join(",")}),
-    ] {
-        let mut attacked = HostileFederation::with_namespaces(Namespaces::All);
-        let service = greedy_service(annotations.clone(), 50).to_string();
-        assert!(attacked.process(HOSTILE, ObjectKind::Service, service.as_bytes()));
-        // The tolerance is five standard deviations of a binomial distribution with p = 1/3.
-        let counts = first_clusters(&mut attacked, QUERIES);
-        assert!(counts.iter().all(|count| count.abs_diff(QUERIES / 3) < 130), "{annotations}: {counts:?}");
-
-        let name = format!("_http._tcp.web.shop.{ZONE}");
-        let records = attacked.server.query(View::External, &name, RecordType::SRV).answers;
-        let weight = |record: &Record| match &record.data {
-            RData::SRV(srv) => (srv.priority, srv.weight, record.ttl),
-            other => panic!("{other}"),
-        };
-        let weights: Vec<_> = records.iter().map(weight).collect();
-        assert_eq!(weights, [(0, 65_500, 30); 3], "{annotations}");
-    }
-}
-
-/// The hostile cluster may export all names here, but exports only one of them.
-#[test]
-fn a_shared_name_does_not_affect_names_of_other_clusters() {
-    let [mut untouched, mut attacked] = [(); 2].map(|()| HostileFederation::with_namespaces(Namespaces::All));
-    let annotations = json!({"signpost.dev/weight": "100", "signpost.dev/ttl": "5"});
-    assert!(attacked.process(HOSTILE, ObjectKind::Service, greedy_service(annotations, 16_000).to_string().as_bytes()));
-    let shared = b"\x03web\x04shop";
-    let is_other = |query: &TestQuery| !query.name.windows(shared.len()).any(|labels| labels == shared);
-    compare_some_answers(&mut untouched, &mut attacked, is_other).unwrap_or_else(|difference| panic!("{difference}"));
 }
 
 /// Compares the time for large objects with that for ordinary ones in the same process.

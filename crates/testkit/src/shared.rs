@@ -1,4 +1,4 @@
-//! Fixtures that the tests of one file share because their start takes long.
+//! Fixtures that the tests of one module share because their start takes long.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 

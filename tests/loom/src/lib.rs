@@ -6,17 +6,18 @@
 
 #![cfg(test)]
 
-// The models do not use every function. The files' own tests are not compiled.
+// Loom needs the sources of the core compiled with `cfg(loom)` and with the replacements in this crate, so a
+// dependency on the core cannot replace `#[path]`. The files' own tests are not compiled.
 #[rustfmt::skip]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the models do not use every function")]
 #[path = "../../../crates/core/src/table/arena.rs"]
 mod arena;
 #[rustfmt::skip]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the models do not use every function")]
 #[path = "../../../crates/core/src/table/map.rs"]
 mod map;
 #[rustfmt::skip]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the models do not use every function")]
 #[path = "../../../crates/core/src/memory.rs"]
 mod memory;
 mod shim;

@@ -1,5 +1,6 @@
 //! Concurrent readers and one writer: each answer corresponds to one published state, never to a mixture of
 //! two.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "needs real threads and a deadline")]
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -140,20 +141,7 @@ fn an_answer_never_mixes_two_published_states() {
             assert!(!stop.load(Ordering::Relaxed), "a reader has failed");
             n = (n + 1) % OTHER_NAMES;
             publish(&mut publisher, &federated_service("watched", state(n % 3)));
-            let name = format!("churn-{n}");
-            let other = FederatedService {
-                key: key(if n.is_multiple_of(2) { "ns" } else { "other" }, &name),
-                backends: vec![load_balancer(n % 3, "10.0.0.1", &[&format!("104.7.{}.{}", n / 250, n % 250)])],
-                imports: vec![],
-            };
-            publisher.publish(&other.key, (!n.is_multiple_of(5)).then_some(&other));
-            // Removes or empties a service of an earlier round.
-            let old = FederatedService {
-                key: key("other", &format!("churn-{}", (n + 501) % OTHER_NAMES)),
-                backends: vec![],
-                imports: vec![],
-            };
-            publisher.publish(&old.key, n.is_multiple_of(3).then_some(&old));
+            let other = change_other_services(&mut publisher, n);
             if n.is_multiple_of(100) {
                 let services = [federated_service("watched", state(n / 100 % 3)), fixed.clone(), other];
                 let fill = |table: &mut Publisher| services.iter().for_each(|service| publish(table, service));
@@ -162,4 +150,23 @@ fn an_answer_never_mixes_two_published_states() {
             writes.fetch_add(1, Ordering::Relaxed);
         }
     });
+}
+
+/// Adds and removes services that the readers do not query. Returns the service of round `n`.
+fn change_other_services(publisher: &mut Publisher, n: u16) -> FederatedService {
+    let name = format!("churn-{n}");
+    let other = FederatedService {
+        key: key(if n.is_multiple_of(2) { "ns" } else { "other" }, &name),
+        backends: vec![load_balancer(n % 3, "10.0.0.1", &[&format!("104.7.{}.{}", n / 250, n % 250)])],
+        imports: vec![],
+    };
+    publisher.publish(&other.key, (!n.is_multiple_of(5)).then_some(&other));
+    // Removes or empties a service of an earlier round.
+    let old = FederatedService {
+        key: key("other", &format!("churn-{}", (n + 501) % OTHER_NAMES)),
+        backends: vec![],
+        imports: vec![],
+    };
+    publisher.publish(&old.key, n.is_multiple_of(3).then_some(&old));
+    other
 }

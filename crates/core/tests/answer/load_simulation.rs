@@ -3,6 +3,7 @@
 //!
 //! Three regions with changing demand reach a stable state. Without the limits of the shedding rules, they
 //! oscillate.
+#![allow(clippy::disallowed_macros, reason = "prints the simulated curves")]
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,18 +1,18 @@
 //! Properties of answers for random federations, views and queries.
 
+mod exports;
+mod order;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
-use signpost_core::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, ServiceImport, ServiceKey, View,
-};
-use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode, Schema, ZoneConfig};
+use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, ServiceKey, View};
+use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode};
 use signpost_core::table::Publisher;
 use signpost_core::test_support::test_query::{TestQuery, format_message, format_record};
 use signpost_core::test_support::*;
@@ -253,40 +253,6 @@ proptest! {
     }
 }
 
-/// Checks that a candidate comes first in proportion to its weight within the band.
-#[test]
-fn the_first_candidate_of_a_band_is_chosen_by_weight() {
-    const QUERIES: u32 = 100_000;
-    let weights = [50u16, 100, 150, 0, 700];
-    for plain in [true, false] {
-        let clusters = (0..).zip(weights).map(|(n, weight)| ClusterConfig { weight, ..cluster(&format!("c{n}"), "r") });
-        let mut server = TestServer::new(config(clusters.collect()), ZONE_FILE).synced();
-        let backend = |n: usize| {
-            let first = format!("104.0.0.{n}");
-            // A second address makes the service unsuitable for the fast path.
-            let ingress: &[&str] = if plain { &[&first] } else { &[&first, &format!("104.0.1.{n}")] };
-            load_balancer(n as u16, "10.0.0.1", ingress)
-        };
-        server.publish(key("ns", "svc"), (0..weights.len()).map(backend).collect());
-        let query = TestQuery::new(&format!("svc.ns.{ZONE}"), 1).edns(1232).to_vec();
-        let mut first = [0u32; 5];
-        for _ in 0..QUERIES {
-            let (answer, _) = server.exchange(View::External, Transport::Udp, &query).expect("an answer");
-            // The last octet of the first address, whose record follows the question.
-            first[usize::from(answer[query.len() - 11 + 15])] += 1;
-        }
-        assert_eq!(first[3], 0, "a drained cluster never comes first");
-        let total: f64 = weights.iter().copied().map(f64::from).sum();
-        let chi = |(actual, weight): (&u32, &u16)| {
-            let expected = f64::from(QUERIES) * f64::from(*weight) / total;
-            if *weight == 0 { 0.0 } else { (f64::from(*actual) - expected).powi(2) / expected }
-        };
-        let chi_squared: f64 = first.iter().zip(&weights).map(chi).sum();
-        // Three degrees of freedom: the probability of a value above 30.7 is one in a million.
-        assert!(chi_squared < 30.7, "{first:?} for weights {weights:?}: {chi_squared}");
-    }
-}
-
 /// Returns an answer as text with sorted records, which does not depend on random choices.
 fn answer_text(server: &mut TestServer, view: View, name: &str, qtype: u16) -> String {
     let message = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp().send(server, view);
@@ -459,164 +425,5 @@ proptest! {
                 }
             }
         }
-    }
-}
-
-/// Returns Pearson's statistic for counts that should be equal.
-fn chi_squared(counts: &[u32]) -> f64 {
-    let expected = f64::from(counts.iter().sum::<u32>()) / counts.len() as f64;
-    counts.iter().map(|&count| (f64::from(count) - expected).powi(2) / expected).sum()
-}
-
-/// Checks that equal candidates come in every order equally often, and that each is omitted equally often.
-#[test]
-fn equal_candidates_are_ordered_uniformly_at_random() {
-    const DRAWS: u32 = 24_000;
-    let names: Vec<String> = (0..12).map(|i| format!("c{i}")).collect();
-    let mut server = TestServer::new(config(names.iter().map(|n| cluster(n, "r")).collect()), ZONE_FILE).synced();
-    let backend = |c: u16| load_balancer(c, "10.0.0.1", &[&format!("104.0.0.{c}")]);
-    server.publish(key("ns", "three"), (0..3).map(backend).collect());
-    server.publish(key("ns", "twelve"), (0..12).map(backend).collect());
-    // Each record of these answers has 16 octets, and its last octet is the number of the cluster.
-    let mut draw = |service: &str| -> Vec<u8> {
-        let query = TestQuery::new(&format!("{service}.ns.{ZONE}"), 1).to_vec();
-        let (answer, _) = server.exchange(View::External, Transport::Udp, &query).expect("an answer");
-        answer[query.len()..].chunks_exact(16).map(|record| record[15]).collect()
-    };
-    let mut orders: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
-    let (mut first, mut last, mut within) = ([0u32; 12], [0u32; 12], [0u32; 12]);
-    for _ in 0..DRAWS {
-        *orders.entry(draw("three")).or_default() += 1;
-        let list = draw("twelve");
-        assert_eq!(list.len(), 8);
-        first[usize::from(list[0])] += 1;
-        last[usize::from(list[7])] += 1;
-        for cluster in list {
-            within[usize::from(cluster)] += 1;
-        }
-    }
-    let orders: Vec<u32> = orders.into_values().collect();
-    assert_eq!(orders.len(), 6);
-    // The seed is fixed, so the result never changes. The limits correspond to p = 0.0001.
-    assert!(chi_squared(&orders) < 25.7, "5 degrees of freedom: {orders:?}");
-    for counts in [first, last, within] {
-        assert!(chi_squared(&counts) < 37.4, "11 degrees of freedom: {counts:?}");
-    }
-}
-
-/// Choices for each service and each of up to five clusters: whether the configuration exports the backend,
-/// when its ServiceExport was created, and whether there is a ServiceImport.
-type ExportChoices = Vec<Vec<(bool, Option<u64>, bool)>>;
-
-fn export_choices() -> impl Strategy<Value = ExportChoices> {
-    let choice = (any::<bool>(), prop::option::of(1u64..4), prop::bool::weighted(0.2));
-    prop::collection::vec(prop::collection::vec(choice, 5), SERVICES.len())
-}
-
-/// Returns a ServiceImport. The second number of its address is the cluster whose clients may receive it.
-fn import_of(s: usize, c: usize, key: &ServiceKey) -> ServiceImport {
-    let address = std::net::Ipv6Addr::new(0xfd10, c as u16, 0, 0, 0, 0, s as u16, 0x100);
-    ServiceImport { key: key.clone(), addresses: vec![address.into()], ports: vec![port("import", 7)] }
-}
-
-fn check_exports(federation: &RandomFederation, choices: &ExportChoices) -> Result<(), TestCaseError> {
-    let mut config = federation.config();
-    config.zones.push(ZoneConfig { schema: Schema::Mcs, families: FamilyRule::Any, ..zone("clusterset.local") });
-    let mut server = TestServer::new(config, &federation.zone_file()).synced();
-    // Server without ServiceExports and the MCS zone. Its answers for the other zone must be the same.
-    let mut plain = TestServer::new(federation.config(), &federation.zone_file()).synced();
-    let mut services = Vec::new();
-    for (s, of_service) in choices.iter().enumerate() {
-        let key = service_key(s);
-        let backends = federation.services.get(&key).cloned().unwrap_or_default();
-        let with_choice = |backend: ClusterBackend| {
-            let (exported, export_created_at, _) = of_service[backend.cluster.index()];
-            ClusterBackend { exported, export_created_at, ..backend }
-        };
-        let backends: Vec<ClusterBackend> = backends.into_iter().map(with_choice).collect();
-        let clusters = 0..federation.clusters.len();
-        let imports = clusters.filter(|&c| of_service[c].2);
-        let imports = imports.map(|c| (ClusterId(c as u16), Arc::new(import_of(s, c, &key)))).collect();
-        let exported: Vec<ClusterBackend> = backends.iter().filter(|backend| backend.exported).cloned().collect();
-        if !exported.is_empty() {
-            plain.publish(key.clone(), exported);
-        }
-        let service = FederatedService { key: key.clone(), backends, imports };
-        server.publisher.publish(&key, Some(&service));
-        services.push(service);
-    }
-    // Both servers receive the same queries from the start, so that they make the same random choices.
-    for view in federation.views() {
-        for name in names_to_query(federation.clusters.len()) {
-            for qtype in [1, 28, 33] {
-                let query = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp();
-                let [actual, expected] = [&mut server, &mut plain].map(|server| query.send(server, view));
-                let sets = |message: &Message| {
-                    let all = message.answers.iter().chain(&message.authorities).chain(&message.additionals);
-                    (message.metadata.response_code, all.map(format_record).collect::<BTreeSet<_>>())
-                };
-                prop_assert_eq!(sets(&actual), sets(&expected), "{} {}", name, qtype);
-            }
-        }
-    }
-    for view in federation.views() {
-        for (s, service) in services.iter().enumerate() {
-            let own = |c: usize| view == View::Internal(ClusterId(c as u16));
-            let name = format!("{}.{}.svc.clusterset.local", service.key.name, service.key.namespace);
-            let labels: Vec<&str> = PORTS.iter().copied().filter(|port| !port.is_empty()).collect();
-            let ports = labels.iter().flat_map(|port| ["_tcp", "_udp"].map(|p| (format!("_{port}.{p}.{name}"), 33)));
-            let clusters = federation.clusters.iter().map(|c| (format!("{}.{name}", c.name), 1));
-            let hosts = federation.clusters.iter().map(|c| (format!("{}.{}.{name}", HOSTS[0], c.name), 1));
-            let queries =
-                [(name.clone(), 1), (name.clone(), 28), (name.clone(), 33), (format!("_import._tcp.{name}"), 33)];
-            for (queried, qtype) in queries.into_iter().chain(ports).chain(clusters.clone()).chain(hosts) {
-                let message = TestQuery::new(&queried, qtype).tcp().send(&mut server, view);
-                check_visibility(&message, view, &federation.clusters)?;
-                let actual = format_message(&message);
-                if view == View::External {
-                    prop_assert_eq!(message.metadata.response_code, ResponseCode::Refused, "{}", actual);
-                    prop_assert!(message.answers.is_empty() && message.authorities.is_empty(), "{}", actual);
-                    continue;
-                }
-                let import = service.imports.iter().find(|(c, _)| own(c.index()));
-                if let (Some((_, import)), true) = (import, queried == name) {
-                    let addresses: Vec<IpAddr> = message.answers.iter().filter_map(address).collect();
-                    prop_assert_eq!(&addresses, if qtype == 28 { &import.addresses[..] } else { &[] }, "{}", actual);
-                }
-                if qtype != 33 && import.is_none() {
-                    // The addresses belong to backends with a ServiceExport.
-                    for address in message.answers.iter().filter_map(address) {
-                        let mut with_export =
-                            service.backends.iter().filter(|backend| backend.export_created_at.is_some());
-                        let has_address = |backend: &ClusterBackend| {
-                            let inner = match &backend.cluster_address {
-                                ClusterAddress::Virtual(list) => list.contains(&address),
-                                ClusterAddress::Headless => false,
-                            };
-                            let pods = backend.pods.iter().any(|pod| pod.addresses.contains(&address));
-                            inner || pods || backend.ingress.contains(&address)
-                        };
-                        prop_assert!(with_export.any(has_address), "{address} of {s}: {actual}");
-                    }
-                }
-                if clusters.clone().any(|(cluster, _)| cluster == queried) {
-                    prop_assert!(message.answers.is_empty(), "{}", actual);
-                }
-                for srv in message.answers.iter().filter(|_| qtype == 33) {
-                    let target = srv.data.to_string().rsplit(' ').next().unwrap_or_default().to_ascii_lowercase();
-                    prop_assert!(target.ends_with(&format!("{name}.")), "{}", actual);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-proptest! {
-    #![proptest_config(Cases { cases: 24, max_shrink_time: 15_000, ..Cases::default() })]
-
-    #[test]
-    fn each_schema_contains_the_services_that_its_exports_select(federation in federations(), choices in export_choices()) {
-        check_exports(&federation, &choices)?;
     }
 }

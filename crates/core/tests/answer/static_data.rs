@@ -1,9 +1,12 @@
 //! Static zone data together with services. Each case has a question and the complete answer.
 
+mod aliases;
+mod protocol;
+
 use signpost_core::model::{ClusterId, View};
 use signpost_core::settings::{Namespaces, Schema};
 use signpost_core::test_support::small_federation::*;
-use signpost_core::test_support::test_query::{TestQuery, format_message};
+use signpost_core::test_support::test_query::format_message;
 use signpost_core::test_support::*;
 use signpost_core::zonefile;
 
@@ -179,117 +182,6 @@ fn names_at_or_below_a_zone_cut_get_a_referral() {
 }
 
 #[test]
-fn aliases_are_followed_within_served_zones() {
-    check_answers(&[
-        ZoneCases {
-            static_data: "a CNAME b\nb CNAME c.d\nc.d TXT end\nto-service CNAME svc.ns\nto-port CNAME _client._tcp.svc.ns\n\
-                      to-nothing CNAME nothing.ns\nto-nodata CNAME ns\nout CNAME www.example.net.\n\
-                      l0 CNAME l1\nl1 CNAME l2\nl2 CNAME l0\nself CNAME self\nto-sub CNAME x.sub\nsub NS ns.example.net.\n",
-            cases: &[
-                (EXTERNAL, "a TXT", "NOERROR aa\na.@ 3600 CNAME b.@\nb.@ 3600 CNAME c.d.@\nc.d.@ 3600 TXT end"),
-                (EXTERNAL, "a CNAME", "NOERROR aa\na.@ 3600 CNAME b.@"),
-                (EXTERNAL, "a ANY", "NOERROR aa\na.@ 3600 CNAME b.@"),
-                (EXTERNAL, "a A", "NOERROR aa\na.@ 3600 CNAME b.@\nb.@ 3600 CNAME c.d.@\n@nodata"),
-                (
-                    C0,
-                    "to-service A",
-                    "NOERROR aa\nto-service.@ 3600 CNAME svc.ns.@\nsvc.ns.@ 30 A 10.0.0.1\nsvc.ns.@ 30 A 104.0.1.1",
-                ),
-                (
-                    C0,
-                    "to-port SRV",
-                    "NOERROR aa\nto-port.@ 3600 CNAME _client._tcp.svc.ns.@\n\
-                     _client._tcp.svc.ns.@ 30 SRV 0 65500 2379 c0.svc.ns.@\n\
-                     _client._tcp.svc.ns.@ 30 SRV 10 65500 2379 c1.svc.ns.@",
-                ),
-                (EXTERNAL, "to-nothing A", "NXDOMAIN aa\nto-nothing.@ 3600 CNAME nothing.ns.@\n@negative"),
-                (EXTERNAL, "to-nodata A", "NOERROR aa\nto-nodata.@ 3600 CNAME ns.@\n@nodata"),
-                (EXTERNAL, "out A", "NOERROR aa\nout.@ 3600 CNAME www.example.net."),
-                (EXTERNAL, "x.out A", "NXDOMAIN aa\n@negative"),
-                // A loop ends when a name repeats.
-                (EXTERNAL, "l0 A", "NOERROR aa\nl0.@ 3600 CNAME l1.@\nl1.@ 3600 CNAME l2.@\nl2.@ 3600 CNAME l0.@"),
-                (EXTERNAL, "self A", "NOERROR aa\nself.@ 3600 CNAME self.@"),
-                // RFC 1034 section 4.3.2: AA concerns the first owner name.
-                (
-                    EXTERNAL,
-                    "to-sub A",
-                    "NOERROR aa\nto-sub.@ 3600 CNAME x.sub.@\nauthority sub.@ 3600 NS ns.example.net.",
-                ),
-            ],
-        },
-        // DNAME records (RFC 6672).
-        ZoneCases {
-            static_data: "old DNAME ns\nout DNAME example.net.\nd0 DNAME d1\nd1 DNAME d0\n",
-            cases: &[
-                (EXTERNAL, "old DNAME", "NOERROR aa\nold.@ 3600 DNAME ns.@"),
-                (EXTERNAL, "old A", "NOERROR aa\n@nodata"),
-                (
-                    EXTERNAL,
-                    "svc.old A",
-                    "NOERROR aa\nold.@ 3600 DNAME ns.@\nsvc.old.@ 3600 CNAME svc.ns.@\nsvc.ns.@ 30 A 104.0.0.1\n\
-                     svc.ns.@ 30 A 104.0.1.1",
-                ),
-                (EXTERNAL, "no.old A", "NXDOMAIN aa\nold.@ 3600 DNAME ns.@\nno.old.@ 3600 CNAME no.ns.@\n@negative"),
-                (
-                    EXTERNAL,
-                    "a.b.out A",
-                    "NOERROR aa\nout.@ 3600 DNAME example.net.\na.b.out.@ 3600 CNAME a.b.example.net.",
-                ),
-                (
-                    EXTERNAL,
-                    "x.d0 A",
-                    "NOERROR aa\nd0.@ 3600 DNAME d1.@\nx.d0.@ 3600 CNAME x.d1.@\nd1.@ 3600 DNAME d0.@\n\
-                     x.d1.@ 3600 CNAME x.d0.@",
-                ),
-            ],
-        },
-        // A DNAME at a namespace occludes its services, but not the namespace itself.
-        ZoneCases {
-            static_data: "ns DNAME elsewhere.example.net.\n",
-            cases: &[
-                (
-                    EXTERNAL,
-                    "svc.ns A",
-                    "NOERROR aa\nns.@ 3600 DNAME elsewhere.example.net.\n\
-                     svc.ns.@ 3600 CNAME svc.elsewhere.example.net.",
-                ),
-                (EXTERNAL, "ns A", "NOERROR aa\n@nodata"),
-            ],
-        },
-        // A DNAME at a service: static data replaces the service, and names below are redirected.
-        ZoneCases {
-            static_data: "svc.ns DNAME elsewhere.example.net.\n",
-            cases: &[
-                (EXTERNAL, "svc.ns A", "NOERROR aa\n@nodata"),
-                (
-                    EXTERNAL,
-                    "c0.svc.ns A",
-                    "NOERROR aa\nsvc.ns.@ 3600 DNAME elsewhere.example.net.\n\
-                     c0.svc.ns.@ 3600 CNAME c0.elsewhere.example.net.",
-                ),
-            ],
-        },
-    ]);
-}
-
-#[test]
-fn a_dname_with_a_result_that_is_too_long_is_yxdomain() {
-    let target = ["x".repeat(60), "y".repeat(60), "z".repeat(60)].join(".");
-    let mut server = small_server(&format!("long DNAME {target}\n"));
-    let fits = "a".repeat(58);
-    for (label, answer) in [
-        (
-            fits.as_str(),
-            format!("NXDOMAIN aa\nlong.@ 3600 DNAME {target}.@\n{fits}.long.@ 3600 CNAME {fits}.{target}.@\n@negative"),
-        ),
-        (&"a".repeat(59), format!("YXDOMAIN aa\nlong.@ 3600 DNAME {target}.@")),
-    ] {
-        let actual = format_message(&parse_query(&format!("{label}.long A")).edns(1232).send(&mut server, EXTERNAL));
-        assert_eq!(actual, expected_message(&answer), "{}", label.len());
-    }
-}
-
-#[test]
 fn wildcards_apply_below_the_closest_encloser() {
     check_answers(&[
         // Examples of RFC 4592 section 2.2.1, together with the namespace of a service.
@@ -396,114 +288,6 @@ fn static_data_replaces_a_service_with_the_same_name() {
             (C1, "own.private A", "NOERROR aa\nown.private.@ 30 A 10.1.0.2"),
         ],
     }]);
-}
-
-#[test]
-fn unusual_types_classes_and_opcodes_are_answered() {
-    check_answers(&[ZoneCases {
-        static_data: "",
-        cases: &[
-            (EXTERNAL, "svc.ns MAILA", "NOTIMP"),
-            (EXTERNAL, "svc.ns MAILB", "NOTIMP"),
-            (EXTERNAL, "svc.ns TKEY", "NOTIMP"),
-            (EXTERNAL, "svc.ns TSIG", "FORMERR"),
-            (EXTERNAL, "svc.ns OPT", "FORMERR"),
-            (EXTERNAL, "svc.ns NXNAME", "FORMERR ede=30"),
-            (EXTERNAL, "www.example.net. A", "REFUSED ede=20"),
-            (EXTERNAL, "com. NS", "REFUSED ede=20"),
-            (EXTERNAL, ". NS", "REFUSED ede=20"),
-            (EXTERNAL, "xexample.com. A", "REFUSED ede=20"),
-        ],
-    }]);
-    let mut server = small_server("");
-    let mut check = |query: TestQuery, answer: &str| {
-        let actual = format_message(&query.send(&mut server, EXTERNAL));
-        assert_eq!(actual.to_ascii_lowercase(), expected_message(answer).to_ascii_lowercase(), "{query:?}");
-    };
-    // Zone transfers.
-    check(parse_query("@ AXFR").edns(1232), "FORMERR");
-    check(parse_query("@ AXFR").edns(1232).tcp(), "REFUSED ede=18");
-    check(parse_query("@ IXFR").edns(1232).tcp(), "REFUSED ede=18");
-    check(parse_query("@ IXFR"), "NOERROR aa\n@ 3600 SOA ns1.@ hostmaster.@ 1 7200 900 1209600 30");
-    // Classes.
-    let class = |name: &str, qclass, qtype: &str| TestQuery { qclass, ..parse_query(&format!("{name} {qtype}")) };
-    check(class("svc.ns", 255, "A"), "NOERROR aa\nsvc.ns.@ 30 A 104.0.0.1\nsvc.ns.@ 30 A 104.0.1.1");
-    check(class("svc.ns", 4, "A"), "REFUSED");
-    check(class("version.bind.", 3, "TXT"), "NOERROR aa\nversion.bind. CH 0 TXT v");
-    check(class("version.server.", 3, "ANY"), "NOERROR aa\nversion.server. CH 0 TXT v");
-    check(class("ID.server.", 3, "TXT").edns(1232), "NOERROR aa\nid.server. CH 0 TXT s1");
-    check(class("hostname.bind.", 3, "TXT"), "NOERROR aa\nhostname.bind. CH 0 TXT s1");
-    check(class("version.bind.", 3, "A"), "NOERROR aa");
-    check(class("authors.bind.", 3, "TXT"), "REFUSED");
-    check(class("svc.ns", 3, "TXT"), "REFUSED");
-    // Opcodes: IQUERY, STATUS, an unassigned one, NOTIFY, UPDATE, DSO.
-    for opcode in [1, 2, 3, 4, 5, 6, 15] {
-        let plain = TestQuery { opcode, ..parse_query("@ SOA") };
-        let mut with_opt = plain.clone().edns(1232);
-        with_opt.opt.as_mut().expect("an OPT record").dnssec_ok = true;
-        // hickory-proto cannot parse unknown opcodes, so the octets are compared.
-        for query in [plain, with_opt] {
-            let packet = query.to_vec();
-            let (answer, _) = server.exchange(EXTERNAL, query.transport, &packet).expect("an answer");
-            assert_eq!(answer[2..4], [0x80 | opcode << 3 | 1, 4], "NOTIMP, opcode and RD echoed");
-            assert_eq!(answer[12..packet.len().min(29)], packet[12..packet.len().min(29)]);
-            assert_eq!(answer.len(), packet.len(), "question and OPT, nothing else");
-            if query.opt.is_some() {
-                assert_eq!(answer[answer.len() - 4], 0x80, "DO is copied");
-            }
-        }
-    }
-}
-
-#[test]
-fn edns_options_are_answered() {
-    let mut server = small_server("");
-    let mut check = |query: TestQuery, answer: &str| {
-        let actual = format_message(&query.send(&mut server, EXTERNAL));
-        assert_eq!(actual.to_ascii_lowercase(), expected_message(answer).to_ascii_lowercase(), "{query:?}");
-    };
-    let answer = "\nns1.@ 3600 A 192.0.2.1";
-    check(parse_query("ns1 A").edns(1232).option(3, &[]), &format!("NOERROR aa nsid=s1{answer}"));
-    check(parse_query("ns1 A").edns(1232), &format!("NOERROR aa{answer}"));
-    check(parse_query("ns1 A").edns(1232).option(11, &[]).tcp(), &format!("NOERROR aa keepalive=100{answer}"));
-    check(parse_query("ns1 A").edns(1232).option(11, &[]), &format!("NOERROR aa{answer}"));
-    check(parse_query("ns1 A").edns(1232).tcp(), &format!("NOERROR aa{answer}"));
-    check(parse_query("ns1 A").edns(1232).option(65_001, b"whatever"), &format!("NOERROR aa{answer}"));
-    check(parse_query("ns1 A").edns(1232).option(8, &[0, 1, 24, 0, 192, 0, 2]), &format!("NOERROR aa{answer}"));
-    check(parse_query("ns1 A").edns(1232).option(8, &[0, 1, 33, 0, 192, 0, 2, 0, 0]), "FORMERR");
-    // RFC 6891 section 6.1.3: BADVERS, even if the options of the unknown version are invalid here.
-    let mut query = parse_query("ns1 A").edns(1232);
-    let opt = query.opt.as_mut().expect("an OPT record");
-    (opt.version, opt.dnssec_ok, opt.options) = (1, true, vec![0xFF; 3]);
-    // hickory-proto names RCODE 16 after its meaning in TSIG.
-    check(query, "BADSIG");
-    // Two OPT records: FORMERR with an OPT record, because the first one was valid.
-    let mut twice = parse_query("ns1 A").edns(1232).to_vec();
-    twice[11] = 2;
-    twice.extend_from_slice(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]);
-    let (answer, _) = server.exchange(EXTERNAL, signpost_core::answer::Transport::Udp, &twice).expect("an answer");
-    assert_eq!((answer[3] & 0x0F, answer[11]), (1, 1));
-    // Zero or several questions: FORMERR without a question.
-    for count in [0, 2] {
-        let mut query = parse_query("ns1 A").to_vec();
-        query[5] = count;
-        let (answer, _) = server.exchange(EXTERNAL, signpost_core::answer::Transport::Udp, &query).expect("an answer");
-        assert_eq!((answer[3] & 0x0F, answer.len()), (1, 12));
-    }
-}
-
-/// Identity and name can have 255 octets each. Other options must not make the answer exceed the size limit.
-#[test]
-fn a_long_identity_does_not_exceed_the_size_limit() {
-    let mut config = three_clusters();
-    config.identity.server = Some("i".repeat(255));
-    let mut server = TestServer::new(config, ZONE_FILE).synced();
-    let name = longest_name();
-    let query = TestQuery::new(&name, 1).edns(512).option(3, &[]).option(11, &[]);
-    assert_eq!(query.name.len(), 255);
-    for query in [query.clone(), query.clone().tcp(), TestQuery::new(ZONE, 1).edns(512).option(3, &[])] {
-        query.send(&mut server, EXTERNAL);
-    }
 }
 
 #[test]

@@ -1,0 +1,151 @@
+//! Programs of the test bed and their command lines.
+
+use std::env;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::credentials::{User, kubeconfig_path};
+use super::{Controllers, Environment};
+use crate::loopback;
+use crate::process::{Process, ProcessOptions};
+
+pub(super) fn start_etcd(programs: &Programs, directory: &Path, port: u16) -> Process {
+    let url = format!("http://{}", loopback(port));
+    let arguments = vec![
+        "--data-dir=etcd".to_string(),
+        format!("--listen-client-urls={url}"),
+        format!("--advertise-client-urls={url}"),
+        // Port 0 selects any free port. No peer needs the address.
+        "--listen-peer-urls=http://127.0.0.1:0".to_string(),
+        // The data need not survive a crash of the machine.
+        "--unsafe-no-fsync".to_string(),
+        "--log-level=warn".to_string(),
+    ];
+    start_go("etcd", &programs.etcd, programs.environment.etcd, arguments, directory)
+}
+
+pub(super) fn start_api(programs: &Programs, directory: &Path, etcd_port: u16, port: u16, has_nodes: bool) -> Process {
+    let arguments = vec![
+        format!("--etcd-servers=http://{}", loopback(etcd_port)),
+        format!("--secure-port={port}"),
+        "--bind-address=127.0.0.1".to_string(),
+        "--cert-dir=certificates".to_string(),
+        "--service-account-issuer=https://kubernetes.default.svc".to_string(),
+        "--service-account-key-file=service-accounts.pem".to_string(),
+        "--service-account-signing-key-file=service-accounts.pem".to_string(),
+        "--token-auth-file=tokens.csv".to_string(),
+        "--authorization-mode=RBAC".to_string(),
+        "--service-cluster-ip-range=10.96.0.0/12".to_string(),
+        // In the API of a federation, each port of all Services takes a node port.
+        format!("--service-node-port-range={}", if has_nodes { "30000-32767" } else { "1024-65535" }),
+        // This plugin would refuse all Pods, because no controller creates the default service accounts.
+        "--disable-admission-plugins=ServiceAccount".to_string(),
+        "--shutdown-delay-duration=0".to_string(),
+    ];
+    start_go("kube-apiserver", &programs.api, programs.environment.api, arguments, directory)
+}
+
+fn start_go(name: &str, program: &Path, environment: &[&str], arguments: Vec<String>, directory: &Path) -> Process {
+    let mut words: Vec<String> = environment.iter().map(|&setting| setting.to_owned()).collect();
+    words.push(program.display().to_string());
+    words.extend(arguments);
+    Process::start(ProcessOptions { name, program: Path::new("env"), arguments: words, directory, namespace: None })
+}
+
+pub(super) fn start_controllers(programs: &Programs, directory: &Path, controllers: Controllers) -> Vec<Process> {
+    let kubeconfig = format!("--kubeconfig={}", kubeconfig_path(directory, User::Admin).display());
+    let manager = vec![
+        kubeconfig.clone(),
+        "--leader-elect=false".to_string(),
+        // Disables the HTTPS server.
+        "--secure-port=0".to_string(),
+        format!(
+            "--controllers={}",
+            match controllers {
+                Controllers::None | Controllers::Namespaces => "namespace-controller",
+                Controllers::All => {
+                    "endpointslice-controller,deployment-controller,replicaset-controller,statefulset-controller,\
+                     replicationcontroller-controller,namespace-controller,garbage-collector-controller,\
+                     serviceaccount-token-controller"
+                }
+            }
+        ),
+        "--service-account-private-key-file=service-accounts.pem".to_string(),
+        // Value of `ca.crt` in the Secrets of service account tokens.
+        "--root-ca-file=certificates/apiserver.crt".to_string(),
+    ];
+    let mut kwok = vec![kubeconfig, "--manage-all-nodes=true".to_string()];
+    kwok.extend(programs.stages().iter().map(|stage| format!("--config={}", stage.display())));
+    let start = |name, program, arguments| {
+        Process::start(ProcessOptions { name, program, arguments, directory, namespace: None })
+    };
+    let manager = start("kube-controller-manager", &programs.manager, manager);
+    match controllers {
+        Controllers::None | Controllers::Namespaces => vec![manager],
+        Controllers::All => vec![manager, start("kwok", &programs.kwok, kwok)],
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Programs {
+    pub(super) etcd: PathBuf,
+    pub(super) api: PathBuf,
+    pub(super) manager: PathBuf,
+    pub(super) kwok: PathBuf,
+    pub(super) kubectl: PathBuf,
+    pub(super) environment: Environment,
+}
+
+impl Programs {
+    /// Looks for each program in the directory `KUBEBUILDER_ASSETS`, like envtest, and then in
+    /// `target/testbed`.
+    pub(super) fn find() -> Result<Programs, String> {
+        let assets = env::var_os("KUBEBUILDER_ASSETS").map(PathBuf::from);
+        let find = |program: &str| {
+            let directories = assets.iter().cloned().chain([testbed_directory()]);
+            directories.map(|directory| directory.join(program)).find(|path| path.is_file())
+        };
+        let need = |program: &str| {
+            find(program).ok_or_else(|| {
+                format!(
+                    "target/testbed does not contain {program}: run `make testbed`, or set KUBEBUILDER_ASSETS to its directory"
+                )
+            })
+        };
+        Ok(Programs {
+            etcd: need("etcd")?,
+            api: need("kube-apiserver")?,
+            manager: need("kube-controller-manager")?,
+            kwok: need("kwok")?,
+            // `make testbed` builds kubectl only if the machine has none.
+            kubectl: find("kubectl").unwrap_or_else(|| PathBuf::from("kubectl")),
+            environment: Environment::default(),
+        })
+    }
+
+    /// Returns the files that define how kwok changes nodes and Pods.
+    pub(super) fn stages(&self) -> Vec<PathBuf> {
+        let directory = testbed_directory().join("kwok-stages");
+        let entries = fs::read_dir(&directory).unwrap_or_else(|e| {
+            panic!("cannot read {} ({e}): run `make testbed`", directory.display());
+        });
+        entries.map(|entry| entry.expect("the directory is readable").path()).collect()
+    }
+}
+
+/// Reports whether the benchmark `name` can start clusters. Missing programs are an error, or with `quick` a
+/// reason to skip the benchmark.
+pub fn can_start(name: &str, quick: bool) -> Result<bool, String> {
+    match Programs::find() {
+        Err(missing) if quick => {
+            println!("{name}: skipped: {missing}");
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    }
+}
+
+/// Returns the directory with the programs from `make testbed`.
+pub fn testbed_directory() -> PathBuf {
+    crate::repository().join("target/testbed")
+}
