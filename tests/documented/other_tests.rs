@@ -23,7 +23,7 @@ const INSTALLATION: &[&str] = &["documented_commands(\"Install it\")", "document
 const ENTRIES: &[Entry] = &[
     Entry { command: "make test", file: ".ci/run", evidence: &["\nmake test "] },
     Entry { command: "make lint", file: ".ci/run", evidence: &["\nmake lint\n"] },
-    Entry { command: "make budget", file: ".ci/run", evidence: &["\nmake budget "] },
+    Entry { command: "make budget", file: ".ci/run", evidence: &["\nstart_job nice -n 19 make budget\n"] },
     Entry { command: "make testbed", file: "Makefile", evidence: &["\ntest: testbed "] },
     Entry {
         command: "cargo build",
