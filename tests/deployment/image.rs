@@ -36,6 +36,9 @@ fn run(command: &mut Command) -> String {
 }
 
 /// Returns the path of a statically linked program.
+///
+/// `cargo rustc` selects only the root package. It reuses the dependencies of `cargo test --workspace` as long as
+/// the tests of other packages enable no additional features of them.
 fn program() -> PathBuf {
     if let Some(given) = env::var_os("SIGNPOST_STATIC") {
         return fs::canonicalize(&given)
