@@ -216,17 +216,19 @@ impl Responder {
             let Client { address, policy, .. } = &slot.client;
             let zone = table.zone_at(slot.zone);
             entry = table.service(slot.hash, zone, slot.plain.part(slot.service));
-            let fast_answer = slot.fast_answer(zone);
             if let Some(entry) = entry
                 && policy.view == ViewRule::Fixed(View::External)
-                && let Some(length) = fast_answer.answer_equal_candidates(table, entry, buffer, &mut self.random)
+                && let Some(length) =
+                    slot.fast_answer(zone).answer_equal_candidates(table, entry, buffer, &mut self.random)
             {
                 let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
                 return ResponseAction::send(length, RcodeClass::NoError, View::External, has_valid_cookie);
             }
             let view = table.view(policy.view, address, slot.plain.subnet().is_some());
             let client_context = || table.client_context(view, || slot.client_address());
-            if let Some((length, rcode)) = fast_answer.answer(table, client_context, entry, buffer, &mut self.random) {
+            if let Some((length, rcode)) =
+                slot.fast_answer(zone).answer(table, client_context, entry, buffer, &mut self.random)
+            {
                 let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
                 return ResponseAction::send(length, rcode, view, has_valid_cookie);
             }

@@ -9,7 +9,7 @@ impl AnswerLimits {
     /// `max_pods` is the maximum for answers that contain pods, otherwise `None`. Such answers include the whole
     /// best band up to this maximum, because each pod may hold a different part of the data.
     #[inline(always)]
-    pub fn address_limit(self, best_band: usize, max_pods: Option<u16>) -> usize {
+    pub(super) fn address_limit(self, best_band: usize, max_pods: Option<u16>) -> usize {
         let limit = max_pods.map_or(usize::from(self.max_addresses), usize::from);
         match self.mode {
             AnswerMode::Ordered => limit,
@@ -21,7 +21,7 @@ impl AnswerLimits {
 
     /// Returns the number of addresses if all `count` candidates are in one band and have one address each.
     #[inline(always)]
-    pub fn equal_address_count(self, count: usize) -> usize {
+    pub(super) fn equal_address_count(self, count: usize) -> usize {
         let limit = if self.mode == AnswerMode::Single { 1 } else { self.max_addresses };
         let address_count = count.min(usize::from(limit));
         debug_assert_eq!(

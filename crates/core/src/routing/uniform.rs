@@ -173,23 +173,23 @@ impl<'a> UniformTargets<'a> {
 /// External clients get such answers if their location does not matter.
 pub struct EqualCandidates<'a> {
     addresses: &'a [[u8; 8]],
-    limits: AnswerLimits,
+    limits: &'a AnswerLimits,
 }
 
 impl<'a> EqualCandidates<'a> {
     /// Returns `None` unless all candidates are equal for all external clients.
     #[inline(always)]
-    pub fn new(table: &PinnedTable<'_>, entry: ServiceEntry<'a>, zone: &Zone) -> Option<EqualCandidates<'a>> {
+    pub fn new(table: &PinnedTable<'_>, entry: ServiceEntry<'a>, zone: &'a Zone) -> Option<EqualCandidates<'a>> {
         if table.depends_on_location() || !table.is_unimpaired() || !entry.is_uniform_without_load() {
             return None;
         }
-        Some(EqualCandidates { addresses: entry.uniform_addresses(), limits: zone.policy.external })
+        Some(EqualCandidates { addresses: entry.uniform_addresses(), limits: &zone.policy.external })
     }
 
     /// Fills `records` in the order of [`UniformRanking::draw_addresses`], and returns their number. `encode` gets an
     /// address with its octets in little-endian order.
     #[inline(always)]
-    pub fn draw_into<T>(self, records: &mut [T], encode: impl Fn(u32) -> T, random: &mut Random) -> usize {
+    pub fn draw_into<T: Copy>(self, records: &mut [T], encode: impl Fn(u32) -> T, random: &mut Random) -> usize {
         // All records are written in the order of the entry and then swapped in place.
         for (record, addresses) in records.iter_mut().zip(self.addresses) {
             *record = encode(u64::from_le_bytes(*addresses) as u32);
@@ -199,7 +199,9 @@ impl<'a> EqualCandidates<'a> {
         let mut draws = SmallDraws::new(random);
         // The last record needs no draw.
         for n in 0..count.min(len - 1) {
-            records.swap(n, n + draws.below((len - n) as u32) as usize);
+            let drawn = n + draws.below((len - n) as u32) as usize;
+            // `swap` would copy a record through the stack.
+            (records[n], records[drawn]) = (records[drawn], records[n]);
         }
         count
     }

@@ -1,5 +1,7 @@
 //! A service in the view of one client: the visible candidates and their bands.
 
+use std::hint::cold_path;
+
 use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
@@ -71,7 +73,7 @@ impl<'a> ServiceView<'a> {
         let mut summary = CandidateSummary::default();
         let (mut has_pods, mut has_several_addresses) = (false, false);
         let (mut max_penalty, mut has_aliases) = (0, false);
-        let mut loaded = Shedding::default();
+        let mut is_loaded = false;
         for candidate in self.entry.candidates() {
             let cluster = candidate.cluster();
             let proximity = self.proximities[cluster.index()];
@@ -90,17 +92,20 @@ impl<'a> ServiceView<'a> {
             }
             let visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive);
             summary.add(&visible.state);
-            has_pods |= visible.pods.is_some();
             has_several_addresses |= visible.addresses.v4.count > 1 || visible.addresses.v6.count > 1;
-            max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
-            has_aliases |= visible.aliases.is_some();
-            loaded = loaded.combine(shedding);
+            if candidate.has(flag::PODS) || candidate.has_ingress_details() {
+                cold_path();
+                has_pods |= visible.pods.is_some();
+                max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
+                has_aliases |= visible.aliases.is_some();
+            }
+            is_loaded |= shedding != Shedding::default();
             candidates.push(visible);
             if visible.has(flag::IMPORT) {
                 break;
             }
         }
-        if loaded != Shedding::default() {
+        if is_loaded {
             apply_shedding(candidates, &mut summary);
         }
         scratch.summary = summary;

@@ -168,7 +168,7 @@ impl PlainQuery {
 
     #[inline(always)]
     pub fn part(&self, part: NamePart) -> &[u8] {
-        &self.name[usize::from(part.start) % MAX_PLAIN_NAME..][..usize::from(part.length)]
+        &self.name[usize::from(part.start)..part.end()]
     }
 
     /// Returns the first address of the client subnet, if the query has one.
