@@ -17,7 +17,8 @@ use signpost_core::location::mmdb_writer as mmdb;
 use signpost_core::location::{GeoLocation, NetworkInfo, PrefixMap, read_database};
 use signpost_core::memory::prefetch;
 use signpost_core::model::View;
-use signpost_core::table::{ClientAddress, ClientContext, GeoMap, Random, TableReader};
+use signpost_core::random::Random;
+use signpost_core::table::{ClientAddress, ClientContext, GeoMap, TableReader};
 use signpost_core::test_support::{self, TestServer};
 
 const NETWORKS: usize = 500_000;

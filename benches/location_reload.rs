@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use signpost::net::udp;
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 use signpost_testkit::bench::options;
 use signpost_testkit::bench::queries::{CLUSTERS, Mix, write_burst};
 use signpost_testkit::bench::query_load::{self, LoadResult, Plan, QuerySource};

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kube::Client;
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 use signpost_testkit::bench::query_load::{self, LoadResult, Plan, QuerySource};
 use signpost_testkit::bench::usage::{self, percentile};
 use signpost_testkit::bulk::{self, Etcd};

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::model::{View, ViewRule};
-use signpost_core::table::{Random, TableReader};
+use signpost_core::random::Random;
+use signpost_core::table::TableReader;
 use signpost_core::test_support::ZONE;
 use signpost_testkit::bench::addresses;
 use signpost_testkit::bench::large_federation::LargeFederation;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 use signpost_testkit::bench::queries::{Mix, dnsperf_input, request_cookie};
 
 use super::servers::Server;

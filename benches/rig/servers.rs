@@ -12,7 +12,7 @@ use std::time::Duration;
 use signpost::metrics::{Metrics, UdpCounters};
 use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
 use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};
 use signpost_testkit::process::{Process, ProcessOptions};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use signpost_core::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService};
 use signpost_core::names::{Name, service_name};
-use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
+use signpost_core::table::IngressAddresses;
 use signpost_core::zonefile::{self, ZoneData};
 
 use super::diagnose::count_of;

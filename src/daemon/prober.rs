@@ -20,8 +20,8 @@ use signpost_core::control::{ProbeUpdate, ProberCommand};
 use signpost_core::health::{Probe, ProbeHistory, ProbeThresholds, may_be_probed};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
-use signpost_core::table::Random;
 use tokio::sync::mpsc;
 use tracing::warn;
 

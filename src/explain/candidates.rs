@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
-use signpost_core::routing::{Band, Tier};
+use signpost_core::location::Tier;
+use signpost_core::routing::Band;
 use signpost_core::settings::Config;
 
 use super::{ExplainRequest, ExplainedCandidate, ExplainedService, OmissionReason};

@@ -20,7 +20,8 @@ use foldhash::fast::FixedState;
 use signpost_core::answer::{
     AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass,
 };
-use signpost_core::table::{LimitExemption, PinnedTable, Random, ResponseLimit, ResponseRate};
+use signpost_core::random::Random;
+use signpost_core::table::{LimitExemption, PinnedTable, ResponseLimit, ResponseRate};
 
 use crate::metrics::{LimitAction, UdpCounters};
 

@@ -37,6 +37,3 @@ pub(crate) use selection::Selection;
 pub(crate) use targets::{RequestedPorts, SrvNumbers, TargetName, Targets};
 pub(crate) use uniform::{CandidateLoads, EqualCandidates, RankedAddress, UniformTargets};
 pub(crate) use view::{Scratch, ServiceView};
-
-pub use crate::location::Tier;
-pub use crate::table::IngressAddresses;

@@ -5,9 +5,8 @@ use std::sync::MutexGuard;
 use signpost_core::index::ObjectKey;
 use signpost_core::location::is_special_purpose;
 use signpost_core::model::{ClusterBackend, ClusterId, Exposure, Label, Obstacle, ServiceKey};
-use signpost_core::routing::IngressAddresses;
 use signpost_core::settings::{ClusterConfig, HostnameMode, Schema};
-use signpost_core::table::OmissionKind;
+use signpost_core::table::{IngressAddresses, OmissionKind};
 
 use super::Inspector;
 use crate::overview::{BackendSummary, ServiceState};

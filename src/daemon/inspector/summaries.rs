@@ -4,7 +4,7 @@ use signpost_core::health::Health;
 use signpost_core::health::StatusCounts;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{ClusterAddress, ClusterBackend, Exposure, Obstacle, ServiceKey};
-use signpost_core::routing::IngressAddresses;
+use signpost_core::table::IngressAddresses;
 
 use super::Inspector;
 use super::obstacles::ClusterConditions;

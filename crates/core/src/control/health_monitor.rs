@@ -19,8 +19,8 @@ use crate::index::{Object, Update};
 use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
 use crate::model::votes::{EndpointHost, ProbedEndpoint};
 use crate::model::{ClusterBackend, ClusterId, Exposure, Label, Moment, Protocol, ServiceKey};
-use crate::routing::IngressAddresses;
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
+use crate::table::IngressAddresses;
 
 /// Maximum number of refused addresses that are logged and counted.
 const MAX_REFUSED_ADDRESSES: usize = 100;

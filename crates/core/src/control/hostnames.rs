@@ -21,8 +21,8 @@ use tracing::{info, warn};
 pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses};
 use crate::model::{ClusterBackend, Label, Moment, ServiceKey};
 use crate::names::Name;
+use crate::random::Random;
 use crate::settings::Config;
-use crate::table::Random;
 
 /// Maximum number of simultaneous lookups. A cluster without a running lookup may always start one.
 const MAX_CONCURRENT_LOOKUPS: usize = 32;

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::model::votes::{EndpointHost, Heartbeat, HeartbeatContent, ProbedEndpoint, ReportContent, VoteReport};
 use crate::model::{Label, Moment};
-use crate::table::Random;
+use crate::random::Random;
 
 thread_local! {
     /// Deliberate defect that a test has enabled in this thread.

@@ -54,7 +54,6 @@ pub use zone::{AnswerLimits, NegativeSoa, ServicePolicy, StaticMatch, Zone, Zone
 
 use crate::location::{ClientTable, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View};
-pub use crate::random::Random;
 use crate::settings::{Config, Namespaces};
 use crate::zonefile::ZoneData;
 

@@ -12,8 +12,8 @@ use ipnet::IpNet;
 use signpost_core::answer::Transport;
 use signpost_core::load::{LoadSource, LoadSubject, LoadTracker, SheddingRules};
 use signpost_core::model::{ClusterId, FederatedService, Load, Moment, Region, View};
+use signpost_core::random::Random;
 use signpost_core::settings::{AnswerMode, Config, LocationConfig, PlaceList};
-use signpost_core::table::Random;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
 

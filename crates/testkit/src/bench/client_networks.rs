@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 
 use super::queries::{CLUSTERS, SUBNET_FIRST_OCTET};
 

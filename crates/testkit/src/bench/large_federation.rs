@@ -7,7 +7,7 @@ use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service, ServiceKey,
 };
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 
 /// Services in each namespace.
 const SERVICES_PER_NAMESPACE: u32 = 100;

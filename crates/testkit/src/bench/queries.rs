@@ -7,7 +7,7 @@ use std::time::Duration;
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
-use signpost_core::table::Random;
+use signpost_core::random::Random;
 use signpost_core::wire::{COOKIE_LENGTH, MAX_UDP_PAYLOAD};
 
 use super::client_networks::nearest_cluster;

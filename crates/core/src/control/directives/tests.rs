@@ -2,7 +2,7 @@ use super::*;
 use crate::health::simulator::{Defect, with_defect};
 use crate::index::ObjectKind;
 use crate::model::Label;
-use crate::table::Random;
+use crate::random::Random;
 
 const C0: ClusterId = ClusterId(0);
 const C1: ClusterId = ClusterId(1);

@@ -2,7 +2,7 @@
 
 use super::{FaultPlan, MINUTE, Millis, SECOND};
 use crate::health::ReportLimits;
-use crate::table::Random;
+use crate::random::Random;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InjectedFault {

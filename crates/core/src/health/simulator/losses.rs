@@ -4,7 +4,7 @@ use super::defects::check;
 use super::invariants::Violation;
 use super::{Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, Simulation, label, with_defect};
 use crate::health::{Health, HealthTracker, ReportLimits, max_tolerated_losses};
-use crate::table::Random;
+use crate::random::Random;
 
 /// Duration of each outage and each pause of [`InjectedFault::ShortOutages`]. It is shorter than the interval
 /// between two probes.
