@@ -1,4 +1,4 @@
-//! Selection and order of a service's backends for one client. Routing reads the table and knows nothing about DNS
+//! Selection and order of a service's backends for one client. Routing reads the table and writes no DNS
 //! messages; `answer` encodes its results.
 //!
 //! A candidate is usually a cluster that has the service. Candidates that are equally preferred form a band. The band

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hickory_proto::rr::RecordType;
+use signpost_core::answer::{ServiceName, ServiceRecordType};
 use signpost_core::model::{
     AvailabilityZone, ClusterBackend, ClusterId, FederatedService, Label, Port, Protocol, View,
 };
@@ -34,6 +35,24 @@ fn a_service_without_addresses_has_short_negative_answers() {
     check(EXTERNAL, "_tcp.new.ns SRV", "NOERROR aa\n@nodata");
     check(C0, "new.ns A", "NOERROR aa\nnew.ns.@ 30 A 10.0.0.1");
     check(C0, "new.ns AAAA", "NOERROR aa\n@nodata");
+}
+
+/// Each query also compares the fast path with the full path, so this test covers the properties of new record types.
+#[test]
+fn the_names_of_a_uniform_service_only_have_the_listed_types() {
+    let mut server = small_server("");
+    server.publish(key("ns", "new"), vec![load_balancer(0, "10.0.0.1", &["104.0.0.1"])]);
+    for (name, kind) in [
+        ("new.ns", ServiceName::Service),
+        ("_client._tcp.new.ns", ServiceName::Port),
+        ("c0.new.ns", ServiceName::Backend),
+    ] {
+        let listed: BTreeSet<String> = ServiceRecordType::at(kind).map(|listed| listed.mnemonic().to_owned()).collect();
+        let answers = (0..=300)
+            .flat_map(|qtype| TestQuery::new(&format!("{name}.{ZONE}"), qtype).send(&mut server, EXTERNAL).answers);
+        let found: BTreeSet<String> = answers.map(|record| record.record_type().to_string()).collect();
+        assert!(!found.is_empty() && found.is_subset(&listed), "{name}: {found:?}");
+    }
 }
 
 /// Checks that each zone with the schema `federation` contains the service and applies its own TTLs.
