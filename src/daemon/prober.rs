@@ -17,7 +17,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signpost_core::control::{ProbeUpdate, ProberCommand};
-use signpost_core::health::{Probe, ProbeHistory, ProbeThresholds, may_be_probed};
+use signpost_core::health::{AddressFamily, Probe, ProbeHistory, ProbeThresholds, may_be_probed};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::random::Random;
@@ -214,6 +214,10 @@ impl Prober {
                 if let Some(ScheduledProbe { next_start: Some(at), .. }) = self.probes.remove(&probe) {
                     self.schedule.remove(&(at, probe));
                 }
+            }
+            ProberCommand::ResetFailureRates(family) => {
+                let targets = self.probes.iter_mut().filter(|(probe, _)| AddressFamily::of(probe.address) == family);
+                targets.for_each(|(_, state)| state.history.reset_failure_rate());
             }
             ProberCommand::Configure(config) => self.config = config,
         }

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
-use crate::health::{Probe, Vote};
+use crate::health::{AddressFamily, Probe, Vote};
 use crate::index::{Object, ObjectKey, Update};
 use crate::model::directive::DirectiveNamespace;
 use crate::model::votes::ProbedEndpoint;
@@ -101,6 +101,8 @@ pub enum ProberCommand {
     /// Adds a cluster whose Services ask for a started probe. The probe counts for the limits of one of its clusters.
     AddCluster(Probe, Label),
     Stop(Probe),
+    /// Calls [`reset_failure_rate`](crate::health::ProbeHistory::reset_failure_rate) for all targets of a family.
+    ResetFailureRates(AddressFamily),
     Configure(HealthConfig),
 }
 

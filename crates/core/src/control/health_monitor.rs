@@ -235,12 +235,14 @@ impl HealthMonitor {
 
     /// Performs the effects of a step. Returns the services that need new answers.
     fn apply_effects(&mut self, effects: Effects) -> Vec<ServiceKey> {
-        let Effects { changed, votes, rewrite_report, requested_reports, started_probes, ended_probes } = effects;
+        let Effects { changed, votes, rewrite_report, requested_reports, started_probes, ended_probes, reconnected } =
+            effects;
         let id =
             |name| (0..).zip(self.tracker.clusters()).find(|(_, other)| **other == name).map(|(id, _)| ClusterId(id));
         self.actions.extend(requested_reports.into_iter().filter_map(id).map(Action::RelistReports));
         self.actions.extend(started_probes.into_iter().map(ProberCommand::Start).map(Action::Probe));
         self.actions.extend(ended_probes.into_iter().map(ProberCommand::Stop).map(Action::Probe));
+        self.actions.extend(reconnected.into_iter().map(ProberCommand::ResetFailureRates).map(Action::Probe));
         if let Some(reporter) = &self.reporter {
             for (endpoint, vote) in votes {
                 let up = (vote != Vote::Abstain).then_some(vote == Vote::Up);

@@ -2,6 +2,7 @@
 //! instance or the network between the clusters. Removing the endpoints would then do harm.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::max_tolerated_losses;
@@ -11,8 +12,8 @@ use crate::model::Moment;
 pub const LOSS_WINDOW: Duration = Duration::from_secs(60);
 /// Time for which no endpoint is removed after the breaker has opened.
 const FREEZE_TIME: Duration = Duration::from_secs(600);
-/// Time without a removal after which earlier removals no longer count. It is not longer than a freeze, so the
-/// removals before a freeze cannot cause the next one.
+/// Time after which a removal no longer counts. It is not longer than a freeze, so the removals before a freeze
+/// cannot cause the next one.
 const SETTLING_TIME: Duration = FREEZE_TIME;
 /// Number of Down endpoints outside lost clusters that never opens the breaker. Above this number,
 /// [`MAX_DOWN_PERCENT`] applies.
@@ -29,22 +30,68 @@ impl EndpointLosses {
     pub fn is_cluster_lost((all, lost): (usize, usize)) -> bool {
         all > 0 && lost * 2 >= all
     }
+
+    /// Returns the number of clusters that may be lost at the same time.
+    ///
+    /// Clusters without endpoints cannot be lost, so they make no further loss plausible. They only allow the
+    /// first one, which is the purpose of a witness for two clusters.
+    pub fn tolerated_losses(&self) -> usize {
+        let with_endpoints = self.0.iter().filter(|(all, _)| *all > 0 || defect!(WitnessesRaiseTolerance)).count();
+        max_tolerated_losses(with_endpoints).max(max_tolerated_losses(self.0.len()).min(1))
+    }
 }
 
 /// Circuit breaker that stops removals when too many endpoints go Down at the same time.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CircuitBreaker {
-    /// Time at which each cluster was lost, by cluster number.
-    lost_since: Vec<Option<Moment>>,
-    /// Number of Down endpoints that no longer count, by cluster number. See [`SETTLING_TIME`].
-    settled: Vec<usize>,
-    last_removal: Option<Moment>,
+    /// Losses by cluster number.
+    clusters: Vec<ClusterLosses>,
     frozen_until: Option<Moment>,
     /// True if a release directive is in effect: removals are allowed whatever their number.
     released: bool,
 }
 
+/// Times of the losses in one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct ClusterLosses {
+    state: LossState,
+    /// Times of the counted removals whose endpoints are still Down, oldest first.
+    removals: VecDeque<Moment>,
+}
+
+/// State of a cluster according to [`EndpointLosses::is_cluster_lost`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum LossState {
+    #[default]
+    NotLost,
+    LostAt(Moment),
+    /// Lost before this instance knew the endpoints.
+    LostEarlier,
+}
+
+impl ClusterLosses {
+    /// Reports whether the loss of this cluster is a part of the current event.
+    fn is_recent_loss(&self, now: Moment) -> bool {
+        match self.state {
+            // The removal that is being checked causes the loss.
+            LossState::NotLost => true,
+            LossState::LostAt(at) => now - at < LOSS_WINDOW,
+            LossState::LostEarlier => false,
+        }
+    }
+
+    /// Returns the number of removals within [`SETTLING_TIME`].
+    fn recent_removals(&self, now: Moment) -> usize {
+        let is_settled = |at: &Moment| now - *at >= SETTLING_TIME && !defect!(OldRemovalsCounted);
+        self.removals.len() - self.removals.partition_point(is_settled)
+    }
+}
+
 impl CircuitBreaker {
+    pub fn new(clusters: usize) -> CircuitBreaker {
+        CircuitBreaker { clusters: vec![ClusterLosses::default(); clusters], frozen_until: None, released: false }
+    }
+
     /// Sets whether a release directive is in effect, and returns whether that changed.
     pub fn set_released(&mut self, released: bool) -> bool {
         if released {
@@ -59,36 +106,53 @@ impl CircuitBreaker {
         if self.is_frozen(now) {
             return false;
         }
-        if defect!(MassRemoval) {
-            return true;
-        }
-        let mut next = self.clone();
-        if self.last_removal.is_none_or(|last| now - last >= SETTLING_TIME) {
-            next.settled = down.0.iter().map(|(_, down)| *down).collect();
-        }
-        let mut after = down.clone();
-        after.0[cluster].1 += 1;
-        next.last_removal = Some(now);
-        next.record_losses(&after, now);
-        if next.is_mass_loss(&after, now) && !self.released {
+        if self.is_mass_loss(cluster, down, now) && !self.released && !defect!(MassRemoval) {
             self.frozen_until = Some(now + FREEZE_TIME);
             return false;
         }
-        *self = next;
+        let removals = &mut self.clusters[cluster].removals;
+        removals.insert(removals.partition_point(|at| *at <= now), now);
         true
     }
 
-    /// Reports whether too many endpoints are Down to blame the endpoints.
-    fn is_mass_loss(&self, down: &EndpointLosses, now: Moment) -> bool {
+    /// Reports whether an endpoint may be removed that was dead before this instance knew it. Such a removal
+    /// does not count, because its time says nothing about the time of the failure.
+    pub fn check_earlier_loss(&mut self, cluster: usize, down: &EndpointLosses, now: Moment) -> bool {
+        if self.is_frozen(now) {
+            return false;
+        }
+        let ((all, down), state) = (down.0[cluster], &mut self.clusters[cluster].state);
+        if *state == LossState::NotLost && EndpointLosses::is_cluster_lost((all, down + 1)) {
+            *state = LossState::LostEarlier;
+        }
+        true
+    }
+
+    /// Stops counting the removal that was allowed at `removed_at`, because its endpoint has returned or is gone.
+    pub fn forget_removal(&mut self, cluster: usize, removed_at: Moment) {
+        let removals = &mut self.clusters[cluster].removals;
+        if let Ok(position) = removals.binary_search(&removed_at) {
+            removals.remove(position);
+        }
+    }
+
+    /// Reports whether too many endpoints are Down to blame the endpoints, after one more removal in `cluster`.
+    fn is_mass_loss(&self, cluster: usize, down: &EndpointLosses, now: Moment) -> bool {
         // The votes were the same during a whole freeze, and nobody has intervened. One cluster may then be lost
         // in any federation.
         let follows_freeze = self.frozen_until.is_some_and(|until| now - until < LOSS_WINDOW);
-        let tolerated = max_tolerated_losses(down.0.len()).max(usize::from(follows_freeze));
-        let lost = self.lost_since.iter().flatten().filter(|&&since| now - since < LOSS_WINDOW).count();
+        let tolerated = down.tolerated_losses().max(usize::from(follows_freeze));
+        let (mut lost, mut others) = (0, Vec::new());
+        for (number, (losses, &(all, down))) in self.clusters.iter().zip(&down.0).enumerate() {
+            let new = usize::from(number == cluster);
+            if EndpointLosses::is_cluster_lost((all, down + new)) {
+                lost += usize::from(losses.is_recent_loss(now));
+            } else {
+                let recent = losses.recent_removals(now);
+                others.push((all - down + recent, recent + new));
+            }
+        }
         let Some(further) = tolerated.checked_sub(lost) else { return true };
-        let clusters =
-            down.0.iter().zip(&self.settled).filter(|(cluster, _)| !EndpointLosses::is_cluster_lost(**cluster));
-        let mut others: Vec<_> = clusters.map(|((all, down), settled)| (all - settled, down - settled)).collect();
         // A cluster that may be lost as a whole may also lose a part of its endpoints. Otherwise, the death of a
         // large cluster would open the breaker before half of its endpoints are Down.
         others.sort_unstable_by_key(|(_, down)| Reverse(*down));
@@ -99,11 +163,12 @@ impl CircuitBreaker {
 
     /// Records which endpoints are Down.
     pub fn record_losses(&mut self, down: &EndpointLosses, now: Moment) {
-        self.lost_since.resize(down.0.len(), None);
-        self.settled.resize(down.0.len(), 0);
-        for ((since, settled), &cluster) in self.lost_since.iter_mut().zip(&mut self.settled).zip(&down.0) {
-            *since = if EndpointLosses::is_cluster_lost(cluster) { since.or(Some(now)) } else { None };
-            *settled = cluster.1.min(*settled);
+        for (losses, &cluster) in self.clusters.iter_mut().zip(&down.0) {
+            if !EndpointLosses::is_cluster_lost(cluster) {
+                losses.state = LossState::NotLost;
+            } else if losses.state == LossState::NotLost {
+                losses.state = LossState::LostAt(now);
+            }
         }
     }
 
@@ -119,13 +184,13 @@ impl CircuitBreaker {
     /// Converts the state to another list of clusters. `new` returns the new number of a cluster, or `None`
     /// if it was removed.
     pub fn renumbered(self, clusters: usize, new: impl Fn(usize) -> Option<usize>) -> CircuitBreaker {
-        let (mut lost_since, mut settled) = (vec![None; clusters], vec![0; clusters]);
-        for (old, (since, down)) in self.lost_since.into_iter().zip(self.settled).enumerate() {
+        let mut clusters = vec![ClusterLosses::default(); clusters];
+        for (old, losses) in self.clusters.into_iter().enumerate() {
             if let Some(new) = new(old) {
-                (lost_since[new], settled[new]) = (since, down);
+                clusters[new] = losses;
             }
         }
-        CircuitBreaker { lost_since, settled, ..self }
+        CircuitBreaker { clusters, ..self }
     }
 }
 
@@ -147,7 +212,7 @@ mod tests {
         /// Creates one cluster for each number of endpoints.
         fn new(clusters: &[usize]) -> Endpoints {
             let down = EndpointLosses(clusters.iter().map(|all| (*all, 0)).collect());
-            Endpoints { breaker: CircuitBreaker::default(), down }
+            Endpoints { breaker: CircuitBreaker::new(clusters.len()), down }
         }
 
         /// Removes endpoints of a cluster until the breaker opens. Returns the number of removed ones.
@@ -162,7 +227,8 @@ mod tests {
             (0..count).take_while(|_| remove()).count()
         }
 
-        fn restore(&mut self, cluster: usize, count: usize, second: u64) {
+        fn restore(&mut self, cluster: usize, count: usize, removed_at: u64, second: u64) {
+            (0..count).for_each(|_| self.breaker.forget_removal(cluster, moment(removed_at)));
             self.down.0[cluster].1 -= count;
             self.breaker.record_losses(&self.down, moment(second));
         }
@@ -186,6 +252,18 @@ mod tests {
             let all = clusters[large];
             assert_eq!(Endpoints::new(clusters).remove(large, all, 0), all, "{clusters:?}");
         }
+    }
+
+    #[test]
+    fn clusters_without_endpoints_only_allow_the_first_loss() {
+        for (clusters, witnesses, tolerated) in
+            [(1, 1, 0), (2, 0, 0), (2, 1, 1), (2, 3, 1), (3, 2, 1), (4, 1, 1), (5, 2, 2)]
+        {
+            let endpoints = Endpoints::new(&[vec![4; clusters], vec![0; witnesses]].concat());
+            assert_eq!(endpoints.down.tolerated_losses(), tolerated, "{clusters} clusters, {witnesses} witnesses");
+        }
+        let mut endpoints = Endpoints::new(&[10, 10, 10, 0, 0]);
+        assert_eq!((endpoints.remove(0, 10, 0), endpoints.remove(1, 10, 30)), (10, 4));
     }
 
     #[test]
@@ -222,8 +300,8 @@ mod tests {
     }
 
     #[test]
-    fn losses_no_longer_count_ten_minutes_after_the_last_one() {
-        for (second, allowed) in [(899, 0), (900, 1)] {
+    fn each_removal_counts_for_ten_minutes() {
+        for (second, allowed) in [(599, 0), (600, 1)] {
             let mut endpoints = Endpoints::new(&[30, 30, 5]);
             assert_eq!((endpoints.remove(0, 14, 0), endpoints.remove(1, 10, 300)), (14, 10));
             assert_eq!(endpoints.remove(1, 1, second), allowed, "after {second} s");
@@ -232,7 +310,7 @@ mod tests {
         for cluster in 0..5 {
             assert_eq!(endpoints.remove(cluster, 40, 600 * cluster as u64), 40);
         }
-        endpoints.restore(0, 40, 2500);
+        endpoints.restore(0, 40, 0, 2500);
         assert_eq!(endpoints.remove(0, 1, 2501), 1, "an endpoint that fails again is a new loss");
     }
 }

@@ -63,6 +63,11 @@ impl ProbeHistory {
         (std::mem::replace(&mut self.vote, vote) != vote).then_some(vote)
     }
 
+    /// Excludes all results so far from the failure rate, because the network of this instance has failed.
+    pub fn reset_failure_rate(&mut self) {
+        self.failures = 0;
+    }
+
     /// Reports whether the last probe failed.
     pub fn is_failing(&self) -> bool {
         self.last_success == Some(false)

@@ -2,20 +2,37 @@
 //!
 //! Dead endpoints do not show that. They must not prevent this instance from voting on the endpoints of
 //! other clusters, so failures count only while another cause is unlikely.
+//!
+//! IPv4 and IPv6 are judged separately, because many networks have no IPv6 connection to others.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{EndpointLosses, max_tolerated_losses};
+use super::EndpointLosses;
 use crate::model::Moment;
 
 /// Time after which an isolated instance checks again whether the failing endpoints are dead.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
 
+/// Version of the Internet Protocol over which an endpoint is probed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressFamily {
+    Ipv4,
+    Ipv6,
+}
+
+impl AddressFamily {
+    pub const ALL: [AddressFamily; 2] = [AddressFamily::Ipv4, AddressFamily::Ipv6];
+
+    pub fn of(address: IpAddr) -> AddressFamily {
+        if address.is_ipv6() && !defect!(MissingIpv6Isolates) { AddressFamily::Ipv6 } else { AddressFamily::Ipv4 }
+    }
+}
+
 /// Result of the latest probes of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reachability {
-    /// True if the endpoint only has IPv6 addresses. Many networks have no IPv6 connection to others.
-    pub is_ipv6: bool,
+    pub family: AddressFamily,
     /// True if this instance has reached the endpoint since its start or the last review.
     pub was_reached: bool,
     pub is_failing: bool,
@@ -36,6 +53,14 @@ impl EndpointGroup {
     /// some, the others are probably dead.
     fn evidence(self) -> Counts {
         if self.reached.0 > 0 { self.reached } else { self.never_reached }
+    }
+
+    fn is_empty(self) -> bool {
+        self.evidence().0 == 0
+    }
+
+    fn is_failing(self) -> bool {
+        EndpointLosses::is_cluster_lost(self.evidence())
     }
 }
 
@@ -61,21 +86,33 @@ impl ReachableEndpoints {
     }
 
     fn counts_mut(&mut self, cluster: usize, endpoint: Reachability) -> &mut Counts {
-        let group = &mut self.0[cluster][usize::from(endpoint.is_ipv6)];
+        let group = &mut self.0[cluster][endpoint.family as usize];
         if endpoint.was_reached { &mut group.reached } else { &mut group.never_reached }
     }
 
-    /// Returns the number of clusters other than `own` in which at least half of the endpoints fail.
-    fn failing_clusters(&self, own: Option<usize>) -> usize {
-        let is_failing = |groups: &[EndpointGroup; 2]| {
-            let [(all, failing), (all_ipv6, failing_ipv6)] = groups.map(EndpointGroup::evidence);
-            EndpointLosses::is_cluster_lost((all + all_ipv6, failing + failing_ipv6))
-        };
-        self.0.iter().enumerate().filter(|(cluster, groups)| Some(*cluster) != own && is_failing(groups)).count()
+    /// Returns all clusters except the `own` one, whose probes may bypass its load balancers.
+    fn others(&self, own: Option<usize>) -> impl Iterator<Item = &[EndpointGroup; 2]> {
+        self.0.iter().enumerate().filter(move |(cluster, _)| Some(*cluster) != own).map(|(_, groups)| groups)
+    }
+
+    /// Reports whether a cluster other than `own` has endpoints of this family.
+    pub fn has_family(&self, family: AddressFamily, own: Option<usize>) -> bool {
+        self.others(own).any(|groups| !groups[family as usize].is_empty())
+    }
+
+    /// Returns the number of clusters other than `own` in which at least half of a family's endpoints fail.
+    /// If there are any, failing clusters without this family count too, because the cause may be the same.
+    pub fn failing_clusters(&self, family: AddressFamily, own: Option<usize>) -> usize {
+        let failing = self.others(own).filter(|groups| groups[family as usize].is_failing()).count();
+        if failing == 0 {
+            return 0;
+        }
+        let without_family = self.others(own).filter(|groups| groups[family as usize].is_empty());
+        failing + without_family.filter(|groups| groups.iter().any(|group| group.is_failing())).count()
     }
 }
 
-/// Detector with the time at which the current isolation was last reviewed.
+/// Isolation of this instance in one address family.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IsolationDetector {
     /// Start of the isolation, or its last review. `None`: not isolated.
@@ -85,10 +122,9 @@ pub struct IsolationDetector {
 }
 
 impl IsolationDetector {
-    /// Updates the state. Probes of the `own` cluster do not count, because they may bypass its load balancers.
-    /// An isolation ends after `hold` without too many failures.
-    pub fn update(&mut self, endpoints: &ReachableEndpoints, own: Option<usize>, hold: Duration, now: Moment) {
-        if endpoints.failing_clusters(own) > max_tolerated_losses(endpoints.0.len()) {
+    /// Updates the state. An isolation ends after `hold` without too many failing clusters.
+    pub fn update(&mut self, too_many_fail: bool, hold: Duration, now: Moment) {
+        if too_many_fail {
             self.reviewed_at.get_or_insert(now);
             self.recovering_since = None;
         } else if self.reviewed_at.is_some() {
@@ -113,6 +149,11 @@ impl IsolationDetector {
         self.reviewed_at.is_some()
     }
 
+    /// Reports whether too many clusters failed at the last update.
+    pub fn too_many_fail(&self) -> bool {
+        self.is_isolated() && self.recovering_since.is_none()
+    }
+
     pub fn next_deadline(&self, hold: Duration) -> Option<Moment> {
         let recovered = self.recovering_since.map(|since| since + hold);
         recovered.or(self.reviewed_at.map(|at| at + REVIEW_INTERVAL))
@@ -121,7 +162,9 @@ impl IsolationDetector {
 
 #[cfg(test)]
 mod tests {
+    use super::AddressFamily::{Ipv4, Ipv6};
     use super::*;
+    use crate::health::max_tolerated_losses;
 
     const HOLD: Duration = Duration::from_secs(10);
 
@@ -136,7 +179,7 @@ mod tests {
         for (cluster, text) in clusters.iter().enumerate() {
             for endpoint in text.chars() {
                 let after = Reachability {
-                    is_ipv6: matches!(endpoint, 'X' | '='),
+                    family: if matches!(endpoint, 'X' | '=') { Ipv6 } else { Ipv4 },
                     was_reached: matches!(endpoint, '+' | '-' | '='),
                     is_failing: matches!(endpoint, '-' | 'x' | 'X'),
                 };
@@ -146,26 +189,41 @@ mod tests {
         endpoints
     }
 
+    fn too_many_fail(clusters: &[&str], family: AddressFamily, own: Option<usize>) -> bool {
+        endpoints(clusters).failing_clusters(family, own) > max_tolerated_losses(clusters.len())
+    }
+
     #[test]
     fn failures_in_too_many_other_clusters_mean_isolation() {
         for (clusters, is_isolated) in [
             (&["", "++--", "+++-"][..], false),
             (&["", "++--", "++--"], true),
             (&["----", "++--", "++++"], false),
-            (&["", "+-", "--", "", ""], false),
-            (&["", "+-", "--", "-", ""], true),
+            (&["", "+-", "--", "+", "+"], false),
+            (&["", "+-", "--", "-", "+"], true),
             (&["", "xx", "xxx"], true),
             // Endpoints that never worked do not count if others of the same cluster do.
             (&["", "+xxx", "xxx"], false),
             (&["", "+xxx", "+xxx"], false),
             (&["", "-xxx", "xxx"], true),
-            // An instance without IPv6 does not vote on the IPv6 endpoints of all clusters.
-            (&["", "++XX", "++XX"], true),
-            (&["", "++=X", "++XX"], false),
         ] {
             let mut isolation = IsolationDetector::default();
-            isolation.update(&endpoints(clusters), Some(0), HOLD, moment(0));
+            isolation.update(too_many_fail(clusters, Ipv4, Some(0)), HOLD, moment(0));
             assert_eq!(isolation.is_isolated(), is_isolated, "{clusters:?}");
+        }
+    }
+
+    #[test]
+    fn each_address_family_has_its_own_isolation() {
+        for (clusters, expected) in [
+            (&["", "++XX", "++XX"][..], [false, true]),
+            (&["", "+++X", "---X"], [false, true]),
+            (&["", "++=X", "++XX"], [false, false]),
+            (&["", "xx==", "xx=="], [true, false]),
+            (&["", "XX", "XX", "++"], [false, true]),
+            (&["", "--", "XX"], [true, true]),
+        ] {
+            assert_eq!([Ipv4, Ipv6].map(|family| too_many_fail(clusters, family, Some(0))), expected, "{clusters:?}");
         }
     }
 
@@ -173,7 +231,7 @@ mod tests {
     fn an_isolation_ends_after_the_hold_time() {
         let mut isolation = IsolationDetector::default();
         let mut update = |clusters: &[&str], second| {
-            isolation.update(&endpoints(clusters), None, HOLD, moment(second));
+            isolation.update(too_many_fail(clusters, Ipv4, None), HOLD, moment(second));
             (isolation.is_isolated(), isolation.next_deadline(HOLD))
         };
         assert_eq!(update(&["", "++--", "+---"], 1), (true, Some(moment(601))));

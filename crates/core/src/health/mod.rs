@@ -41,6 +41,7 @@ use std::sync::Arc;
 
 pub use circuit_breaker::EndpointLosses;
 pub use history::{ProbeHistory, ProbeThresholds};
+pub use isolation::AddressFamily;
 pub use own_report::OwnReport;
 pub use report_limits::ReportLimits;
 pub use tracker::{Effects, EndpointStatus, HealthTracker, OwnVoter, ProbeTargets, StatusCounts};

@@ -808,7 +808,12 @@ impl Simulation {
 
     /// Performs the effects of a step, and checks the rules.
     fn apply_effects(&mut self, instance: usize, effects: Effects) -> Result<(), Violation> {
-        let Effects { changed, votes, rewrite_report, requested_reports, .. } = effects;
+        let Effects { changed, votes, rewrite_report, requested_reports, reconnected, .. } = effects;
+        if reconnected.contains(&super::AddressFamily::Ipv4) {
+            self.instances[instance].histories.iter_mut().for_each(ProbeHistory::reset_failure_rate);
+        }
+        let verdict = |target: usize| self.instances[instance].tracker.verdict(&self.targets[target].1);
+        self.invariants.record_up_targets(instance, |target| verdict(target) == Some(super::HealthVerdict::Up));
         for (endpoint, vote) in &votes {
             let up = match vote {
                 Vote::Up => Some(true),

@@ -1,16 +1,22 @@
 //! Health of all external addresses as one instance knows it: own probe results, votes of all clusters, and
 //! the verdicts that follow from them.
 
+mod endpoint;
+mod evaluation;
+mod own_votes;
+mod safeguards;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::circuit_breaker::{CircuitBreaker, EndpointLosses, LOSS_WINDOW};
-use super::isolation::{IsolationDetector, Reachability, ReachableEndpoints};
-use super::{
-    EndpointState, Health, HealthVerdict, IgnoreReason, Probe, Quorum, Vote, VoteChanges, VoteCounter, VoteTally,
-};
-use crate::location::is_special_purpose;
+use endpoint::{ProbeStatus, TrackedEndpoint};
+
+use super::circuit_breaker::{CircuitBreaker, EndpointLosses};
+use super::isolation::{IsolationDetector, ReachableEndpoints};
+use super::{AddressFamily, Health, HealthVerdict, IgnoreReason, Probe, Vote, VoteChanges, VoteCounter};
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{Label, Moment};
 
@@ -39,6 +45,9 @@ pub struct Effects {
     /// Targets to probe periodically from now on.
     pub started_probes: Vec<Probe>,
     pub ended_probes: Vec<Probe>,
+    /// Families in which the network of this instance works again. All their targets need
+    /// [`ProbeHistory::reset_failure_rate`](super::ProbeHistory::reset_failure_rate).
+    pub reconnected: Vec<AddressFamily>,
 }
 
 /// Identity of this instance among the voters.
@@ -98,12 +107,14 @@ pub struct HealthTracker {
     deadlines: BTreeSet<(Moment, ProbedEndpoint)>,
     /// Down endpoints of each cluster.
     down: EndpointLosses,
+    /// Number of endpoints with the verdict Up, by cluster number.
+    up: Vec<usize>,
     /// Endpoints that show whether this instance is cut off.
     reachable: ReachableEndpoints,
     breaker: CircuitBreaker,
-    isolation: IsolationDetector,
-    /// True if this instance was isolated when the current votes were computed, see
-    /// [`IsolationDetector::is_isolated`].
+    /// Isolation by [`AddressFamily`].
+    isolation: [IsolationDetector; 2],
+    /// Result of [`HealthTracker::is_isolated`].
     isolated: bool,
     /// True if the circuit breaker has postponed a removal.
     frozen: bool,
@@ -115,78 +126,6 @@ pub struct HealthTracker {
     transitions: [u64; 3],
     /// Number of received votes on endpoints that are unknown to this instance.
     unknown_endpoint_votes: u64,
-}
-
-#[derive(Debug, Clone)]
-struct TrackedEndpoint {
-    /// Position of the owning cluster in [`HealthTracker::clusters`].
-    cluster: usize,
-    targets: ProbeTargets,
-    state: EndpointState,
-    health: Health,
-    deadline: Option<Moment>,
-    /// True if the latest probe of every target failed.
-    failing: bool,
-    /// True if a probe has succeeded since the start or the last review of an isolation.
-    was_reached: bool,
-    /// Time since which the endpoint is Down, or would be without the circuit breaker.
-    lost_since: Option<Moment>,
-    /// True if the endpoint has been lost for [`LOSS_WINDOW`]. It is then known to be dead, and its failing
-    /// probes do not mean that this instance is cut off.
-    is_known_loss: bool,
-    /// State that [`HealthTracker::reachable`] includes.
-    reachability: Option<Reachability>,
-    /// Published vote of this instance.
-    own_vote: Vote,
-}
-
-impl TrackedEndpoint {
-    fn status(&self) -> EndpointStatus {
-        match (self.health, self.state.verdict()) {
-            (Health::Fine, HealthVerdict::Up | HealthVerdict::Down) => EndpointStatus::Up,
-            (Health::Fine, HealthVerdict::Unknown) => EndpointStatus::Unknown,
-            (Health::Suspect, _) => EndpointStatus::Suspect,
-            (Health::Down, _) => EndpointStatus::Down,
-        }
-    }
-
-    /// Returns `None` if failures do not mean that this instance is cut off.
-    fn reachability(&self, probes: &HashMap<Probe, ProbeStatus>) -> Option<Reachability> {
-        let is_known_loss = self.is_known_loss && self.failing && !defect!(DeadEndpointsIsolate);
-        let may_be_unrouted = |probe| probes.get(probe).is_some_and(|status| status.may_be_unrouted(probe));
-        let is_unrouted = self.failing && self.targets.probes.iter().all(may_be_unrouted);
-        let is_ipv6 = self.targets.probes.iter().all(|probe| probe.address.is_ipv6());
-        let reachability = Reachability { is_ipv6, was_reached: self.was_reached, is_failing: self.failing };
-        (!is_known_loss && !is_unrouted).then_some(reachability)
-    }
-
-    /// Returns the time of the next evaluation if no votes change.
-    fn next_deadline(&self, now: Moment) -> Option<Moment> {
-        let known_loss = self.lost_since.filter(|_| self.failing).map(|since| since + LOSS_WINDOW);
-        self.state.next_deadline().into_iter().chain(known_loss.filter(|at| *at > now)).min()
-    }
-}
-
-/// Last reported result of one probe target.
-#[derive(Debug, Clone)]
-struct ProbeStatus {
-    vote: Vote,
-    failing: bool,
-    /// True after the first successful probe. Before that, failures of special-purpose addresses do not count,
-    /// because such an address may not be routed from here.
-    reached: bool,
-    /// Endpoints that are probed through this target.
-    endpoints: BTreeSet<ProbedEndpoint>,
-}
-
-impl ProbeStatus {
-    fn may_be_unrouted(&self, probe: &Probe) -> bool {
-        !self.reached && is_special_purpose(probe.address)
-    }
-
-    fn vote(&self, probe: &Probe) -> Vote {
-        if self.may_be_unrouted(probe) { Vote::Abstain } else { self.vote }
-    }
 }
 
 impl HealthTracker {
@@ -205,14 +144,15 @@ impl HealthTracker {
             own_voter,
             last_rewrite: None,
             isolation_hold,
+            up: vec![0; clusters.len()],
+            breaker: CircuitBreaker::new(clusters.len()),
             clusters,
             endpoints: BTreeMap::new(),
             probes: HashMap::new(),
             deadlines: BTreeSet::new(),
             down,
             reachable,
-            breaker: CircuitBreaker::default(),
-            isolation: IsolationDetector::default(),
+            isolation: Default::default(),
             isolated: false,
             frozen: false,
             status_counts: [0; 4],
@@ -279,20 +219,7 @@ impl HealthTracker {
                 let Some(cluster) = self.clusters.iter().position(|name| *name == endpoint.cluster) else {
                     return effects;
                 };
-                let tracked = TrackedEndpoint {
-                    cluster,
-                    targets,
-                    state: EndpointState::default(),
-                    health: Health::default(),
-                    deadline: None,
-                    failing: false,
-                    was_reached: false,
-                    lost_since: None,
-                    is_known_loss: false,
-                    reachability: None,
-                    own_vote: Vote::Abstain,
-                };
-                self.insert(endpoint.clone(), tracked, &mut effects);
+                self.insert(endpoint.clone(), TrackedEndpoint::new(cluster, targets), &mut effects);
             }
         }
         effects
@@ -303,6 +230,9 @@ impl HealthTracker {
         let mut effects = Effects::default();
         if let Some(tracked) = self.remove(endpoint) {
             self.drop_unused_probes(&tracked.targets.probes, &mut effects);
+            if let Some(at) = tracked.removed_at {
+                self.breaker.forget_removal(tracked.cluster, at);
+            }
             if tracked.own_vote != Vote::Abstain {
                 effects.votes.push((endpoint.clone(), Vote::Abstain));
             }
@@ -321,9 +251,10 @@ impl HealthTracker {
         tracked.failing = self.all_failing(&tracked.targets.probes);
         let was_reached = |probe| self.probes.get(probe).is_some_and(|status| status.reached);
         tracked.was_reached |= !tracked.failing && tracked.targets.probes.iter().any(was_reached);
-        tracked.reachability = tracked.reachability(&self.probes);
+        tracked.reachability = tracked.reachability(&self.probes, self.vote_counter.is_none());
         let cluster = tracked.cluster;
         self.down.0[cluster].0 += 1;
+        self.up[cluster] += usize::from(tracked.is_up());
         self.reachable.replace(cluster, None, tracked.reachability);
         self.down.0[cluster].1 += usize::from(tracked.health == Health::Down);
         self.deadlines.extend(tracked.deadline.map(|at| (at, endpoint.clone())));
@@ -338,6 +269,7 @@ impl HealthTracker {
         self.own_vote_counts[tracked.own_vote as usize] -= 1;
         let cluster = tracked.cluster;
         self.down.0[cluster].0 -= 1;
+        self.up[cluster] -= usize::from(tracked.is_up());
         self.down.0[cluster].1 -= usize::from(tracked.health == Health::Down);
         self.reachable.replace(cluster, tracked.reachability, None);
         if let Some(at) = tracked.deadline {
@@ -364,74 +296,6 @@ impl HealthTracker {
         probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.failing))
     }
 
-    /// Updates whether an endpoint counts for an isolation of this instance.
-    fn update_reachability(&mut self, endpoint: &ProbedEndpoint) {
-        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
-        let reachability = tracked.reachability(&self.probes);
-        let before = std::mem::replace(&mut tracked.reachability, reachability);
-        if reachability != before {
-            self.reachable.replace(tracked.cluster, before, reachability);
-        }
-    }
-
-    /// Combines the results of an endpoint's targets: Up if one of them is Up, Down if all are Down.
-    fn probe_vote(&self, probes: &[Probe]) -> Vote {
-        let vote = |probe| self.probes.get(probe).map_or(Vote::Abstain, |status| status.vote(probe));
-        let mut all = probes.iter().map(vote);
-        if all.clone().any(|vote| vote == Vote::Up) {
-            Vote::Up
-        } else if all.all(|vote| vote == Vote::Down) {
-            Vote::Down
-        } else {
-            Vote::Abstain
-        }
-    }
-
-    /// Reports whether the first probe confirms the Down votes of the other clusters, which lack only one vote
-    /// for a removal. After a start, one failure is then enough for a vote, so that this instance does not
-    /// return an address for several probe intervals that is known to be down.
-    fn confirms_others(&self, endpoint: &ProbedEndpoint, probes: &[Probe]) -> bool {
-        let Some(vote_counter) = self.vote_counter.as_ref().filter(|_| !defect!(SlowRestart)) else { return false };
-        let has_failed =
-            |probe| self.probes.get(probe).is_some_and(|status| status.failing && !status.may_be_unrouted(probe));
-        if probes.is_empty() || !probes.iter().all(has_failed) {
-            return false;
-        }
-        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
-        let is_other_down =
-            |(cluster, vote, _): &(&Label, Vote, _)| *vote == Vote::Down && Some(*cluster) != own_cluster;
-        let others = vote_counter.votes(endpoint).filter(is_other_down).count();
-        others + 1 >= vote_counter.quorum().removal_threshold()
-    }
-
-    /// Returns this instance's vote according to its probes, and the vote that it publishes. The two votes
-    /// differ while this instance is isolated.
-    fn own_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> (Vote, Vote) {
-        let is_own = self.own_voter.as_ref().is_some_and(|own_voter| own_voter.cluster == endpoint.cluster);
-        // Connections from inside the cluster may bypass the load balancer, so they prove nothing about it.
-        let observed = match is_own && !tracked.targets.is_proxied {
-            true => Vote::Abstain,
-            false => match self.probe_vote(&tracked.targets.probes) {
-                Vote::Abstain if self.confirms_others(endpoint, &tracked.targets.probes) => Vote::Down,
-                vote => vote,
-            },
-        };
-        (observed, if self.isolated && !is_own { Vote::Abstain } else { observed })
-    }
-
-    /// Publishes this instance's vote if it changed. Returns the same as [`own_votes`](HealthTracker::own_votes).
-    fn update_own_vote(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) -> Option<(Vote, Vote)> {
-        let (observed, vote) = self.own_votes(endpoint, self.endpoints.get(endpoint)?);
-        let tracked = self.endpoints.get_mut(endpoint)?;
-        let before = std::mem::replace(&mut tracked.own_vote, vote);
-        self.own_vote_counts[before as usize] -= 1;
-        self.own_vote_counts[vote as usize] += 1;
-        if before != vote {
-            effects.votes.push((endpoint.clone(), vote));
-        }
-        Some((observed, vote))
-    }
-
     /// Applies a changed probe result. `failing` is true if the last probe failed, even if the vote is not
     /// Down.
     pub fn apply_probe_update(&mut self, probe: &Probe, vote: Vote, failing: bool, now: Moment) -> Effects {
@@ -450,9 +314,7 @@ impl HealthTracker {
             tracked.was_reached |= !failing;
             self.update_reachability(endpoint);
         }
-        if self.update_safeguards(now) {
-            self.evaluate_all(now, &mut effects);
-        }
+        self.update_safeguards(now, &mut effects);
         for endpoint in &endpoints {
             self.evaluate(endpoint, now, &mut effects);
         }
@@ -497,9 +359,7 @@ impl HealthTracker {
             self.evaluate(&endpoint, now, &mut effects);
         }
         // An endpoint that is known to be dead from now on may end an isolation.
-        if self.update_safeguards(now) {
-            self.evaluate_all(now, &mut effects);
-        }
+        self.update_safeguards(now, &mut effects);
         effects
     }
 
@@ -519,101 +379,8 @@ impl HealthTracker {
         let freeze = self.breaker.frozen_until().filter(|_| self.frozen);
         let endpoints = self.deadlines.first().map(|(at, _)| *at);
         let votes = self.vote_counter.as_ref().and_then(VoteCounter::next_deadline);
-        let isolation = self.isolation.next_deadline(self.isolation_hold);
+        let isolation = self.isolation.iter().filter_map(|isolation| isolation.next_deadline(self.isolation_hold));
         endpoints.into_iter().chain(votes).chain(freeze).chain(isolation).min()
-    }
-
-    /// Updates the isolation and the freeze. Returns whether one of them changed, which affects all endpoints.
-    fn update_safeguards(&mut self, now: Moment) -> bool {
-        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
-        let own = self.clusters.iter().position(|name| Some(name) == own_cluster);
-        if self.isolation.starts_review(now) {
-            self.forget_failing_endpoints();
-        }
-        self.isolation.update(&self.reachable, own, self.isolation_hold, now);
-        let isolated = self.isolation.is_isolated();
-        let frozen = self.frozen && self.breaker.is_frozen(now);
-        let changed = (isolated, frozen) != (self.isolated, self.frozen);
-        (self.isolated, self.frozen) = (isolated, frozen);
-        changed
-    }
-
-    /// Marks all failing endpoints as never reached, see [`IsolationDetector::starts_review`].
-    fn forget_failing_endpoints(&mut self) {
-        let failing = self.endpoints.iter().filter(|(_, tracked)| tracked.failing);
-        for endpoint in failing.map(|(endpoint, _)| endpoint.clone()).collect::<Vec<_>>() {
-            if let Some(tracked) = self.endpoints.get_mut(&endpoint) {
-                tracked.was_reached = false;
-            }
-            self.update_reachability(&endpoint);
-        }
-    }
-
-    /// Updates the verdicts on all endpoints.
-    pub fn evaluate_all(&mut self, now: Moment, effects: &mut Effects) {
-        for endpoint in self.endpoints.keys().cloned().collect::<Vec<_>>() {
-            self.evaluate(&endpoint, now, effects);
-        }
-    }
-
-    fn evaluate_changes(&mut self, changes: &VoteChanges, now: Moment, effects: &mut Effects) {
-        let unknown = changes.endpoints.iter().filter(|endpoint| !self.endpoints.contains_key(endpoint)).count();
-        self.unknown_endpoint_votes += unknown as u64;
-        if changes.all {
-            return self.evaluate_all(now, effects);
-        }
-        if defect!(DivergentVerdicts) && changes.endpoints.len() == 2 {
-            return;
-        }
-        for endpoint in &changes.endpoints {
-            self.evaluate(endpoint, now, effects);
-        }
-    }
-
-    /// Updates the verdict on one endpoint.
-    fn evaluate(&mut self, endpoint: &ProbedEndpoint, now: Moment, effects: &mut Effects) {
-        let Some((observed, vote)) = self.update_own_vote(endpoint, effects) else { return };
-        let (quorum, mut tally) = match &self.vote_counter {
-            Some(vote_counter) => (vote_counter.quorum(), vote_counter.tally(endpoint)),
-            None => (Quorum::LOCAL, VoteTally::single(vote, !self.isolated)),
-        };
-        if defect!(RemovalByOneCluster) && observed == Vote::Down {
-            tally.down = quorum.removal_threshold();
-        }
-        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
-        let cluster = tracked.cluster;
-        let mut is_postponed = false;
-        if tracked.state.should_go_down(tally, quorum) {
-            is_postponed = !self.breaker.check_removal(cluster, &self.down, now);
-            self.frozen |= is_postponed;
-        }
-        self.status_counts[tracked.status() as usize] -= 1;
-        tracked.state.update(tally, quorum, is_postponed, now);
-        let health = tracked.state.health(observed == Vote::Down, quorum);
-        let before = std::mem::replace(&mut tracked.health, health);
-        self.status_counts[tracked.status() as usize] += 1;
-        let is_lost = health == Health::Down || is_postponed;
-        tracked.lost_since = if is_lost { tracked.lost_since.or(Some(now)) } else { None };
-        let is_known_loss = tracked.lost_since.is_some_and(|since| now - since >= LOSS_WINDOW);
-        let was_known_loss = std::mem::replace(&mut tracked.is_known_loss, is_known_loss);
-        let deadline = tracked.next_deadline(now);
-        if deadline != tracked.deadline {
-            if let Some(old) = std::mem::replace(&mut tracked.deadline, deadline) {
-                self.deadlines.remove(&(old, endpoint.clone()));
-            }
-            self.deadlines.extend(deadline.map(|at| (at, endpoint.clone())));
-        }
-        if is_known_loss != was_known_loss {
-            self.update_reachability(endpoint);
-        }
-        if health == before {
-            return;
-        }
-        let down = &mut self.down.0[cluster].1;
-        *down = *down + usize::from(health == Health::Down) - usize::from(before == Health::Down);
-        effects.changed.insert(endpoint.clone());
-        self.transitions[health as usize] += 1;
-        self.breaker.record_losses(&self.down, now);
     }
 
     /// Returns the effect on answers. Endpoints that are not probed are [`Health::Fine`].
@@ -670,7 +437,8 @@ impl HealthTracker {
         self.frozen
     }
 
-    /// Reports whether this instance seems to be cut off and therefore abstains.
+    /// Reports whether this instance seems to be cut off and therefore abstains. Missing IPv6 is common, so it
+    /// is only reported if the other clusters have no IPv4 endpoints.
     pub fn is_isolated(&self) -> bool {
         self.isolated
     }

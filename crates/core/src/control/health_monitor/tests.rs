@@ -93,7 +93,9 @@ impl TestMonitor {
             match command {
                 ProberCommand::Start(probe) => commands[0].insert(probe),
                 ProberCommand::Stop(probe) => commands[1].insert(probe),
-                ProberCommand::AddCluster(..) | ProberCommand::Configure(_) => true,
+                ProberCommand::AddCluster(..) | ProberCommand::ResetFailureRates(_) | ProberCommand::Configure(_) => {
+                    true
+                }
             };
         }
         commands

@@ -50,8 +50,8 @@ pub enum Defect {
     DeadEndpointsIsolate,
     /// An endpoint that fails again and again, but never several times in a row, is not noticed.
     FailureRateIgnored,
-    /// A single voter changes the order of answers. See [`scenarios`](super::scenarios) for this and all
-    /// following defects.
+    /// A single voter changes the order of answers. See [`scenarios`](super::scenarios) for this and the
+    /// next two defects.
     SuspicionByOneVoter,
     /// A restarted instance ignores what the other clusters report, until it has probed several times.
     SlowRestart,
@@ -59,6 +59,21 @@ pub enum Defect {
     JunkDisplacesReports,
     /// A directive ends when its namespace is deleted. The tests of the directives find this defect.
     DirectiveEndsWithNamespace,
+    /// Endpoints that were dead before the start open the circuit breaker. The tests of the tracker find this and
+    /// all following defects.
+    RestartOpensBreaker,
+    /// The circuit breaker counts removals for more than ten minutes.
+    OldRemovalsCounted,
+    /// Clusters without endpoints raise the number of clusters that may be lost.
+    WitnessesRaiseTolerance,
+    /// An instance that decides alone takes an unreachable cluster for dead, and then removes the next one.
+    OwnVerdictConfirmsLoss,
+    /// Failures of an instance's own network count for the failure rates of the endpoints.
+    OwnOutagesCounted,
+    /// Down votes that an isolation has caused are published when it ends.
+    DownVotesOutlastIsolation,
+    /// An instance without IPv6 does not vote on IPv4 endpoints.
+    MissingIpv6Isolates,
 }
 
 impl Defect {

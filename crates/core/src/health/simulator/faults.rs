@@ -38,6 +38,26 @@ pub enum InjectedFault {
 }
 
 impl InjectedFault {
+    /// Returns a random fault in a federation of this size.
+    fn random(below: &mut impl FnMut(u64) -> u64, clusters: usize, instances: usize, targets: usize) -> InjectedFault {
+        let (cluster, to) = (below(clusters as u64) as usize, below(clusters as u64) as usize);
+        let instance = below(instances as u64) as usize;
+        match below(13) {
+            0 | 1 => InjectedFault::EndpointDown { target: below(targets as u64) as usize },
+            2 => InjectedFault::NoConnection { from: cluster, to },
+            3 => InjectedFault::Partition { mask: below(1 << clusters) as u32 },
+            4 => InjectedFault::Isolated { cluster },
+            5 => InjectedFault::ApiDown { cluster },
+            6 => InjectedFault::ApiUnreachable { from: cluster, to },
+            7 => InjectedFault::ReadOnlyApi { cluster },
+            8 => InjectedFault::LostReports { cluster },
+            9 => InjectedFault::StaleWatch { instance, cluster },
+            10 => InjectedFault::SlowWatch { from: cluster, to },
+            11 => InjectedFault::Crash { instance },
+            _ => InjectedFault::ForgedReports { cluster },
+        }
+    }
+
     /// Reports whether the fault prevents connections from cluster `from` to endpoints of cluster `to`.
     pub fn blocks_connection(&self, from: usize, to: usize) -> bool {
         match *self {
@@ -89,7 +109,6 @@ impl FaultPlan {
             let mut push = |from, until, fault, is_single| {
                 incidents.push(Incident { month, from, until, fault, is_single });
             };
-            let any = |below: &mut dyn FnMut(u64) -> u64| below(clusters as u64) as usize;
             match below(10) {
                 // A single endpoint is down.
                 0 | 1 => {
@@ -98,7 +117,7 @@ impl FaultPlan {
                 }
                 // One cluster is isolated for minutes.
                 2 => {
-                    let cluster = any(&mut below);
+                    let cluster = below(clusters as u64) as usize;
                     // An endpoint that is down at the beginning must return when its verdict expires.
                     let target = below(targets as u64) as usize;
                     push(0, 40 * SECOND + below(MINUTE), InjectedFault::EndpointDown { target }, false);
@@ -107,14 +126,8 @@ impl FaultPlan {
                 // An endpoint flaps.
                 3 => {
                     let target = below(targets as u64) as usize;
-                    let down = 5 * SECOND + below(25 * SECOND);
-                    // Half of the plans leave enough time for the endpoint to return before it fails again.
-                    let waits_for_return = below(2) == 0;
-                    let mut from = SECOND;
-                    for n in 0..8 {
-                        push(from, from + down, InjectedFault::EndpointDown { target }, false);
-                        let return_time = 25 * SECOND + 10 * SECOND * 4u64.pow(n.min(2));
-                        from += down + if waits_for_return { return_time } else { 5 * SECOND + below(25 * SECOND) };
+                    for (from, until) in flapping_periods(&mut below) {
+                        push(from, until, InjectedFault::EndpointDown { target }, false);
                     }
                 }
                 // Many endpoints fail at about the same time, or all of a small service.
@@ -136,23 +149,7 @@ impl FaultPlan {
                     for _ in 0..1 + below(5) {
                         let from = below(90 * SECOND);
                         let until = from + 5 * SECOND + below(3 * MINUTE);
-                        let (cluster, to) = (any(&mut below), any(&mut below));
-                        let instance = below(instances as u64) as usize;
-                        let fault = match below(13) {
-                            0 | 1 => InjectedFault::EndpointDown { target: below(targets as u64) as usize },
-                            2 => InjectedFault::NoConnection { from: cluster, to },
-                            3 => InjectedFault::Partition { mask: below(1 << clusters) as u32 },
-                            4 => InjectedFault::Isolated { cluster },
-                            5 => InjectedFault::ApiDown { cluster },
-                            6 => InjectedFault::ApiUnreachable { from: cluster, to },
-                            7 => InjectedFault::ReadOnlyApi { cluster },
-                            8 => InjectedFault::LostReports { cluster },
-                            9 => InjectedFault::StaleWatch { instance, cluster },
-                            10 => InjectedFault::SlowWatch { from: cluster, to },
-                            11 => InjectedFault::Crash { instance },
-                            _ => InjectedFault::ForgedReports { cluster },
-                        };
-                        push(from, until, fault, false);
+                        push(from, until, InjectedFault::random(&mut below, clusters, instances, targets), false);
                     }
                 }
             }
@@ -175,4 +172,19 @@ impl FaultPlan {
     pub fn cluster_years(&self) -> f64 {
         self.months as f64 / 12.0 * self.clusters as f64
     }
+}
+
+/// Returns the start and the end of each outage of a flapping endpoint.
+fn flapping_periods(below: &mut impl FnMut(u64) -> u64) -> Vec<(Millis, Millis)> {
+    let mut periods = Vec::new();
+    let down = 5 * SECOND + below(25 * SECOND);
+    // Half of the plans leave enough time for the endpoint to return before it fails again.
+    let waits_for_return = below(2) == 0;
+    let mut from = SECOND;
+    for n in 0..8 {
+        periods.push((from, from + down));
+        let return_time = 25 * SECOND + 10 * SECOND * 4u64.pow(n.min(2));
+        from += down + if waits_for_return { return_time } else { 5 * SECOND + below(25 * SECOND) };
+    }
+    periods
 }

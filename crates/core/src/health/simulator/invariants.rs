@@ -55,8 +55,10 @@ struct ReceivedInput {
     transitions: BTreeMap<usize, VecDeque<Millis>>,
     /// Targets that are Down now.
     down: BTreeSet<usize>,
-    /// Time since which at least half of a cluster's endpoints are Down.
-    lost_since: BTreeMap<usize, Millis>,
+    /// Targets that have been Up since the start.
+    were_up: BTreeSet<usize>,
+    /// Time since which at least half of a cluster's endpoints are Down. `None`: they died before the start.
+    lost_since: BTreeMap<usize, Option<Millis>>,
 }
 
 /// Heartbeats and reports of one replica.
@@ -125,6 +127,14 @@ impl Invariants {
         let is_recent = |until: &Option<Millis>| is_recent(*until, MINUTE, now);
         let mut probed = self.probed_down.iter().filter(|((_, c, t), _)| (*c, *t) == (cluster, target));
         probed.any(|(_, until)| is_recent(until)) || self.forged.get(&cluster).is_some_and(is_recent)
+    }
+
+    /// Records the targets that an instance considers Up for the first time.
+    pub fn record_up_targets(&mut self, instance: usize, is_up: impl Fn(usize) -> bool) {
+        let (targets, were_up) = (self.clusters * self.addresses + self.additional, &mut self.inputs[instance].were_up);
+        if were_up.len() < targets {
+            were_up.extend((0..targets).filter(|target| is_up(*target)));
+        }
     }
 
     /// Marks the current step as one without new inputs.
@@ -289,18 +299,19 @@ impl Invariants {
     fn check_mass_removal(&mut self, instance: usize, target: usize, time: Millis) -> Result<(), Violation> {
         let (addresses, additional) = (self.addresses, self.additional);
         let clusters = self.clusters;
-        let ReceivedInput { down, lost_since, .. } = &mut self.inputs[instance];
+        let ReceivedInput { down, were_up, lost_since, .. } = &mut self.inputs[instance];
         let owner = |target: usize| if target < clusters * addresses { target / addresses } else { 0 };
         let count = |cluster: usize| down.iter().filter(|target| owner(**target) == cluster).count();
+        let died_earlier = !were_up.contains(&target) && were_up.iter().any(|up| owner(*up) == owner(target));
         for cluster in 0..clusters {
             let all = if cluster == 0 { addresses + additional } else { addresses };
             match count(cluster) * 2 >= all {
-                true => drop(lost_since.entry(cluster).or_insert(time)),
+                true => drop(lost_since.entry(cluster).or_insert((!died_earlier).then_some(time))),
                 false => drop(lost_since.remove(&cluster)),
             }
         }
-        let lost = lost_since.values().filter(|at| time < **at + MINUTE).count();
-        if lost_since.get(&owner(target)) == Some(&time) && lost > max_tolerated_losses(clusters) {
+        let lost = lost_since.values().flatten().filter(|at| time < **at + MINUTE).count();
+        if lost_since.get(&owner(target)) == Some(&Some(time)) && lost > max_tolerated_losses(clusters) {
             return violation(Defect::MassRemoval, format!("{lost} clusters were removed within a minute"));
         }
         Ok(())

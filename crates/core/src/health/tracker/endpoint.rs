@@ -1,0 +1,119 @@
+//! State that the tracker stores for each endpoint and each probe target.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::{EndpointStatus, ProbeTargets};
+use crate::health::circuit_breaker::LOSS_WINDOW;
+use crate::health::isolation::Reachability;
+use crate::health::{AddressFamily, EndpointState, Health, HealthVerdict, Probe, Vote};
+use crate::location::is_special_purpose;
+use crate::model::Moment;
+use crate::model::votes::ProbedEndpoint;
+
+/// Probe results and verdict of one endpoint.
+#[derive(Debug, Clone)]
+pub struct TrackedEndpoint {
+    /// Position of the owning cluster in [`super::HealthTracker::clusters`].
+    pub cluster: usize,
+    pub targets: ProbeTargets,
+    pub state: EndpointState,
+    pub health: Health,
+    pub deadline: Option<Moment>,
+    /// True if the latest probe of every target failed.
+    pub failing: bool,
+    /// True if a probe has succeeded since the start or the last review of an isolation.
+    pub was_reached: bool,
+    /// True if the verdict or the result of the own probes has been Up at any time.
+    pub was_up: bool,
+    /// Time of the removal, if the endpoint is Down and the circuit breaker has counted that.
+    pub removed_at: Option<Moment>,
+    /// Time since which the endpoint is Down, or would be without the circuit breaker.
+    pub lost_since: Option<Moment>,
+    /// True if the endpoint has been lost for [`LOSS_WINDOW`]. See [`TrackedEndpoint::reachability`].
+    pub is_known_loss: bool,
+    /// State that [`super::HealthTracker::reachable`] includes.
+    pub reachability: Option<Reachability>,
+    /// Published vote of this instance.
+    pub own_vote: Vote,
+}
+
+impl TrackedEndpoint {
+    pub fn new(cluster: usize, targets: ProbeTargets) -> TrackedEndpoint {
+        TrackedEndpoint {
+            cluster,
+            targets,
+            state: EndpointState::default(),
+            health: Health::default(),
+            deadline: None,
+            failing: false,
+            was_reached: false,
+            was_up: false,
+            removed_at: None,
+            lost_since: None,
+            is_known_loss: false,
+            reachability: None,
+            own_vote: Vote::Abstain,
+        }
+    }
+
+    /// Returns IPv6 if the endpoint has no other addresses.
+    pub fn family(&self) -> AddressFamily {
+        let is_ipv6 = |probe: &Probe| AddressFamily::of(probe.address) == AddressFamily::Ipv6;
+        if self.targets.probes.iter().all(is_ipv6) { AddressFamily::Ipv6 } else { AddressFamily::Ipv4 }
+    }
+
+    pub fn is_up(&self) -> bool {
+        self.state.verdict() == HealthVerdict::Up
+    }
+
+    pub fn status(&self) -> EndpointStatus {
+        match (self.health, self.state.verdict()) {
+            (Health::Fine, HealthVerdict::Up | HealthVerdict::Down) => EndpointStatus::Up,
+            (Health::Fine, HealthVerdict::Unknown) => EndpointStatus::Unknown,
+            (Health::Suspect, _) => EndpointStatus::Suspect,
+            (Health::Down, _) => EndpointStatus::Down,
+        }
+    }
+
+    /// Returns `None` if failures do not mean that this instance is cut off.
+    ///
+    /// If the instance `decides_alone`, no other voter has confirmed a loss, which may be the first step of a
+    /// network failure. The endpoint then counts as never reached: it is dead only if others of its cluster work.
+    pub fn reachability(&self, probes: &HashMap<Probe, ProbeStatus>, decides_alone: bool) -> Option<Reachability> {
+        let is_known_loss = self.is_known_loss && self.failing && !defect!(DeadEndpointsIsolate);
+        let may_be_unrouted = |probe| probes.get(probe).is_some_and(|status| status.may_be_unrouted(probe));
+        let is_unrouted = self.failing && self.targets.probes.iter().all(may_be_unrouted);
+        let is_confirmed_loss = is_known_loss && (!decides_alone || defect!(OwnVerdictConfirmsLoss));
+        let was_reached = self.was_reached && !is_known_loss;
+        let reachability = Reachability { family: self.family(), was_reached, is_failing: self.failing };
+        (!is_confirmed_loss && !is_unrouted).then_some(reachability)
+    }
+
+    /// Returns the time of the next evaluation if no votes change.
+    pub fn next_deadline(&self, now: Moment) -> Option<Moment> {
+        let known_loss = self.lost_since.filter(|_| self.failing).map(|since| since + LOSS_WINDOW);
+        self.state.next_deadline().into_iter().chain(known_loss.filter(|at| *at > now)).min()
+    }
+}
+
+/// Last reported result of one probe target.
+#[derive(Debug, Clone)]
+pub struct ProbeStatus {
+    pub vote: Vote,
+    pub failing: bool,
+    /// True after the first successful probe. Before that, failures of special-purpose addresses do not count,
+    /// because such an address may not be routed from here.
+    pub reached: bool,
+    /// Endpoints that are probed through this target.
+    pub endpoints: BTreeSet<ProbedEndpoint>,
+}
+
+impl ProbeStatus {
+    pub fn may_be_unrouted(&self, probe: &Probe) -> bool {
+        !self.reached && is_special_purpose(probe.address)
+    }
+
+    pub fn vote(&self, probe: &Probe) -> Vote {
+        if self.may_be_unrouted(probe) { Vote::Abstain } else { self.vote }
+    }
+}
