@@ -397,6 +397,11 @@ impl HealthMonitor {
         &self.tracker
     }
 
+    #[cfg(test)]
+    pub(super) fn tracker_mut(&mut self) -> &mut HealthTracker {
+        &mut self.tracker
+    }
+
     /// Returns the probed endpoints of a service.
     pub fn endpoints_of(&self, service: &ServiceKey) -> &[ProbedEndpoint] {
         self.endpoints_by_service.get(service).map_or(&[], Vec::as_slice)

@@ -35,6 +35,16 @@ impl Control {
         self.overrides.assumed_health.insert(address, health);
     }
 
+    /// Replaces the limits for vote reports, so that small reports can exceed them.
+    #[cfg(test)]
+    pub fn set_report_limits(&mut self, limits: crate::health::ReportLimits) {
+        let health = self.overrides.health.as_mut().expect("the configuration has health checks");
+        health.tracker_mut().update_votes(self.now, |vote_counter| {
+            *vote_counter = vote_counter.clone().with_limits(limits);
+            Default::default()
+        });
+    }
+
     /// Ranks a cluster as after a mass loss of readiness.
     pub fn assume_mass_unready(&mut self, cluster: ClusterId) {
         self.publisher.set_mass_unready(cluster, true);

@@ -76,27 +76,27 @@ pub enum Defect {
     MissingIpv6Isolates,
 }
 
-impl Defect {
-    pub const ALL: [Defect; 17] = [
-        Defect::RemovalWithoutQuorum,
-        Defect::RemovalByOneCluster,
-        Defect::EmptyAnswer,
-        Defect::VotePerReplica,
-        Defect::VoteForAnotherCluster,
-        Defect::StaleVoteCounted,
-        Defect::OutdatedReportAccepted,
-        Defect::ClockDependentVerdict,
-        Defect::SlowDetection,
-        Defect::SlowRecovery,
-        Defect::UnboundedFlapping,
-        Defect::DivergentVerdicts,
-        Defect::RemovalOnTie,
-        Defect::RemovalByApiLoss,
-        Defect::MassRemoval,
-        Defect::UnconfirmedRemovalKept,
-        Defect::RandomVerdict,
-    ];
-}
+/// Defects that random faults must reveal, each with the seed that is tried first. If a change of the simulator
+/// makes the search slow, copy the new seeds from the output of the test.
+const KNOWN_SEEDS: [(Defect, u64); 17] = [
+    (Defect::RemovalWithoutQuorum, 24),
+    (Defect::RemovalByOneCluster, 1),
+    (Defect::EmptyAnswer, 13),
+    (Defect::VotePerReplica, 1),
+    (Defect::VoteForAnotherCluster, 1),
+    (Defect::StaleVoteCounted, 1),
+    (Defect::OutdatedReportAccepted, 24),
+    (Defect::ClockDependentVerdict, 1),
+    (Defect::SlowDetection, 1),
+    (Defect::SlowRecovery, 1),
+    (Defect::UnboundedFlapping, 6),
+    (Defect::DivergentVerdicts, 45),
+    (Defect::RemovalOnTie, 1),
+    (Defect::RemovalByApiLoss, 45),
+    (Defect::MassRemoval, 4),
+    (Defect::UnconfirmedRemovalKept, 1),
+    (Defect::RandomVerdict, 1),
+];
 
 /// Number of simulated months per run. Each run starts with instances without any data.
 const MONTHS: usize = 24;
@@ -228,37 +228,17 @@ fn ten_thousand_cluster_years_cause_no_violation() {
 fn the_simulator_finds_every_defect() {
     /// Maximum number of seeds that are tried for each defect.
     const MAX_SEED: u64 = 60;
-    /// Seeds that are known to reveal a defect; they are tried first.
-    const KNOWN_SEEDS: [u64; 8] = [1, 4, 6, 12, 13, 18, 24, 45];
-    let next = std::sync::Mutex::new(Defect::ALL.iter());
-    let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-    let mut results = Vec::new();
-    thread::scope(|scope| {
-        let work = || {
-            let mut results = Vec::new();
-            loop {
-                let defect = next.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next().copied();
-                let Some(defect) = defect else { return results };
-                let repeat = needs_repetition(defect);
-                // A defect may break several rules, but its own one has to be among them.
-                let violation =
-                    |seed| check(&FaultPlan::random(seed, 12), repeat).err().map(|(violation, _)| violation);
-                let found = with_defect(defect, || {
-                    KNOWN_SEEDS.into_iter().chain(1..=MAX_SEED).find_map(|seed| {
-                        let violation = violation(seed).filter(|violation| violation.defect == defect)?;
-                        Some((seed, violation.details))
-                    })
-                });
-                results.push((defect, found));
-            }
+    let mut missed = Vec::new();
+    for (defect, known_seed) in KNOWN_SEEDS {
+        let find = |seed| {
+            let (violation, _) = check(&FaultPlan::random(seed, 12), needs_repetition(defect)).err()?;
+            // A defect may break several rules, but its own one has to be among them.
+            (violation.defect == defect).then_some((seed, violation.details))
         };
-        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().for_each(|worker| results.extend(worker.join().expect("the worker does not panic")));
-    });
-    results.sort_by_key(|(defect, _)| *defect);
-    for (defect, found) in &results {
-        eprintln!("{defect:?}: {found:?}");
+        match with_defect(defect, || [known_seed].into_iter().chain(1..=MAX_SEED).find_map(find)) {
+            Some((seed, details)) => eprintln!("{defect:?}, seed {seed}: {details}"),
+            None => missed.push(defect),
+        }
     }
-    let missed: Vec<_> = results.iter().filter(|(_, found)| found.is_none()).map(|(defect, _)| defect).collect();
     assert!(missed.is_empty(), "the simulator did not find {missed:?}");
 }

@@ -85,7 +85,7 @@ impl Simulation {
         let fault = &self.plan.incidents[incident].fault;
         let other = |cluster: usize| {
             let instances = self.running().filter(move |n| self.instances[*n].cluster != cluster);
-            instances.map(|n| (n, &self.instances[n].tracker))
+            instances.map(|n| (n, self.instances[n].tracker()))
         };
         match *fault {
             InjectedFault::ClusterDown { cluster } => {

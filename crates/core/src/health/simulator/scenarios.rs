@@ -92,7 +92,7 @@ fn lying_voter(seed: u64) -> Result<(), Violation> {
         simulation.write_heartbeat(liar, "r0", sequence);
         simulation.run_for(5 * SECOND)?;
         for instance in simulation.running().collect::<Vec<_>>() {
-            let tracker = &simulation.instances[instance].tracker;
+            let tracker = simulation.instances[instance].tracker();
             if let Some(endpoint) = tracker.endpoints().find(|endpoint| tracker.health(endpoint) != Health::Fine) {
                 let details = format!("instance {instance} prefers others to {endpoint:?}, because one cluster lies");
                 return Err(Violation { defect: Defect::SuspicionByOneVoter, details });
@@ -113,9 +113,29 @@ fn restart_with_a_dead_endpoint(seed: u64) -> Result<(), Violation> {
         simulation.run_for(3 * SECOND)?;
         simulation.start_instance(instance);
         simulation.run_for(MAX_RESTART_TIME)?;
-        if simulation.instances[instance].tracker.health(&simulation.targets[target].1) != Health::Down {
+        if simulation.instances[instance].tracker().health(&simulation.targets[target].1) != Health::Down {
             let details = format!("instance {instance} returns a dead address {MAX_RESTART_TIME} ms after its restart");
             return Err(Violation { defect: Defect::SlowRestart, details });
+        }
+    }
+    Ok(())
+}
+
+/// Most endpoints die in one cluster after the other, and then each of the instances restarts.
+fn restart_with_many_dead_endpoints(seed: u64) -> Result<(), Violation> {
+    let mut simulation = start(seed, ReportLimits::DEFAULT)?;
+    for target in [0, 1, 2, 5, 6, 7] {
+        simulation.start_endless_fault(InjectedFault::EndpointDown { target })?;
+        simulation.run_for(START_TIME)?;
+    }
+    for instance in 0..simulation.instances.len() {
+        simulation.stop_instance(instance);
+        simulation.start_instance(instance);
+        simulation.run_for(START_TIME)?;
+        let tracker = simulation.instances[instance].tracker();
+        if tracker.is_frozen() || tracker.status_counts().down != 6 {
+            let details = format!("instance {instance} has {:?} after its restart", tracker.status_counts());
+            return Err(Violation { defect: Defect::RestartOpensBreaker, details });
         }
     }
     Ok(())
@@ -136,7 +156,7 @@ fn restart_with_many_reports(seed: u64) -> Result<(), Violation> {
     simulation.run_for(MAX_COUNT_TIME)?;
     let fail = |details| Err(Violation { defect: Defect::JunkDisplacesReports, details });
     for instance in simulation.running() {
-        let tracker = &simulation.instances[instance].tracker;
+        let tracker = simulation.instances[instance].tracker();
         let vote_counter = tracker.vote_counter().expect("a majority decides");
         if let Err(reason) = vote_counter.check_replica(&simulation.names[victim], "r0") {
             return fail(format!("instance {instance} ignores a running replica: {reason:?}"));
@@ -153,9 +173,10 @@ fn restart_with_many_reports(seed: u64) -> Result<(), Violation> {
 type Scenario = fn(u64) -> Result<(), Violation>;
 
 /// Scenarios by the defect that they find.
-const SCENARIOS: [(Defect, Scenario); 3] = [
+const SCENARIOS: [(Defect, Scenario); 4] = [
     (Defect::SuspicionByOneVoter, lying_voter),
     (Defect::SlowRestart, restart_with_a_dead_endpoint),
+    (Defect::RestartOpensBreaker, restart_with_many_dead_endpoints),
     (Defect::JunkDisplacesReports, restart_with_many_reports),
 ];
 
