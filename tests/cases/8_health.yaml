@@ -110,6 +110,7 @@ federations:
     clusters:
       - name: a
         config: "region: r1"
+        apiServer: true
         unresponsive: true
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.1'}]}}}
@@ -117,6 +118,12 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.2'}, {ip: '104.16.1.3'}]}}}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: only, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
+          ---
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, namespace: n, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
+          ---
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: two-1, namespace: n, labels: {kubernetes.io/service-name: two}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
+          ---
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: only-1, namespace: n, labels: {kubernetes.io/service-name: only}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
       - name: b
         config: "region: r1"
         manifests: |

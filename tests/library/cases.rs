@@ -88,7 +88,7 @@ struct ClusterData {
     /// True for a cluster that has never been synced.
     #[serde(default)]
     unsynced: bool,
-    /// True for a synced cluster that sends no more events.
+    /// True for a synced cluster whose API server sends no more events.
     #[serde(default)]
     unresponsive: bool,
     /// True for a cluster in which most services became unready at once.
@@ -251,7 +251,7 @@ impl CaseFederation {
         let mut config = config.clone();
         config.limits.sync_wait = OBJECT_AGE;
         for (cluster, data) in config.clusters.iter_mut().zip(&self.clusters) {
-            if data.api_server || data.unresponsive {
+            if data.api_server {
                 cluster.source = ClusterSource::InCluster;
             }
         }
