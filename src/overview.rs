@@ -288,7 +288,7 @@ pub struct ChangesAfter {
     pub after: u64,
 }
 
-/// Log of the last 500 changes. The federation task appends to it, and the admin server reads it.
+/// Log of the last 500 changes. The driver appends to it, and the admin server reads it.
 #[derive(Debug, Default)]
 pub struct ChangeLog(Mutex<ChangeLogState>);
 

@@ -1,89 +1,12 @@
-//! Checks of the invariants in `lib.rs` that the compiler cannot enforce. They read the source files.
+//! Checks of the invariants in `lib.rs` that neither the compiler nor clippy can enforce.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
 
-use signpost_testkit::source_code::source_files;
-
-/// Modules that each module may import. A new entry is a design change and needs its own commit.
-const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
-    ("model", &[]),
-    ("pacing", &[]),
-    ("atomic_file", &[]),
-    ("names", &["model"]),
-    ("wire", &["names"]),
-    ("config", &["names", "model", "location", "health"]),
-    ("index", &["pacing", "memory", "model"]),
-    ("source", &["config", "pacing", "model", "index", "health"]),
-    ("snapshot", &["atomic_file", "config", "model", "index", "source"]),
-    ("load", &["pacing", "model"]),
-    ("memory", &[]),
-    ("location", &["memory", "model"]),
-    ("health", &["model", "location"]),
-    ("zonefile", &["names"]),
-    ("routing", &["config", "model", "location"]),
-    ("table", &["config", "memory", "names", "model", "health", "load", "location", "routing", "zonefile", "wire"]),
-    ("answer", &["table", "wire", "names", "model"]),
-    ("net", &["answer", "table", "wire", "config", "model", "metrics", "query_log"]),
-    ("query_log", &["answer", "config", "metrics"]),
-    ("metrics", &["answer"]),
-    ("explain", &["answer", "config", "location", "model", "routing", "table", "wire"]),
-    ("dump", &["config", "explain", "model", "names", "table", "wire", "zonefile"]),
-    ("status", &["explain"]),
-    ("overview", &["model"]),
-    ("federate", &["config", "model", "source"]),
-    ("admin", &["dump", "explain", "metrics", "overview", "status"]),
-    (
-        "cli",
-        &[
-            "daemon",
-            "atomic_file",
-            "config",
-            "dump",
-            "explain",
-            "federate",
-            "index",
-            "model",
-            "names",
-            "routing",
-            "source",
-            "status",
-            "table",
-            "wire",
-            "zonefile",
-        ],
-    ),
-    (
-        "daemon",
-        &[
-            "atomic_file",
-            "config",
-            "pacing",
-            "source",
-            "index",
-            "health",
-            "load",
-            "memory",
-            "names",
-            "model",
-            "location",
-            "routing",
-            "table",
-            "zonefile",
-            "answer",
-            "net",
-            "metrics",
-            "admin",
-            "dump",
-            "explain",
-            "overview",
-            "query_log",
-            "snapshot",
-            "status",
-        ],
-    ),
-];
+use signpost_testkit::repository;
+use signpost_testkit::source_code::{SourceFile, source_files};
 
 /// Crates, and the only places that may use them.
 const CRATE_USERS: &[(&str, &[&str])] = &[
@@ -92,18 +15,16 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "status/"]),
     ("tower::", &["source/"]),
     ("prometheus::", &["metrics.rs", "metrics/"]),
-    ("hickory_resolver", &["daemon/federation/hostnames", "cli/diagnose.rs"]),
+    ("hickory_resolver", &["daemon/resolver", "cli/diagnose.rs"]),
     ("hickory_proto", &["cli/diagnose", "explain/", "query_log.rs"]),
-    ("libc::", &["net/", "memory.rs", "atomic_file.rs"]),
-    ("seize", &["table/map.rs"]),
+    ("libc::", &["net/", "atomic_file.rs"]),
     ("axum", &["admin.rs", "admin/"]),
     ("h2::", &["daemon/prober/"]),
     ("hyper::", &["daemon/prober/"]),
     ("tokio_rustls", &["daemon/prober/"]),
     ("ring::", &["admin/page.rs", "snapshot.rs"]),
-    ("base64::", &["admin/page.rs", "zonefile/"]),
-    ("sd_notify", &["daemon.rs"]),
-    ("siphasher", &["answer/cookie.rs"]),
+    ("base64::", &["admin/page.rs"]),
+    ("sd_notify", &["daemon"]),
 ];
 
 /// Returns the module of a path: `table` for `table/compile.rs`.
@@ -132,23 +53,36 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn modules_import_only_what_the_design_allows() {
+fn modules_import_only_those_above_them_in_lib_rs() {
     let mut violations = Vec::new();
-    for file in source_files("src") {
-        let own = module(&file.path);
-        if own == "lib" || own == "main" {
-            continue;
-        }
-        let (_, allowed) = ALLOWED_IMPORTS.iter().find(|(name, _)| *name == own).unwrap_or_else(|| {
-            panic!("src/{} is in no module of ALLOWED_IMPORTS", file.path);
-        });
-        for name in imported_modules(&file.code) {
-            if name != own && !allowed.contains(&name.as_str()) {
-                violations.push(format!("src/{} imports crate::{name}", file.path));
+    for directory in ["src", "crates/core/src"] {
+        let lib = fs::read_to_string(repository().join(directory).join("lib.rs")).unwrap();
+        let order: Vec<&str> =
+            lib.lines().filter_map(|line| line.strip_prefix("//! | [`")?.split('`').next()).collect();
+        for SourceFile { path, code } in source_files(directory) {
+            if ["lib", "main", "test_support"].contains(&module(&path)) {
+                continue;
+            }
+            let own = order.iter().position(|name| *name == module(&path));
+            let allowed =
+                &order[..=own.unwrap_or_else(|| panic!("{directory}/lib.rs does not list the module of {path}"))];
+            for name in imported_modules(&code).iter().filter(|name| !allowed.contains(&name.as_str())) {
+                violations.push(format!("{directory}/{path} imports crate::{name}"));
             }
         }
     }
-    assert!(violations.is_empty(), "imports that ALLOWED_IMPORTS does not have:\n{}", violations.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn the_core_depends_on_no_crate_for_io() {
+    let arguments = ["tree", "--locked", "--package=signpost-core", "--prefix=none"];
+    let output = Command::new(env!("CARGO")).current_dir(repository()).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8_lossy(&output.stdout);
+    for name in ["tokio", "kube", "hyper", "rustls", "serde-saphyr", "socket2"] {
+        assert!(!tree.lines().any(|line| line.starts_with(name)), "{name} is in\n{tree}");
+    }
 }
 
 #[test]
@@ -182,7 +116,9 @@ fn no_task_handle_is_dropped() {
 
 #[test]
 fn every_dependency_has_a_reason() {
-    let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")).unwrap();
+    let crates = fs::read_dir(repository().join("crates")).unwrap().map(|entry| entry.unwrap().path());
+    let read = |package: PathBuf| fs::read_to_string(package.join("Cargo.toml")).unwrap();
+    let manifest: String = crates.chain([repository().to_owned()]).map(read).collect();
     let mut inside = false;
     let mut reason = false;
     for line in manifest.lines() {

@@ -1,4 +1,34 @@
-//! Core of Signpost: everything that needs no I/O.
+//! Core of Signpost: everything between the objects of clusters and DNS answers that needs no I/O.
+//!
+//! Start reading at [`control`] for the path of a change, or at [`answer::Responder::answer`] for the path of a query.
+//! Each module imports only modules above it:
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`memory`] | gives hints to the kernel, the processor and the allocator |
+//! | [`pacing`] | lets long-running work yield to queries |
+//! | [`random`] | generates random numbers from a seed |
+//! | [`metrics`] | collects the values of metrics |
+//! | [`model`] | defines the types that all modules share |
+//! | [`names`] | defines domain names |
+//! | [`wire`] | parses queries and writes responses |
+//! | [`zonefile`] | parses zone files |
+//! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
+//! | [`load`] | computes from published load how much traffic each cluster sheds |
+//! | [`health`] | decides from probes and votes which endpoints are up, suspect or down |
+//! | [`settings`] | defines the validated configuration |
+//! | [`index`] | stores the objects of all clusters, and finds the services that an update changes |
+//! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
+//! | [`control`] | applies events to the index, the loads and the health, and writes the table |
+//! | [`routing`] | selects and orders the backends of a service for a client |
+//! | [`answer`] | encodes the response to a query (RFC 1034 section 4.3.2) |
+//!
+//! # Invariants
+//!
+//! 1. The crate uses no clock, socket, file, thread or environment. Time, seeds and addresses are arguments.
+//!    `Cargo.toml` and `clippy.toml` enforce this.
+//! 2. The table has one writer, [`table::Publisher`]. Readers never wait, and never see a partly updated service.
+//! 3. Every queue and cache that clients or clusters can fill has a named limit.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::disallowed_macros))]
 

@@ -46,6 +46,18 @@ object_kinds! {
     Directive => DIRECTIVE,
 }
 
+impl ClusterConfig {
+    /// Returns the kinds that the cluster's source reads.
+    pub fn kinds(&self) -> Vec<ObjectKind> {
+        ObjectKind::ALL.into_iter().filter(|kind| kind.is_read_from(self)).collect()
+    }
+
+    /// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.
+    pub fn is_watched(&self) -> bool {
+        self.source.is_api_server() && !self.kinds().is_empty()
+    }
+}
+
 impl ObjectKind {
     /// Kinds of objects that must be listed for every cluster with services.
     pub const CORE: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::EndpointSlice];

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterConfig, ExportRule, Namespaces};
-use crate::index::ObjectKind;
 
 /// Settings that determine which objects of a cluster are used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,17 +32,5 @@ impl ClusterScope {
         };
         let export = new.export == self.export || new.export == ExportRule::All;
         export && namespaces && new.manifests == self.manifests
-    }
-}
-
-impl ClusterConfig {
-    /// Returns the kinds that the cluster's source reads.
-    pub fn kinds(&self) -> Vec<ObjectKind> {
-        ObjectKind::ALL.into_iter().filter(|kind| kind.is_read_from(self)).collect()
-    }
-
-    /// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.
-    pub fn is_watched(&self) -> bool {
-        self.source.is_api_server() && !self.kinds().is_empty()
     }
 }
