@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use signpost_core::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService};
 use signpost_core::names::{Name, service_name};
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema};
+use signpost_core::settings::{ClusterConfig, Config, Schema};
 use signpost_core::table::IngressAddresses;
 use signpost_core::zonefile::{self, ZoneData};
 
@@ -14,7 +14,7 @@ use super::diagnose::count_of;
 use crate::daemon;
 use crate::daemon::{LoadedConfig, Offline};
 use crate::source;
-use crate::source::manifests::DirectoryContents;
+use crate::source::dispatch::{self, PreparedSource, SourceContents};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
@@ -66,16 +66,14 @@ fn read_sources(
     config: &Config,
     problems: &mut usize,
     out: &mut impl Write,
-) -> io::Result<Vec<Option<DirectoryContents>>> {
+) -> io::Result<Vec<Option<SourceContents>>> {
     let mut all = Vec::new();
     for cluster in &config.clusters {
-        match &cluster.source {
-            ClusterSource::Manifests { directory } => {
-                let contents = source::manifests::read(directory, cluster, &config.limits);
+        match dispatch::read_once(cluster, &config.limits) {
+            Some(contents) => {
                 for problem in &contents.problems {
-                    let (severity, count) =
-                        if problem.problem.reason().is_harmless() { ("warning", 0) } else { ("problem", 1) };
-                    writeln!(out, "{severity}: {}: {problem}", cluster.name)?;
+                    let (severity, count) = if problem.is_harmless { ("warning", 0) } else { ("problem", 1) };
+                    writeln!(out, "{severity}: {}: {}", cluster.name, problem.message)?;
                     *problems += count;
                 }
                 if contents.more_problems > 0 {
@@ -84,9 +82,9 @@ fn read_sources(
                 }
                 all.push(Some(contents));
             }
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => {
+            None => {
                 all.push(None);
-                match check_credentials(source::kube::prepare(cluster)) {
+                match check_credentials(PreparedSource::new(cluster)) {
                     Ok(()) => writeln!(out, "{}: services unknown, API servers are not queried", cluster.name)?,
                     Err(problem) => {
                         writeln!(out, "problem: {problem}")?;
@@ -142,7 +140,7 @@ fn check_credentials<T>(loading: impl Future<Output = Result<T, source::kube::So
 /// Prints each service of each zone, with one line for each cluster that has it. The services of clusters
 /// with an API server are unknown.
 fn print_services(config: &Config, services: &[FederatedService], out: &mut impl Write) -> io::Result<()> {
-    let is_read = |cluster: &ClusterConfig| matches!(cluster.source, ClusterSource::Manifests { .. });
+    let is_read = |cluster: &ClusterConfig| !cluster.source.is_api_server();
     let is_complete = config.clusters.iter().all(is_read) && config.cluster_secrets.is_none();
     for zone in config.zones.iter().filter(|zone| zone.schema.has_services()) {
         let is_mcs = zone.schema == Schema::Mcs;

@@ -7,13 +7,13 @@ use std::time::Instant;
 use jiff::Timestamp;
 use signpost_core::control::{Control, Environment};
 use signpost_core::model::Moment;
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
+use signpost_core::settings::Config;
 use signpost_core::table::{Publisher, TableReader};
 use signpost_core::zonefile::ZoneData;
 
 use super::inspector::Inspector;
 use super::{ClusterHandle, DaemonError, LoadedConfig};
-use crate::source::manifests::{self, DirectoryContents};
+use crate::source::dispatch::{self, SourceContents};
 
 /// State of all clusters with manifests. Clusters behind an API server have no services, nothing is probed, and no
 /// hostname is resolved.
@@ -29,16 +29,13 @@ impl Offline {
     /// Reads the configuration at `path` and all files that it names. An invalid manifest is skipped.
     pub fn read(path: &Path) -> Result<Offline, DaemonError> {
         let loaded = LoadedConfig::load(path)?;
-        let read = |cluster: &ClusterConfig| match &cluster.source {
-            ClusterSource::Manifests { directory } => Some(manifests::read(directory, cluster, &loaded.config.limits)),
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
-        };
+        let read = |cluster| dispatch::read_once(cluster, &loaded.config.limits);
         let contents = loaded.config.clusters.iter().map(read).collect();
         Ok(Offline::new(loaded, contents))
     }
 
     /// Builds the state. `contents` has one entry for each cluster, which is `None` if its objects are unknown.
-    pub fn new(loaded: LoadedConfig, contents: Vec<Option<DirectoryContents>>) -> Offline {
+    pub fn new(loaded: LoadedConfig, contents: Vec<Option<SourceContents>>) -> Offline {
         let LoadedConfig { mut config, zones, geo_map, .. } = loaded;
         let offline_config = Arc::make_mut(&mut config);
         if let Some(secrets) = &mut offline_config.cluster_secrets {
@@ -51,9 +48,9 @@ impl Offline {
         let mut handles = Vec::new();
         for ((id, _), contents) in config.clusters_with_ids().zip(contents) {
             let handle = ClusterHandle::new(id, Instant::now());
-            let objects = contents.map(|mut contents| {
-                *handle.status.conditions() = std::mem::take(&mut contents.conditions);
-                contents.by_kind().into_values().flatten().collect()
+            let objects = contents.map(|contents| {
+                *handle.status.conditions() = contents.conditions;
+                contents.objects.into_values().flatten().collect()
             });
             control.set_objects(id, objects.unwrap_or_default());
             handles.push(handle);

@@ -49,12 +49,7 @@ pub use stamp::FileStamp;
 /// Returns the namespace in the cluster from which directives are read, or `None` for manifests, of which all
 /// namespaces are read.
 pub fn directive_namespace(cluster: &settings::ClusterConfig) -> Option<&Label> {
-    match cluster.source {
-        settings::ClusterSource::Manifests { .. } => None,
-        settings::ClusterSource::Kubeconfig { .. }
-        | settings::ClusterSource::InCluster
-        | settings::ClusterSource::Registered(_) => cluster.directive_namespace.as_ref(),
-    }
+    cluster.directive_namespace.as_ref().filter(|_| cluster.source.is_api_server())
 }
 
 /// Update of a cluster's objects, as sent to the task that publishes answers. The cluster is always that of

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use signpost_core::index::{LimitExceeded, MAX_SLICES, ObjectKind};
+use signpost_core::index::{LimitExceeded, MAX_SLICES, ObjectKind, Requirement};
 use signpost_core::model::ClusterId;
 use signpost_core::settings::{ClusterConfig, ExportRule};
 
@@ -107,21 +107,18 @@ fn condition_problems(conditions: &Conditions) -> Vec<String> {
 /// Returns the effect of a kind that the API server does not have, or does not allow to be read. `None`: the
 /// cluster does not need it.
 fn effect_of_missing(kind: ObjectKind, cluster: &ClusterConfig) -> Option<&'static str> {
-    match kind {
-        ObjectKind::ServiceExport if cluster.export == ExportRule::ServiceExport => {
+    match kind.spec().requirement {
+        Requirement::Configured { .. }
+            if kind == ObjectKind::ServiceExport && cluster.export == ExportRule::ServiceExport =>
+        {
             Some("exports nothing, because ServiceExports are not available: install the CRDs of the MCS API")
         }
-        ObjectKind::Lease | ObjectKind::HealthReport => {
+        Requirement::Votes => {
             Some("does not vote, because its votes cannot be read: grant the permissions in config/rbac")
         }
-        ObjectKind::Directive => {
+        Requirement::Directives => {
             Some("directives have no effect, because they cannot be read: grant the permissions in config/rbac")
         }
-        ObjectKind::Service
-        | ObjectKind::EndpointSlice
-        | ObjectKind::ServiceExport
-        | ObjectKind::ServiceImport
-        | ObjectKind::ServiceLoad
-        | ObjectKind::ClusterLoad => None,
+        Requirement::Always | Requirement::Configured { .. } | Requirement::Optional => None,
     }
 }

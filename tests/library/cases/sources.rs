@@ -8,7 +8,7 @@ use signpost::source::convert::{self, Converted};
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
 use signpost::source::{Feed, SharedClusterId, kube, raw};
-use signpost_core::index::{Object, Update};
+use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::model::ClusterId;
 use signpost_core::settings::{self, ClusterSource, Config};
 use signpost_testkit::bulk::{self, Etcd};
@@ -33,16 +33,9 @@ pub fn convert_json(config: &Config, id: ClusterId, manifests: &str) -> Vec<Obje
         object.remove("apiVersion");
         let kind = object.remove("kind").expect("the key `kind`");
         let json = serde_json::to_vec(&document).expect("valid JSON");
-        let converted = match kind.as_str() {
-            Some("Service") => raw::from_json(&json).map(|raw| convert::service(raw, cluster)),
-            Some("EndpointSlice") => raw::from_json(&json).map(|raw| convert::slice(raw, cluster)),
-            Some("ServiceExport") => raw::from_json(&json).map(|raw| convert::service_export(raw, cluster)),
-            Some("ServiceLoad") => raw::from_json(&json).map(|raw| convert::service_load(raw, cluster)),
-            Some("ClusterLoad") => raw::from_json(&json).map(|raw| convert::cluster_load(raw, cluster)),
-            Some("ServiceImport") => raw::from_json(&json).map(|raw| convert::service_import(raw, cluster)),
-            _ => panic!("expected a kind that Signpost reads, got {kind}"),
-        };
-        match converted.unwrap_or_else(|error| panic!("{error:?}")) {
+        let known = ObjectKind::ALL.into_iter().find(|known| !known.is_vote() && kind == known.name());
+        let kind = known.unwrap_or_else(|| panic!("expected a kind that Signpost reads, got {kind}"));
+        match convert::from_json(kind, raw::JsonObject::Text(&json), cluster) {
             Converted::Object { object, omitted } => {
                 assert!(omitted.is_empty(), "{omitted:?}");
                 objects.push(object);

@@ -7,7 +7,7 @@ use super::compilation::SERVICES_PER_TURN;
 use super::load_reports::LoadReportChanges;
 use super::overrides::service_shedding;
 use super::{Action, ChangeKind, Control};
-use crate::index::{IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Update};
+use crate::index::{IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Store, Update};
 use crate::load::LoadSubject;
 use crate::model::{ClusterId, Label, ServiceKey};
 use crate::pacing::yield_if_due;
@@ -27,13 +27,11 @@ impl Control {
             self.compilation.trim_memory |= objects.len() > SERVICES_PER_TURN;
             self.set_listed(cluster, kind);
         }
-        match kind {
-            ObjectKind::Service | ObjectKind::EndpointSlice | ObjectKind::ServiceExport | ObjectKind::ServiceImport => {
-                self.apply_to_index(cluster, update)
-            }
-            ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => self.apply_load(cluster, update),
-            ObjectKind::Lease | ObjectKind::HealthReport => self.apply_vote(cluster, update),
-            ObjectKind::Directive => self.apply_directive(cluster, update),
+        match kind.spec().store {
+            Store::Index(_) => self.apply_to_index(cluster, update),
+            Store::Loads => self.apply_load(cluster, update),
+            Store::Votes => self.apply_vote(cluster, update),
+            Store::Directives => self.apply_directive(cluster, update),
         }
         yield_if_due();
     }
