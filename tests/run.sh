@@ -36,7 +36,7 @@ remaining_tests() {
     local file name
     run --lib --bins -- --skip simulator:: --skip simulation::
     run --doc
-    run --test daemon -- --skip status_page::
+    run --test daemon -- --skip status_page:: --test-threads $(($(nproc) + 1))
     # The browser needs much CPU time, and other tests of the daemon measure delays.
     run --test daemon -- status_page::
     shopt -s nullglob

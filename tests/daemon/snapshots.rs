@@ -100,7 +100,8 @@ impl ThreeClusters {
     /// Starts the program with all API servers running, and stops it. This writes the snapshots.
     fn write_snapshots(&self) {
         self.run_only(&CLUSTERS);
-        self.start().stop();
+        // Readiness must mean that all lists are complete, also on a loaded machine.
+        Signpost::start(&Setup { sync_wait: DEADLINE, ..self.setup("") }).stop();
         CLUSTERS.iter().for_each(|cluster| assert!(self.snapshot(*cluster).is_file(), "{:?}", self.snapshot(*cluster)));
     }
 }
