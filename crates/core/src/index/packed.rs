@@ -29,7 +29,9 @@ use foldhash::quality::FixedState;
 use hashbrown::HashTable;
 
 use self::bytes::{PackedReader, items, write_sized};
-use self::objects::{HEADLESS, SLICE_WAIT, SLICE_WAIT_OVER, read_service, read_slice, write_service, write_slice};
+use self::objects::{
+    HEADLESS, MIN_ENDPOINT_SIZE, SLICE_WAIT, SLICE_WAIT_OVER, read_service, read_slice, write_service, write_slice,
+};
 pub(super) use self::objects::{
     PackedAddresses, PackedEndpoints, PackedHostnames, PackedObject, PackedPorts, StoredEndpoint,
 };
@@ -280,6 +282,11 @@ impl PackedEntry {
     pub fn service_key(&self) -> ServiceKey {
         let (namespace, name) = self.labels();
         ServiceKey { namespace: Label::from_valid(namespace), name: Label::from_valid(name) }
+    }
+
+    /// Returns an upper limit for the number of endpoints in all slices.
+    pub fn max_endpoints(&self) -> usize {
+        self.size() / MIN_ENDPOINT_SIZE
     }
 
     /// Returns the size in octets.

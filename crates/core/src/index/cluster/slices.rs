@@ -203,12 +203,12 @@ impl ClusterObjects {
 /// Returns the number of endpoints that `slice` may have, or `None` if it has no more than that. The other
 /// slices of its service and this one may have `limit` endpoints together.
 fn room_for_endpoints(entry: Option<&PackedEntry>, slice: &StoredSlice<'_>, limit: usize) -> Option<usize> {
-    let others = || entry.into_iter().flat_map(PackedEntry::slices).filter(|other| other.name != slice.name);
-    // The upper bound is nearly always sufficient and does not decode any endpoint.
-    if others().map(|slice| slice.endpoints.max_count()).sum::<usize>() + slice.endpoints.max_count() <= limit {
+    // The upper bound is nearly always sufficient and decodes nothing.
+    if entry.map_or(0, PackedEntry::max_endpoints) + slice.endpoints.max_count() <= limit {
         return None;
     }
-    let room = limit.saturating_sub(others().map(|slice| slice.endpoints.iter().count()).sum());
+    let others = entry.into_iter().flat_map(PackedEntry::slices).filter(|other| other.name != slice.name);
+    let room = limit.saturating_sub(others.map(|slice| slice.endpoints.iter().count()).sum());
     (slice.endpoints.iter().count() > room).then_some(room)
 }
 

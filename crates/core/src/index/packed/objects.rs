@@ -342,6 +342,9 @@ impl<'a> PackedPorts<'a> {
     }
 }
 
+/// Size in octets of the smallest endpoint: flags, a length and an IPv4 address.
+pub(super) const MIN_ENDPOINT_SIZE: usize = 7;
+
 /// Packed endpoints of one EndpointSlice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::index) struct PackedEndpoints<'a>(&'a [u8]);
@@ -361,10 +364,9 @@ impl StoredEndpoint<'_> {
 }
 
 impl<'a> PackedEndpoints<'a> {
-    /// Returns an upper limit for the number of endpoints. Each takes at least 7 bytes: flags, a length and
-    /// an IPv4 address.
+    /// Returns an upper limit for the number of endpoints.
     pub fn max_count(self) -> usize {
-        self.0.len() / 7
+        self.0.len() / MIN_ENDPOINT_SIZE
     }
 
     pub fn iter(self) -> impl Iterator<Item = StoredEndpoint<'a>> {
