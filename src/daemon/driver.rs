@@ -154,7 +154,7 @@ impl Driver {
             }
             self.status.set_queued_updates(updates.len());
         }
-        // The queued updates belong to the clusters of this configuration, so the next one must not see them.
+        // The queue is drained, because a reload may remove the clusters of these updates.
         while let Ok(message) = updates.try_recv() {
             self.apply_updates(message, &mut updates);
             self.compile().await;
@@ -199,11 +199,9 @@ impl Driver {
     }
 
     fn apply_probe_results(&mut self, first: ProbeUpdate) {
-        self.handle(Event::ProbeResult(first));
-        for _ in 1..UPDATES_PER_BATCH {
-            let Some(result) = self.health_tasks.try_next_result() else { break };
-            self.handle(Event::ProbeResult(result));
-        }
+        let queued = std::iter::from_fn(|| self.health_tasks.try_next_result());
+        let results = std::iter::once(first).chain(queued).take(UPDATES_PER_BATCH).collect();
+        self.handle(Event::ProbeResults(results));
     }
 
     fn report_contacts(&mut self) {

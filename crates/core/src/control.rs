@@ -3,12 +3,11 @@
 //! [`Control::handle`] takes the time and an [`Event`], and returns the [`Action`]s that need I/O. The server drives it
 //! with real clocks and sockets. `check`, `explain --offline`, tests and benchmarks drive the same object.
 //!
-//! A driver repeats these steps:
+//! A driver performs the actions after each event, and repeats two steps:
 //!
 //! 1. Pass the events that have arrived, or [`Event::Timeout`] at the [next deadline](Control::next_deadline).
 //! 2. Pass [`Event::Compile`], which writes changed services to the table. A service that several events have changed is
 //!    compiled once. [`Control::pending_work`] reports whether services are left.
-//! 3. Perform the returned actions.
 
 mod backlog;
 mod clusters;
@@ -119,7 +118,10 @@ impl Control {
                 self.overrides.directives.set_namespace(cluster, namespace)
             }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
-            Event::ProbeResult(update) => self.update_health(|health| health.apply_probe_update(update, now)),
+            Event::ProbeResults(updates) => self.update_health(|health| {
+                let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
+                BTreeSet::from_iter(changed).into_iter().collect()
+            }),
             Event::HostnameResolved(lookup, result) => {
                 let services = self.overrides.hostnames.finish_lookup(&lookup, result, now);
                 self.queue_services(services, None);

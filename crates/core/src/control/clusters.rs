@@ -24,7 +24,7 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(30);
 pub struct ClusterState {
     /// True once the table contains all services of the cluster's first lists, or of its snapshot.
     pub is_synced: bool,
-    /// True while the API server sends no events. Its last state stays in use, but answers prefer equally near clusters.
+    /// True after 60 s without an event or bookmark. Answers then prefer other clusters at the same distance.
     pub is_unresponsive: bool,
     /// True after most services became unready at once. Usually, the cluster's control plane lost its nodes, and their pods
     /// still serve. The index keeps such services ready, and answers list the cluster behind all others.
@@ -63,13 +63,12 @@ impl ClusterState {
 }
 
 impl Control {
-    /// Marks a cluster as synced if the index has all its objects. Its services must be in the table: before, unknown names
-    /// are SERVFAIL, because the cluster could have them.
+    /// Marks a cluster as synced if the index has all its objects. Call it only after its services are in the table,
+    /// because unknown names can then become NXDOMAIN.
     pub(super) fn publish_sync_state(&mut self, cluster: ClusterId) {
         if self.index.is_synced(cluster) {
             self.clusters[cluster.index()].is_synced = true;
             self.publisher.set_synced(cluster);
-            self.actions.push(Action::ReportSynced);
         }
     }
 
@@ -93,6 +92,7 @@ impl Control {
         }
         self.compile_all();
         self.publish_sync_state(cluster);
+        self.actions.push(Action::ReportSynced);
         let (services, slices) = self.index.counts(cluster);
         info!(cluster = %self.cluster_name(cluster), services, slices, %written, "restored from snapshot");
     }

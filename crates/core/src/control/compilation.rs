@@ -91,7 +91,11 @@ impl Control {
         self.compile(&services);
         let mut synced = std::mem::take(&mut self.compilation.synced_by_batch);
         synced.extend(self.compilation.backlog.finished());
-        synced.into_iter().for_each(|cluster| self.finish_sync(cluster));
+        if !synced.is_empty() {
+            synced.into_iter().for_each(|cluster| self.finish_sync(cluster));
+            self.actions.push(Action::ReportSynced);
+            self.forget_hostnames();
+        }
         if self.compilation.backlog.is_empty() {
             for cluster in std::mem::take(&mut self.compilation.shrunken_clusters) {
                 self.publisher.set_surviving_services(cluster, None);
@@ -112,8 +116,7 @@ impl Control {
     }
 
     /// Writes the remaining services of a cluster that lost most of them to the table. Answers are then
-    /// correct before all lost services are compiled. Even a cluster that lost all has some left, such as the
-    /// API server's own Service.
+    /// correct before all lost services are compiled. Some usually remain, such as the API server's own Service.
     pub(super) fn set_surviving_services(&mut self, cluster: ClusterId, changes: &IndexChanges) {
         let (services, _) = self.index.counts(cluster);
         if changes.services.len() <= SERVICES_PER_TURN || services > MAX_SURVIVING_SERVICES {
@@ -131,7 +134,7 @@ impl Control {
     /// Removes the hostnames of services that no cluster has any more, for example after a cluster was removed.
     pub(super) fn forget_hostnames(&mut self) {
         // The services of an unsynced cluster may return, and the addresses of their hostnames are still useful.
-        if !self.publisher.config().clusters_with_ids().all(|(id, _)| self.index.is_synced(id)) {
+        if !self.clusters.iter().all(|cluster| cluster.is_synced) {
             return;
         }
         let services: Vec<ServiceKey> = self.overrides.hostnames.services().cloned().collect();
@@ -146,7 +149,6 @@ impl Control {
         let text = format!("is synced: {services} services, {slices} EndpointSlices");
         self.notify(ChangeKind::Cluster, cluster, None, text);
         info!(cluster = %self.cluster_name(cluster), services, slices, "synced");
-        self.forget_hostnames();
     }
 }
 

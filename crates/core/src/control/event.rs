@@ -21,14 +21,15 @@ use crate::zonefile::ZoneData;
 pub enum Event {
     /// Objects of a cluster were listed, changed or deleted.
     ClusterUpdate(ClusterId, Update),
-    /// Time of the cluster's last event or bookmark, if there was any. Pass it regularly: only this event makes a cluster
-    /// unresponsive, or responsive again.
+    /// Time of the cluster's last event or bookmark, if there was any. Pass it regularly: only this event makes a synced
+    /// cluster with an API server unresponsive, or responsive again.
     Contact(ClusterId, Option<Moment>),
     /// Namespace from which the cluster's next directives were read.
     DirectiveNamespace(ClusterId, DirectiveNamespace),
     /// Snapshot of an earlier process. Its services are compiled at once.
     Restored(ClusterId, RestoredCluster),
-    ProbeResult(ProbeUpdate),
+    /// Results of the prober. Pass all available ones together, because they can change very many services.
+    ProbeResults(Vec<ProbeUpdate>),
     /// Result of an [`Action::Resolve`].
     HostnameResolved(Lookup, LookupResult),
     /// New configuration, which replaces the whole table at once. Later events must use its cluster IDs.
@@ -62,7 +63,7 @@ pub enum Action {
     Resolve(Lookup),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
-    /// Report that another cluster [is synced](super::ClusterState::is_synced).
+    /// Report that further clusters [are synced](super::ClusterState::is_synced).
     ReportSynced,
     /// Count an update of the cluster that has exceeded a limit.
     CountExceededLimit(ClusterId),
@@ -80,7 +81,7 @@ pub struct NewSettings {
     /// Zone files in the order of `config.zones`.
     pub zones: Arc<Vec<ZoneData>>,
     pub geo_map: GeoMap,
-    /// Identity for the case that the configuration needs a new vote report.
+    /// Identity to use if the configuration starts a new vote report.
     pub replica: ReplicaIdentity,
 }
 

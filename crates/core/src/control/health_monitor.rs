@@ -46,7 +46,7 @@ pub struct HealthMonitor {
     actions: Vec<Action>,
 }
 
-/// Maximum number of endpoints that one step adds to the events by name.
+/// Maximum number of endpoints that one step adds to the recent changes by name.
 const MAX_NAMED_ENDPOINTS: usize = 10;
 
 /// Function that returns the load balancer's host name that resolved to an address, or `None` if the Service
@@ -233,7 +233,7 @@ impl HealthMonitor {
         }
     }
 
-    /// Performs the effects of a step. Returns the services that need new answers.
+    /// Turns the effects of a step into actions. Returns the services that need new answers.
     fn apply_effects(&mut self, effects: Effects) -> Vec<ServiceKey> {
         let Effects { changed, votes, rewrite_report, requested_reports, started_probes, ended_probes, reconnected } =
             effects;
@@ -285,7 +285,7 @@ impl HealthMonitor {
         self.notify(None, text.to_owned());
     }
 
-    /// Adds an event for each changed endpoint, up to [`MAX_NAMED_ENDPOINTS`], and one event with the number
+    /// Reports each changed endpoint, up to [`MAX_NAMED_ENDPOINTS`], and the number
     /// of further changes.
     fn record_changes(&mut self, changed: &BTreeSet<ProbedEndpoint>) {
         for endpoint in changed.iter().take(MAX_NAMED_ENDPOINTS) {

@@ -1,6 +1,5 @@
 //! Runtime state that modifies services on their way from the index to the table.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::load_reports::LoadReports;
@@ -20,7 +19,7 @@ pub(super) struct Overrides {
     pub health: Option<HealthMonitor>,
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
-    pub assumed_health: BTreeMap<std::net::IpAddr, Health>,
+    pub assumed_health: std::collections::BTreeMap<std::net::IpAddr, Health>,
     pub loads: LoadTracker,
     pub load_reports: LoadReports,
 }
@@ -33,7 +32,7 @@ impl Overrides {
             directives: DirectiveTracker::new(rules.ttl),
             health: config.health.as_ref().map(|health| HealthMonitor::new(config, health, replica)),
             #[cfg(any(test, feature = "test-support"))]
-            assumed_health: BTreeMap::new(),
+            assumed_health: Default::default(),
             loads: LoadTracker::new(rules),
             load_reports: LoadReports::default(),
         }

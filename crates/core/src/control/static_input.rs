@@ -1,7 +1,6 @@
 //! Shortcuts for drivers whose input does not change: commands without a server, and test cases. They perform no actions.
 
 use super::{Control, Event};
-use crate::health::Health;
 use crate::index::{Object, ObjectKind, Update};
 use crate::model::ClusterId;
 
@@ -27,11 +26,11 @@ impl Control {
     }
 }
 
-/// Conclusions that a test case can state without the long series of events that leads to them.
+/// Shortcuts for test cases. They set state directly that would otherwise need a long series of events.
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
     /// Sets the verdict on an address for all services that are compiled from now on.
-    pub fn assume_health(&mut self, address: std::net::IpAddr, health: Health) {
+    pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::health::Health) {
         self.overrides.assumed_health.insert(address, health);
     }
 

@@ -1,5 +1,5 @@
-//! Exchange of votes between the instances: publishes this instance's votes, and passes the reports of all
-//! clusters to the vote counter.
+//! Exchange of votes between the instances: the identity of this voter, and the reports of all clusters on their way to
+//! the vote counter.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -74,11 +74,11 @@ fn probes_start_and_stop_with_the_configuration() {
     for command in commands {
         let ProberCommand::Start(probe) = command else { continue };
         let failing = probe.address == Ipv4Addr::from(B);
-        control.send(Event::ProbeResult(ProbeUpdate {
+        control.send(Event::ProbeResults(vec![ProbeUpdate {
             probe,
             vote: if failing { Vote::Down } else { Vote::Up },
             failing,
-        }));
+        }]));
     }
     control.send(Event::Compile);
     assert_eq!(answer(), [A]);

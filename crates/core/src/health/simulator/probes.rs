@@ -104,6 +104,6 @@ impl Simulation {
             return Ok(());
         }
         let probe = self.targets[target].2.clone();
-        self.handle(instance, Event::ProbeResult(ProbeUpdate { probe, vote, failing }))
+        self.handle(instance, Event::ProbeResults(vec![ProbeUpdate { probe, vote, failing }]))
     }
 }
