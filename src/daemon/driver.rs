@@ -40,6 +40,9 @@ const UPDATES_PER_BATCH: usize = 256;
 const TURN_PAUSE: Duration = Duration::from_millis(1);
 /// Time between two checks of the last contacts with all clusters.
 const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between two collections of metrics, as a multiple of the time that one takes. Clients of `/metrics` thus get
+/// at most a fifth of the time of the driver.
+const SCRAPE_PAUSE_FACTOR: u32 = 5;
 
 /// State machine of the server, with everything that its actions need.
 pub struct Driver {
@@ -118,6 +121,7 @@ impl Driver {
     ) -> (Driver, mpsc::Receiver<SourceMessage>) {
         let mut contact_checks = tokio::time::interval(CONTACT_INTERVAL);
         contact_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut scrape_pause_end = self.started;
         let has_watches = self.control.config().clusters.iter().any(ClusterConfig::is_watched);
         self.compile().await;
         loop {
@@ -126,10 +130,14 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                // Rare events come first, so that busy clusters do not delay them. Probes only report changes.
+                // The first three have limited rates. They come before the updates, so that busy clusters do not delay them.
                 result = self.health_tasks.next_result() => self.apply_probe_results(result),
                 _ = contact_checks.tick(), if has_watches => self.report_contacts(),
-                () = self.status.metrics_requested() => self.publish_metrics(),
+                () = self.status.metrics_requested(scrape_pause_end) => {
+                    let start = Instant::now();
+                    self.publish_metrics();
+                    scrape_pause_end = start + start.elapsed() * SCRAPE_PAUSE_FACTOR;
+                }
                 Some(message) = updates.recv() => {
                     let received_at = Instant::now();
                     batch = Some((self.apply_updates(message, &mut updates), received_at));
@@ -163,6 +171,8 @@ impl Driver {
             self.handle(Event::Compile);
             tokio::task::yield_now().await;
         }
+        // Scrapes get these values until the driver runs again.
+        self.publish_metrics();
         (self, updates)
     }
 

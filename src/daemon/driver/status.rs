@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use signpost_core::index::ObjectKind;
 use signpost_core::metrics::Scrape;
@@ -15,7 +15,7 @@ use crate::metrics::Histogram;
 use crate::overview::ChangeLog;
 use crate::source::status::{ErrorReason, SkipReason, SourceStatus};
 
-/// Maximum time for which a scrape waits for the driver, for example while a reload builds a large table.
+/// Maximum time for which scrapes wait for the driver, for example while a reload builds a large table.
 const MAX_SCRAPE_WAIT: Duration = Duration::from_secs(1);
 
 /// State that other tasks can read even while the driver is busy or stopped.
@@ -37,6 +37,8 @@ pub struct DriverStatus {
 struct Published {
     clusters: Vec<PublishedCluster>,
     metrics: Arc<Scrape>,
+    /// Time of the oldest request for metrics that the driver has not answered.
+    requested_at: Option<Instant>,
 }
 
 #[derive(Clone)]
@@ -57,14 +59,15 @@ impl DriverStatus {
             .collect()
     }
 
-    /// Returns the metrics of the driver and the sources. This blocks the thread for up to [`MAX_SCRAPE_WAIT`], and then
-    /// repeats the driver's values of the previous scrape. The values of the sources are always current.
+    /// Returns the metrics of the driver and the sources. This blocks the thread. If the driver does not respond within
+    /// [`MAX_SCRAPE_WAIT`], its previous values are used. The values of the sources are always current.
     pub fn scrape(&self) -> Scrape {
-        let published = self.lock();
+        let mut published = self.lock();
+        let wait = MAX_SCRAPE_WAIT.saturating_sub(published.requested_at.get_or_insert_with(Instant::now).elapsed());
         let previous = published.metrics.clone();
         self.metrics_requested.notify_one();
         let is_old = |published: &mut Published| Arc::ptr_eq(&published.metrics, &previous);
-        let waited = self.metrics_published.wait_timeout_while(published, MAX_SCRAPE_WAIT, is_old);
+        let waited = self.metrics_published.wait_timeout_while(published, wait, is_old);
         let (published, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let (metrics, clusters) = (published.metrics.clone(), published.clusters.clone());
         drop(published);
@@ -75,7 +78,10 @@ impl DriverStatus {
         scrape
     }
 
-    pub(super) async fn metrics_requested(&self) {
+    pub(super) async fn metrics_requested(&self, not_before: Instant) {
+        if Instant::now() < not_before {
+            tokio::time::sleep_until(not_before.into()).await;
+        }
         self.metrics_requested.notified().await;
     }
 
@@ -118,7 +124,8 @@ impl Driver {
         if self.control.config().state_directory.is_some() {
             self.status.dirty_clusters.write_metrics(&mut scrape);
         }
-        self.status.lock().metrics = Arc::new(scrape);
+        let mut published = self.status.lock();
+        (published.metrics, published.requested_at) = (Arc::new(scrape), None);
         self.status.metrics_published.notify_all();
     }
 }
@@ -147,8 +154,6 @@ fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrap
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use signpost_core::model::ClusterId;
     use signpost_core::settings::{ClusterConfig, Config};
     use signpost_core::table::Publisher;
