@@ -8,6 +8,7 @@ mod inspector;
 mod loaded_config;
 mod location_files;
 mod offline;
+mod open_files;
 mod prober;
 mod registered_clusters;
 mod reload;
@@ -99,6 +100,7 @@ pub enum DaemonError {
 pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
     memory::coalesce_freed_memory();
     crate::pacing::enable();
+    open_files::raise_limit();
     let program = Program::current().ok();
     let predecessor = if take_over { Some(Predecessor::take_over().map_err(DaemonError::TakeOver)?) } else { None };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Runtime)?;

@@ -15,7 +15,6 @@ pub use attempt::ProbeFailure;
 use attempt::{TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signpost_core::control::{ProbeUpdate, ProberCommand};
 use signpost_core::health::{AddressFamily, Probe, ProbeHistory, ProbeThresholds, may_be_probed};
 use signpost_core::metrics::Scrape;
@@ -23,14 +22,13 @@ use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use tokio::sync::mpsc;
-use tracing::warn;
+
+use super::open_files;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
 /// Number of due probes that are started or delayed before results are processed.
 const MAX_ATTEMPTS: usize = 64;
-/// Limit of open files that the process requests from the kernel. Probes use half of them.
-const MAX_OPEN_FILES: u64 = 2 * MAX_RUNNING as u64;
 
 /// Results of all probes since the start, for metrics.
 #[derive(Debug, Default)]
@@ -79,18 +77,9 @@ pub fn network_probes() -> ProbeFn {
     Box::new(move |probe, timeout| Box::pin(probe_once(connectors.clone(), probe, timeout)))
 }
 
-/// Returns the number of simultaneous connections that the limit of open files allows. Raises that limit
-/// first, if necessary.
+/// Returns the number of simultaneous probes that the limit of open files allows.
 pub fn max_open_connections() -> usize {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.unwrap_or(MAX_OPEN_FILES).min(MAX_OPEN_FILES);
-    if current.is_some_and(|current| current < wanted)
-        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
-    {
-        warn!(error = error.to_string(), "raising the limit of open files failed, probing with fewer connections");
-    }
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(MAX_OPEN_FILES).min(MAX_OPEN_FILES);
-    (files / 2).max(1) as usize
+    (open_files::limit() / 2).clamp(1, MAX_RUNNING as u64) as usize
 }
 
 type RunningProbe = Pin<Box<dyn Future<Output = FinishedProbe> + Send>>;
