@@ -42,6 +42,7 @@ use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
 
 impl Daemon {
+    #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
     pub(super) async fn start(
         path: PathBuf,
         program: Option<Program>,

@@ -1,5 +1,5 @@
 # docs/reference/answers.md, "Load": the answers after the load has been constant for a long time.
-# src/load.rs and crates/core/tests/answer/load_simulation.rs test the gradual change, crates/core/tests/answer/load.rs the share of answers.
+# The tests of crates/core cover the gradual change and the share of answers.
 federations:
   - federation: three clusters, one of them overloaded
     clusters:

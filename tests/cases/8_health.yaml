@@ -1,5 +1,5 @@
 # docs/reference/answers.md, "Backends in an answer" and "Order"; docs/reference/health.md, "Verdicts".
-# src/health/ tests how verdicts change.
+# crates/core/src/health/ tests how verdicts change.
 federations:
   - federation: addresses that are down
     down: ['104.16.1.1', '104.16.1.2', '104.16.1.5', '104.16.2.5', '104.16.1.6', '2001:db8::1']

@@ -362,7 +362,7 @@ fn an_instance_without_write_permission_abstains_and_logs_a_warning() {
 }
 
 /// Measures how often instances write to the API server:
-/// `cargo test --test voting writes -- --ignored --nocapture`
+/// `cargo test --test clusters writes -- --ignored --nocapture`
 #[test]
 #[ignore = "prints measurements for five minutes"]
 fn writes_per_minute() {

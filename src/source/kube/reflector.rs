@@ -174,7 +174,7 @@ impl<'l> Reflector<'l> {
         if !self.is_missing {
             self.is_missing = true;
             cluster.feed.status.set_missing(kind, true);
-            let (name, plural, error) = (cluster.cluster_name(), self.context.plural(), error.to_string());
+            let (name, plural, error) = (cluster.cluster_name(), self.context.resource_name(), error.to_string());
             match self.context.kind.spec().requirement {
                 Requirement::Optional => {
                     tracing::info!(cluster = %name, kind = %plural, error, "optional resource type not available, continuing without it");
@@ -259,7 +259,7 @@ impl<'l> Reflector<'l> {
         self.older_lists = 0;
         tracing::warn!(
             cluster = %self.context.cluster.cluster_name(),
-            kind = %self.context.plural(),
+            kind = %self.context.resource_name(),
             version = %version.0,
             known = %scope.version.0,
             "API server repeatedly returned older data than before, assuming a restored backup"
@@ -317,7 +317,7 @@ impl KindContext<'_> {
         }
     }
 
-    fn plural(&self) -> &'static str {
+    fn resource_name(&self) -> &'static str {
         self.kind.spec().resource
     }
 

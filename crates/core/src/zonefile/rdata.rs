@@ -73,7 +73,6 @@ fn refused(rtype: u16, why: String) -> ZoneFileFault {
     ZoneFileFault::Refused { rtype: type_name(rtype), why }
 }
 
-#[expect(clippy::too_many_lines, reason = "one short arm for each kind of field")]
 fn encode_fields(
     rtype: u16,
     format: RdataFormat,

@@ -24,7 +24,7 @@ impl KindContext<'_> {
         if logged.insert((key.clone(), problem.clone())) {
             tracing::warn!(
                 cluster = %self.cluster.cluster_name(),
-                kind = %self.plural(),
+                kind = %self.resource_name(),
                 object = %key.map_or("unnamed".to_owned(), |key| key.to_string()),
                 reason = problem.to_string(),
                 "{message}"
@@ -44,7 +44,7 @@ impl KindContext<'_> {
         }
         if before != Some(reason) {
             let (name, kind, label, text) =
-                (self.cluster.cluster_name(), self.plural(), reason.label(), error.to_string());
+                (self.cluster.cluster_name(), self.resource_name(), reason.label(), error.to_string());
             match reason {
                 _ if self.logs_quietly() => {
                     tracing::debug!(cluster = %name, %kind, reason = label, error = text, "request failed, retrying");
@@ -81,7 +81,7 @@ impl KindContext<'_> {
     pub(super) fn record_list(&self, is_new: bool, objects: usize, malformed: usize) {
         self.cluster.feed.status.count_list();
         if is_new {
-            tracing::info!(cluster = %self.cluster.cluster_name(), kind = %self.plural(), objects, malformed, "listed");
+            tracing::info!(cluster = %self.cluster.cluster_name(), kind = %self.resource_name(), objects, malformed, "listed");
         }
         self.record_response();
     }
@@ -104,7 +104,7 @@ impl KindContext<'_> {
             self.cluster.feed.status.conditions().set_error(self.kind.plural(), None);
         }
         if had_error && !self.logs_quietly() {
-            tracing::info!(cluster = %self.cluster.cluster_name(), kind = %self.plural(), "list and watch work again");
+            tracing::info!(cluster = %self.cluster.cluster_name(), kind = %self.resource_name(), "list and watch work again");
         }
     }
 
