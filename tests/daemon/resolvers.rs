@@ -111,9 +111,15 @@ fn unbound_gets_its_answers_above_the_rate_limit() {
     // Each name is new to the cache, but all NXDOMAIN responses of a zone share one limit.
     let mut names = (0..).map(|n| service_name(&format!("missing-{n}")));
     wait_for("dropped and truncated responses", START_TIMEOUT, || {
-        for name in names.by_ref().take(10) {
-            assert_eq!(dig.query(&name, "A").expect("unbound answers every query").status, "NXDOMAIN", "{name}");
-        }
+        // Queries one after the other would stay below the limit on a busy machine.
+        std::thread::scope(|scope| {
+            for name in names.by_ref().take(4) {
+                let dig = &dig;
+                scope.spawn(move || {
+                    assert_eq!(dig.query(&name, "A").expect("unbound answers every query").status, "NXDOMAIN", "{name}")
+                });
+            }
+        });
         let metrics = signpost.http_get_in(&namespace, "/metrics")?;
         let limited = |action| metric(&metrics, &format!("signpost_responses_limited_total{{action=\"{action}\"}}"));
         check_equal(["dropped", "slipped"].map(|action| limited(action) >= Some(3.0)), [true; 2])
