@@ -346,7 +346,7 @@ fn write_set(out: &mut String, owner: &Name, set: &RrSet) {
     for rdata in &set.rdatas {
         let data = match set.rtype {
             rtype::TXT => txt_text(rdata),
-            rtype => explain::rdata(rtype, rdata).unwrap_or_else(|| generic_text(rtype, rdata)),
+            rtype => explain::rdata(rtype, rdata).unwrap_or_else(|| explain::generic_text(rtype, rdata)),
         };
         let _ = writeln!(out, "{owner} {} IN {data}", set.ttl);
     }
@@ -372,26 +372,14 @@ fn txt_text(mut rdata: &[u8]) -> String {
     out
 }
 
-/// Formats a record of any type as in RFC 3597 section 5.
-fn generic_text(rtype: u16, rdata: &[u8]) -> String {
-    let mut out = format!("TYPE{rtype} \\# {}", rdata.len());
-    if !rdata.is_empty() {
-        out.push(' ');
-    }
-    for octet in rdata {
-        let _ = write!(out, "{octet:02x}");
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn records_without_a_common_format_are_written_generically() {
-        assert_eq!(generic_text(65_300, &[1, 0xAB]), "TYPE65300 \\# 2 01ab");
-        assert_eq!(generic_text(65_300, &[]), "TYPE65300 \\# 0");
+        assert_eq!(explain::generic_text(65_300, &[1, 0xAB]), "TYPE65300 \\# 2 01ab");
+        assert_eq!(explain::generic_text(65_300, &[]), "TYPE65300 \\# 0");
         assert_eq!(txt_text(b"\x03a\"b\x00\x02\\\xE4"), r#"TXT "a\"b" "" "\\\228""#);
     }
 }

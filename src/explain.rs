@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 pub use candidates::percent;
 pub use client::{ParsedAnswer, ParsedRecord, TableClient};
 use ipnet::IpNet;
-pub use message::rdata;
+pub use message::{generic_text, rdata};
 pub use query::explain;
 use serde::{Deserialize, Serialize};
 use signpost_core::model::{Label, Obstacle, ServiceKey};

@@ -1,5 +1,6 @@
 //! Conversion of requests to DNS queries, and of DNS answers to text.
 
+use std::fmt::Write as _;
 use std::str::FromStr;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query as Question};
@@ -7,7 +8,7 @@ use hickory_proto::rr::rdata::opt::EdnsOption;
 use hickory_proto::rr::{Name as QueryName, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use signpost_core::answer::ResponseAction;
-use signpost_core::wire;
+use signpost_core::{wire, zonefile};
 
 use super::{AnswerText, ExplainError, ExplainRequest};
 
@@ -18,7 +19,8 @@ pub(super) fn encode_query(request: &ExplainRequest) -> Result<Vec<u8>, ExplainE
     let mut name = QueryName::from_ascii(&request.name).map_err(|error| name_error(error.to_string()))?;
     name.set_fqdn(true);
     let upper = request.rtype.to_ascii_uppercase();
-    let number = upper.strip_prefix("TYPE").and_then(|number| number.parse::<u16>().ok()).map(RecordType::from);
+    let number = zonefile::type_number(&upper).map(RecordType::from);
+    // Hickory adds the types that only queries have, such as ANY.
     let rtype = number.or_else(|| RecordType::from_str(&upper).ok());
     let rtype = rtype.ok_or_else(|| ExplainError::Type(request.rtype.clone()))?;
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
@@ -49,6 +51,14 @@ pub(super) fn record_text(record: &Record) -> String {
         RData::TXT(text) => {
             format!("{} {} {} TXT \"{text}\"", record.name, record.ttl, record.dns_class)
         }
+        // Hickory's text has neither the number of the type nor a format that zone files allow.
+        RData::Unknown { code, rdata } => format!(
+            "{} {} {} {}",
+            record.name,
+            record.ttl,
+            record.dns_class,
+            generic_text((*code).into(), &rdata.anything)
+        ),
         _ => record.to_string(),
     }
 }
@@ -104,4 +114,38 @@ pub fn rdata(rtype: u16, rdata: &[u8]) -> Option<String> {
     octets.extend(rdata);
     let record = Record::from_bytes(&octets).ok()?;
     Some(format!("{rtype} {}", record.data))
+}
+
+/// Formats a record of any type as in RFC 3597 section 5.
+pub fn generic_text(rtype: u16, rdata: &[u8]) -> String {
+    let mut out = format!("TYPE{rtype} \\# {}", rdata.len());
+    if !rdata.is_empty() {
+        out.push(' ');
+    }
+    for octet in rdata {
+        let _ = write!(out, "{octet:02x}");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_types_of_zone_files_can_be_requested_and_shown() {
+        for (rtype, number) in [("uri", 256), ("LOC", 29), ("DNAME", 39), ("TYPE65300", 65_300), ("ANY", 255)] {
+            let request = ExplainRequest {
+                name: "example".to_owned(),
+                rtype: rtype.to_owned(),
+                client: None,
+                cluster: None,
+                subnet: None,
+            };
+            let query = Message::from_vec(&encode_query(&request).unwrap()).unwrap();
+            assert_eq!(u16::from(query.queries[0].query_type()), number);
+        }
+        let uri = Record::from_bytes(&[0, 1, 0, 0, 1, 0, 0, 0, 30, 0, 5, 0, 1, 0, 2, b'/']).unwrap();
+        assert_eq!(record_text(&uri), ". 30 IN TYPE256 \\# 5 000100022f");
+    }
 }

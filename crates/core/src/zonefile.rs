@@ -15,6 +15,7 @@ use std::path::PathBuf;
 
 pub use check::{DelegationError, check_delegations};
 pub use parser::{ReadFile, load, parse};
+pub use types::{type_name, type_number};
 
 use crate::names::Name;
 

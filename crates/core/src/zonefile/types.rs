@@ -182,7 +182,7 @@ fn names() -> impl Iterator<Item = (&'static str, u16)> {
 }
 
 /// Returns the number of a type, whether or not a zone file may contain it.
-pub(super) fn type_number(word: &str) -> Option<u16> {
+pub fn type_number(word: &str) -> Option<u16> {
     let upper = word.to_ascii_uppercase();
     names().find(|(name, _)| *name == upper).map(|(_, number)| number).or_else(|| {
         let digits = upper.strip_prefix("TYPE")?;
@@ -210,6 +210,6 @@ pub(super) fn parse_type(word: &str) -> Option<Result<u16, ZoneFileFault>> {
 }
 
 /// Returns the name of a type.
-pub(super) fn type_name(number: u16) -> String {
+pub fn type_name(number: u16) -> String {
     names().find(|(_, n)| *n == number).map_or_else(|| format!("TYPE{number}"), |(name, _)| name.to_owned())
 }
