@@ -1,8 +1,15 @@
 //! Selection of the module that implements a [`ClusterSource`]. The server and the commands use sources through it.
 //!
 //! A source is a future that sends updates into its [`Feed`] until `feed.stop` is cancelled. It must not end earlier.
-//! It sends an `Update::Reset` for each of [`ClusterConfig::kinds`] at the start and after `feed.relist`, because
-//! the cluster is not synced without these lists. It reports contacts and errors to `feed.status`.
+//! `manifests/follow.rs` is a short example of its duties:
+//!
+//! * Call `feed.status.start_source()`, and send an `Update::Reset` for each of [`ClusterConfig::kinds`]. The cluster is
+//!   not synced without these lists.
+//! * Notice changes and send them. Nothing else asks a source to read again, except that `feed.relist` requests new
+//!   lists to confirm a mass deletion.
+//! * After an error, send nothing and retry. The last objects stay in use.
+//! * Stay within `feed.limits`. Report contacts, lists, errors, skipped objects and conditions to `feed.status`.
+//!
 //! [`convert::from_json`](super::convert::from_json) validates objects of every kind.
 
 use std::collections::{BTreeMap, HashMap};
