@@ -77,6 +77,7 @@ mod tests {
             ("$INCLUDE latin.zone\n", "latin.zone:2: this line is not UTF-8"),
             ("here A 192.0.2.1\n$INCLUDE cname.zone\n", "cname.zone:1: here.example.com. has a CNAME record"),
             ("$INCLUDE loop.zone\n", "loop.zone:1: more than 8 files include each other"),
+            ("$INCLUDE /\n", "x.zone:5: the included file / can't be read (it is not a regular file)"),
             ("$INCLUDE sub\n", "x.zone:5: the included file "),
         ] {
             let error = load(text).unwrap_err().to_string();

@@ -231,8 +231,6 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ("a TXT b\\\n", "x.zone:5: a backslash is followed by"),
     ("a TXT b\x07\n", "x.zone:5: the control character \\007"),
     ("$INCLUDE\n", "x.zone:5: $INCLUDE takes a file, and optionally the origin of its names"),
-    ("$INCLUDE missing.zone\n", "x.zone:5: the included file missing.zone can't be read (No such file"),
-    ("$INCLUDE /\n", "x.zone:5: the included file / can't be read (it is not a regular file)"),
     ("$GENERATE 1-2 a A\n", "x.zone:5: $GENERATE takes a range, an owner, a type and data"),
     ("$GENERATE 2-1 a$ A 192.0.2.$\n", "x.zone:5: $GENERATE takes a range"),
     ("$GENERATE 1-9/0 a$ A 192.0.2.$\n", "x.zone:5: $GENERATE takes a range"),
