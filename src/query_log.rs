@@ -220,11 +220,18 @@ impl LoggedQuery {
 /// Returns the name and type of a message's question as text, or empty strings if it has none.
 fn question(message: &[u8]) -> (String, String) {
     use hickory_proto::op::{Header, Query};
+    use hickory_proto::rr::RecordType;
     use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
     let mut decoder = BinDecoder::new(message);
     let read = Header::read(&mut decoder).and_then(|_| Query::read(&mut decoder));
     match read {
-        Ok(query) if message.get(4..6) != Some(&[0, 0]) => (query.name().to_string(), query.query_type().to_string()),
+        Ok(query) if message.get(4..6) != Some(&[0, 0]) => {
+            let rtype = match query.query_type() {
+                RecordType::Unknown(number) => signpost_core::zonefile::type_name(number),
+                known => known.to_string(),
+            };
+            (query.name().to_string(), rtype)
+        }
         _ => Default::default(),
     }
 }
@@ -291,5 +298,13 @@ mod tests {
         record(&log, 1);
         writer.stop().await;
         assert_eq!(written(&metrics), "1");
+    }
+
+    #[test]
+    fn every_query_type_has_its_own_name() {
+        for (number, name) in [(1_u16, "A"), (255, "ANY"), (256, "URI"), (65_300, "TYPE65300")] {
+            let query = [&[0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0][..], &number.to_be_bytes(), &[0, 1]].concat();
+            assert_eq!(question(&query).1, name);
+        }
     }
 }
