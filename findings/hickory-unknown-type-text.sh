@@ -1,10 +1,10 @@
 #!/bin/bash
-# hickory-proto 0.26.3 prints records of types that it does not implement without their type.
+# hickory-proto 0.26.3 prints records of types that it does not implement in a form that zone files do not allow.
 #
 # Input: a valid DNAME record (type 39) and a valid URI record (type 256) in wire format.
 # Expected: the format of zone files, as for other records. For unknown types, RFC 3597 section 5 defines
 # `TYPE39 \# 3 016200`.
-# Actual: both have the type `Unknown`, followed by their data in Base64.
+# Actual: the data of both is in Base64, even after the correct name `DNAME`. The URI record has the type `Unknown`.
 #
 # The script needs cargo and downloads the published crates. It fails if the behaviour has changed.
 set -euo pipefail
@@ -31,7 +31,7 @@ END
 
 cargo run --quiet | tee output
 diff output - <<'END'
-a. 30 IN Unknown AWIA
+a. 30 IN DNAME AWIA
 a. 30 IN Unknown AAEAAmh0dHA6Ly9iLw==
 END
 echo "The behaviour is unchanged."

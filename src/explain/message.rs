@@ -51,7 +51,7 @@ pub(super) fn record_text(record: &Record) -> String {
         RData::TXT(text) => {
             format!("{} {} {} TXT \"{text}\"", record.name, record.ttl, record.dns_class)
         }
-        // Hickory's text has neither the number of the type nor a format that zone files allow.
+        // Hickory prints Base64, which zone files do not allow, and often omits the type.
         RData::Unknown { code, rdata } => format!(
             "{} {} {} {}",
             record.name,
