@@ -85,6 +85,11 @@ const ENTRIES: &[Entry] = &[
         file: "tests/daemon/status_page.rs",
         evidence: &["\"PAGE_PICTURES\"", "\nfn the_status_page_works_in_a_browser"],
     },
+    Entry {
+        command: "cargo test --workspace --test daemon snapshots::",
+        file: "tests/daemon/main.rs",
+        evidence: &["\nmod snapshots;"],
+    },
     // These commands need a federation. The tests read them from the page.
     Entry {
         command: "config/federation/try.sh cluster-1 cluster-2 cluster-3",
