@@ -27,6 +27,8 @@ out=$(cd "$out" && pwd)
 export GOTOOLCHAIN=local
 # The main packages are in the module cache, which has no version control information.
 export GOFLAGS="-trimpath -buildvcs=false -mod=readonly"
+# Shortens the build: the linker drops debug information anyway, and the compiler collects garbage less often.
+export GOFLAGS="$GOFLAGS -gcflags=all=-dwarf=false" GOGC=400 GOMEMLIMIT=3GiB
 
 # Without these variables, kube-apiserver reports v0.0.0, which kubectl and kwok do not support.
 kubernetes=$(awk '$1 == "k8s.io/kubernetes" { print $2 }' "$here/go.mod")
