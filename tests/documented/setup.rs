@@ -24,8 +24,8 @@ case "$*" in
 "install --locked --path .")
     exec install -D -m 755 target/release/signpost "$HOME/.cargo/bin/signpost"
     ;;
-"run --release -- "*)
-    shift 3
+"run --profile demo -- "*)
+    shift 4
     exec target/release/signpost "$@"
     ;;
 esac
