@@ -52,13 +52,13 @@ pub(super) fn record_text(record: &Record) -> String {
             format!("{} {} {} TXT \"{text}\"", record.name, record.ttl, record.dns_class)
         }
         // Hickory prints Base64, which zone files do not allow, and often omits the type.
-        RData::Unknown { code, rdata } => format!(
-            "{} {} {} {}",
-            record.name,
-            record.ttl,
-            record.dns_class,
-            generic_text((*code).into(), &rdata.anything)
-        ),
+        RData::Unknown { code, rdata } => {
+            let data = match (u16::from(*code), QueryName::from_bytes(&rdata.anything)) {
+                (wire::rtype::DNAME, Ok(target)) => format!("DNAME {target}"),
+                (rtype, _) => generic_text(rtype, &rdata.anything),
+            };
+            format!("{} {} {} {data}", record.name, record.ttl, record.dns_class)
+        }
         _ => record.to_string(),
     }
 }

@@ -364,9 +364,7 @@ fn check_explanation(case: &Case, test: &TestResponder) -> Result<(), String> {
         words.map(relative_to_zone).collect::<Vec<_>>().join(" ")
     };
     let answers = sorted(explained.answer.answers.iter().map(format_line).collect());
-    // Explanations show the data of DNAME records in another format.
-    let has_dname = answers.iter().any(|line| line.contains("DNAME"));
-    if !has_dname && case.part.is_none() && answers != sorted(expected.answer.concat()) {
+    if case.part.is_none() && answers != sorted(expected.answer.concat()) {
         add_error(format!("expected {:?}, got {answers:?}", expected.answer));
     }
     if let Some(location) = &explained.location
