@@ -103,7 +103,7 @@ impl Connections {
     /// Admits a connection of a proxy, which waits outside of the table until [`ConnectionPermit::set_client`]. Its
     /// client may have reached its limit, so it must neither evict others nor shorten their time-outs before that.
     ///
-    /// As many connections can wait as the table holds. Beyond that, the one that has waited longest is closed.
+    /// The limit of the table also applies to waiting connections. Above it, the one that has waited longest is closed.
     pub fn admit_pending(&self) -> ConnectionPermit {
         let mut state = self.0.lock();
         if state.pending.len() >= self.0.limit {
