@@ -61,20 +61,7 @@ pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> settings::ClusterC
 }
 
 pub fn limits() -> settings::Limits {
-    settings::Limits {
-        udp_workers: 1,
-        udp_receive_buffer: 0,
-        tcp_connections: 0,
-        tcp_connections_per_client: 0,
-        tcp_idle: Duration::ZERO,
-        tcp_idle_internal: Duration::ZERO,
-        sync_wait: Duration::ZERO,
-        lame_duck: Duration::ZERO,
-        manifest_size: 0,
-        manifest_files: 0,
-        objects_per_cluster: 20,
-        endpoints_per_service: 1000,
-    }
+    settings::Limits { objects_per_cluster: 20, ..settings::Config::with_clusters(Vec::new()).limits }
 }
 
 pub fn kubeconfig(text: &str) -> tempfile::NamedTempFile {
