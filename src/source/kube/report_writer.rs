@@ -1,7 +1,7 @@
 //! Writer for this instance's votes. It writes a Lease as a heartbeat, and ConfigMaps with the votes, to the
 //! API server of the instance's own cluster. The server process writes nothing else to any cluster.
 //!
-//! ConfigMaps are written when votes change, at most once per second. The Lease is written every five
+//! ConfigMaps are written when votes change, after a short pause since the last write. The Lease is written every five
 //! seconds. It is written after the ConfigMaps, because it contains their generations. Failed writes are
 //! repeated. Until they succeed, the other instances cannot read the votes, so this instance abstains.
 
@@ -27,8 +27,9 @@ use crate::source::status::ErrorReason;
 
 /// Time between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum time between two writes of ConfigMaps.
-const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause between two writes of votes, for each ConfigMap of the report.
+const PAUSE_PER_SHARD: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for a write, shorter than the time until the next heartbeat.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay after the first failed write. It doubles with each further failure.
@@ -139,7 +140,10 @@ impl ReportWriter {
                 self.apply(update);
             }
             let now = Instant::now();
-            next_write = now + MIN_WRITE_INTERVAL;
+            // A heartbeat alone does not delay the next vote.
+            if self.report.is_dirty() {
+                next_write = now + (PAUSE_PER_SHARD * self.report.generations().len().max(1) as u32).min(MAX_PAUSE);
+            }
             next_heartbeat = match self.write(&mut api).await {
                 Ok(()) => {
                     failures = 0;
