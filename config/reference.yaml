@@ -336,11 +336,12 @@ health:
   replica: null
   # Only for majority. true: a voter may decide alone if there are no others. Default: false.
   allowSingleVoter: false
-  # Time between two probes of an address, which varies randomly by up to a tenth. 1s to 300s. Default: 5s.
-  interval: 5s
-  # Time after which a probe without an answer has failed. 1s to the interval. Default: 2s, or the interval if
-  # that is shorter.
-  timeout: 2s
+  # Time between two probes of an address, which varies randomly by up to a tenth. 1s to 300s. Default: null,
+  # which means 1s for up to 250 probed addresses, and longer for more, up to 5s.
+  interval: null
+  # Time after which a probe without an answer has failed. 1s to the interval. Default: null, which means that
+  # the wait for a connection follows the measured round-trip time, and that a whole probe may take 2s.
+  timeout: null
   # Consecutive failed probes after which an address is down. 1 to 100. Default: 3. An address is also down if
   # twice as many of the last probes failed, out of six times as many: 6 of the last 18 by default.
   fall: 3

@@ -12,10 +12,12 @@
 //! {"gateway":{...}}
 //! {"route":{...}}
 //! {"directive":{...},"key":{...}}
-//! {"end":{"lines":7,"sha256":"..."}}
+//! {"reached":["192.0.2.1:80",...]}
+//! {"end":{"lines":8,"sha256":"..."}}
 //! ```
 //!
-//! Health verdicts are not stored. The last line has the checksum of all lines before it.
+//! Health verdicts are not stored, only the addresses that probes have reached. The last line has the checksum of all
+//! lines before it.
 //!
 //! Unknown keys are ignored, so that upgrades and downgrades of Signpost both work. An incompatible change
 //! requires a new `format`. A snapshot is written to a temporary file that then replaces the old one, so a
@@ -34,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::votes::ProbedEndpoint;
 use signpost_core::model::{EndpointSlice, Gateway, Label, Route, Service, ServiceExport, ServiceImport, ServiceKey};
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
@@ -78,6 +81,8 @@ pub struct ClusterSnapshot {
     pub overdue: Vec<ServiceKey>,
     /// UIDs of the namespaces in which the directives were read.
     pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
+    /// Endpoints that probes have reached, in the form of [`ProbedEndpoint::to_text`].
+    pub reached_endpoints: Vec<String>,
 }
 
 /// Reason why a snapshot cannot be used. The messages follow the name of the file.
@@ -130,6 +135,8 @@ struct SnapshotLine {
     /// UID of the directive's namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace_uid: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reached: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<SnapshotTrailer>,
 }
@@ -227,6 +234,14 @@ pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive, 
     push_line(out, &SnapshotLine { directive, key, namespace_uid, ..SnapshotLine::default() });
 }
 
+/// Appends the endpoints that probes have reached, if there are any.
+pub fn write_reached<'e>(out: &mut Vec<u8>, endpoints: impl Iterator<Item = &'e ProbedEndpoint>) {
+    let reached: Vec<String> = endpoints.map(ProbedEndpoint::to_text).collect();
+    if !reached.is_empty() {
+        push_line(out, &SnapshotLine { reached, ..SnapshotLine::default() });
+    }
+}
+
 /// Returns the path of a cluster's snapshot.
 pub fn path(directory: &Path, cluster: &Label) -> PathBuf {
     directory.join(format!("{cluster}.snapshot"))
@@ -302,8 +317,13 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
     if header.cluster != *cluster {
         return Err(SnapshotError::OtherCluster(header.cluster));
     }
-    let mut snapshot =
-        ClusterSnapshot { header, objects: Vec::new(), overdue: Vec::new(), directive_namespaces: BTreeMap::new() };
+    let mut snapshot = ClusterSnapshot {
+        header,
+        objects: Vec::new(),
+        overdue: Vec::new(),
+        directive_namespaces: BTreeMap::new(),
+        reached_endpoints: Vec::new(),
+    };
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
     // Invalid JSON is most likely the result of damage. The checksum decides which error is reported.
@@ -344,6 +364,7 @@ impl ClusterSnapshot {
             directive,
             key,
             namespace_uid,
+            reached,
             end: _,
         } = line;
         if let Some(mut service) = service {
@@ -358,6 +379,7 @@ impl ClusterSnapshot {
         self.objects.extend(import.map(Object::Import));
         self.objects.extend(gateway.map(Object::Gateway));
         self.objects.extend(route.map(Object::Route));
+        self.reached_endpoints.extend(reached);
         self.directive_namespaces.extend(key.clone().zip(namespace_uid.map(Into::into)));
         self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));
     }

@@ -239,13 +239,14 @@ impl Driver {
     /// Restores a cluster from the snapshot of an earlier process. Returns false without using the snapshot
     /// if the current configuration does not allow all of its content.
     pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) -> bool {
-        let ClusterSnapshot { header, objects, overdue, directive_namespaces } = snapshot;
+        let ClusterSnapshot { header, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
         if !header.scope.is_within(&ClusterScope::new(self.control.config().cluster(cluster))) {
             return false;
         }
         self.source(cluster).restore_sync_point(header.sync_point());
         self.status.dirty_clusters.set_last_written(&header);
-        let restored = RestoredCluster { written: header.written, objects, overdue, directive_namespaces };
+        let restored =
+            RestoredCluster { written: header.written, objects, overdue, directive_namespaces, reached_endpoints };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
         true

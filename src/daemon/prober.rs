@@ -5,20 +5,22 @@ mod limits;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
-use std::num::NonZeroU8;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 pub use attempt::ProbeFailure;
-use attempt::{TlsConnectors, probe_once};
+use attempt::{ProbeOutcome, TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use signpost_core::control::{ProbeUpdate, ProberCommand};
-use signpost_core::health::{AddressFamily, Probe, ProbeHistory, ProbeThresholds, may_be_probed};
+use signpost_core::health::{
+    AddressFamily, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval, may_be_probed,
+};
 use signpost_core::metrics::Scrape;
-use signpost_core::model::probe_spec::ProbeSpec;
+use signpost_core::model::Moment;
 use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use tokio::sync::mpsc;
@@ -67,14 +69,13 @@ impl ProbeCounters {
     }
 }
 
-/// Function that probes once, within a timeout. Tests replace it.
-pub type ProbeFn =
-    Box<dyn Fn(Probe, Duration) -> Pin<Box<dyn Future<Output = Result<(), ProbeFailure>> + Send>> + Send>;
+/// Function that probes once, within the timeouts. Tests replace it.
+pub type ProbeFn = Box<dyn Fn(Probe, ProbeTimeouts) -> Pin<Box<dyn Future<Output = ProbeOutcome> + Send>> + Send>;
 
 /// Returns the function that probes over the network.
 pub fn network_probes() -> ProbeFn {
     let connectors = TlsConnectors::new();
-    Box::new(move |probe, timeout| Box::pin(probe_once(connectors.clone(), probe, timeout)))
+    Box::new(move |probe, timeouts| Box::pin(probe_once(connectors.clone(), probe, timeouts)))
 }
 
 /// Returns the number of simultaneous probes that the limit of open files allows.
@@ -88,7 +89,8 @@ struct FinishedProbe {
     probe: Probe,
     /// Cluster that the probe counts for.
     requester: Requester,
-    result: Result<(), ProbeFailure>,
+    outcome: ProbeOutcome,
+    start: Instant,
     duration: Duration,
 }
 
@@ -111,7 +113,11 @@ pub struct Prober {
     random: Random,
     /// Maximum number of running probes, which the limit of open files can reduce.
     max_running: usize,
+    /// Time from which the moments of the histories count.
+    started: Instant,
     probes: HashMap<Probe, ScheduledProbe>,
+    /// Number of targets with each address.
+    targets_by_address: HashMap<IpAddr, usize>,
     /// Start time of the next probe, for each target without a running probe.
     schedule: BTreeSet<(Instant, Probe)>,
     running: FuturesUnordered<RunningProbe>,
@@ -133,7 +139,9 @@ impl Prober {
             counters,
             random: Random::new(seed),
             max_running,
+            started: Instant::now(),
             probes: HashMap::new(),
+            targets_by_address: HashMap::new(),
             schedule: BTreeSet::new(),
             running: FuturesUnordered::new(),
             limits: ProbeLimits::new(max_running),
@@ -179,8 +187,9 @@ impl Prober {
             // safeguard.
             ProberCommand::Start(probe) if !may_be_probed(probe.address) => {}
             ProberCommand::Start(probe) => {
-                let at = Instant::now() + self.random_part(self.interval(&probe));
+                let at = Instant::now() + self.rules(&probe).interval * self.random.below(1024) / 1024;
                 if let Entry::Vacant(new) = self.probes.entry(probe.clone()) {
+                    *self.targets_by_address.entry(probe.address).or_default() += 1;
                     new.insert(ScheduledProbe {
                         history: ProbeHistory::default(),
                         next_start: Some(at),
@@ -200,8 +209,23 @@ impl Prober {
                 }
             }
             ProberCommand::Stop(probe) => {
-                if let Some(ScheduledProbe { next_start: Some(at), .. }) = self.probes.remove(&probe) {
+                let Some(state) = self.probes.remove(&probe) else { return };
+                if let Entry::Occupied(mut targets) = self.targets_by_address.entry(probe.address) {
+                    *targets.get_mut() -= 1;
+                    if *targets.get() == 0 {
+                        targets.remove();
+                    }
+                }
+                if let Some(at) = state.next_start {
                     self.schedule.remove(&(at, probe));
+                }
+            }
+            ProberCommand::Hurry(probe) => {
+                let Some(state) = self.probes.get_mut(&probe) else { return };
+                state.history.hurry();
+                // A probe that waits for a limit keeps its place in the queue.
+                if state.next_start.is_some() && state.passed_limits == 0 {
+                    self.schedule_probe(probe);
                 }
             }
             ProberCommand::ResetFailureRates(family) => {
@@ -212,29 +236,28 @@ impl Prober {
         }
         // With too many targets, each is probed less often.
         let min_interval = Duration::from_secs_f64(self.probes.len() as f64 / f64::from(MAX_PROBES_PER_SECOND));
-        self.counters.interval.store(self.config.interval.max(min_interval).as_millis() as u64, Relaxed);
+        let interval = self.config.interval.unwrap_or_else(|| default_probe_interval(self.probes.len(), 1));
+        self.counters.interval.store(interval.max(min_interval).as_millis() as u64, Relaxed);
     }
 
-    /// Returns the time between two probes of a target. Limits can delay the probes.
-    fn interval(&self, probe: &Probe) -> Duration {
-        probe.spec.as_ref().and_then(|spec| spec.interval).unwrap_or(self.config.interval)
+    /// Returns the timing of a target's probes. Limits can delay them.
+    fn rules(&self, probe: &Probe) -> ProbeRules {
+        let with_same_address = self.targets_by_address.get(&probe.address).copied().unwrap_or_default();
+        self.config.probe_rules(probe, default_probe_interval(self.probes.len(), with_same_address))
     }
 
-    /// Returns the timeout, which is at most the interval.
-    fn timeout(&self, probe: &Probe) -> Duration {
-        let own = probe.spec.as_ref().and_then(|spec| spec.timeout);
-        own.unwrap_or(self.config.timeout).min(self.interval(probe))
-    }
-
-    fn thresholds(&self, probe: &Probe) -> ProbeThresholds {
-        let ProbeThresholds { fall, rise } = self.config.thresholds;
-        let own = |of: fn(&ProbeSpec) -> Option<NonZeroU8>| probe.spec.as_deref().and_then(of);
-        ProbeThresholds { fall: own(|spec| spec.fall).unwrap_or(fall), rise: own(|spec| spec.rise).unwrap_or(rise) }
-    }
-
-    /// Returns a random duration below `whole`.
-    fn random_part(&mut self, whole: Duration) -> Duration {
-        whole * self.random.below(1024) / 1024
+    /// Schedules the next probe of a target, unless an earlier one is scheduled.
+    fn schedule_probe(&mut self, probe: Probe) {
+        let rules = self.rules(&probe);
+        let Some(state) = self.probes.get_mut(&probe) else { return };
+        let at = (self.started + state.history.schedule(rules, &mut self.random).0).max(Instant::now());
+        if state.next_start.is_some_and(|before| before <= at) {
+            return;
+        }
+        if let Some(before) = state.next_start.replace(at) {
+            self.schedule.remove(&(before, probe.clone()));
+        }
+        self.schedule.insert((at, probe));
     }
 
     /// Starts the due probes that the limits allow, and delays the others. At most [`MAX_ATTEMPTS`] are processed, so
@@ -246,15 +269,15 @@ impl Prober {
                 return;
             }
             let Some((_, probe)) = self.schedule.pop_first() else { return };
-            let timeout = self.timeout(&probe);
+            let rules = self.rules(&probe);
             let Some(state) = self.probes.get_mut(&probe) else { continue };
             match self.limits.start(&probe, &state.requesters, &mut state.passed_limits, now) {
                 Ok(requester) => {
                     state.next_start = None;
-                    let result = (self.probe_fn)(probe.clone(), timeout);
+                    let outcome = (self.probe_fn)(probe.clone(), state.history.timeouts(rules));
                     self.running.push(Box::pin(async move {
-                        let result = result.await;
-                        FinishedProbe { probe, requester, result, duration: now.elapsed() }
+                        let outcome = outcome.await;
+                        FinishedProbe { probe, requester, outcome, start: now, duration: now.elapsed() }
                     }));
                 }
                 Err(Delay { limit, until }) => {
@@ -270,7 +293,7 @@ impl Prober {
     /// Counts the result of a probe and schedules the next one. Returns an update if the vote or the last
     /// result changed.
     fn finish_probe(&mut self, finished: FinishedProbe) -> Option<ProbeUpdate> {
-        let FinishedProbe { probe, requester, result, duration } = finished;
+        let FinishedProbe { probe, requester, outcome: (connection, result), start, duration } = finished;
         self.limits.finish(&probe, &requester);
         match result {
             Ok(()) => {
@@ -279,51 +302,48 @@ impl Prober {
             }
             Err(failure) => drop(self.counters.failed[failure as usize].fetch_add(1, Relaxed)),
         }
-        // The time from start to start varies by a tenth, so that the probes spread evenly.
-        let interval = self.interval(&probe);
-        let wait = (interval * 9 / 10 + self.random_part(interval / 5)).saturating_sub(duration);
-        let thresholds = self.thresholds(&probe);
+        let thresholds = self.rules(&probe).thresholds;
         // The probe may have been stopped while it was running.
         let state = self.probes.get_mut(&probe)?;
         // A target that was stopped and started again already has a scheduled probe.
         if state.next_start.is_some() {
             return None;
         }
-        let at = Instant::now() + wait;
-        state.next_start = Some(at);
-        self.schedule.insert((at, probe.clone()));
-        let before = state.history.is_failing();
-        let is_changed =
-            state.history.record(result.is_ok(), thresholds).is_some() || state.history.is_failing() != before;
-        is_changed.then(|| ProbeUpdate { probe, vote: state.history.vote(), failing: state.history.is_failing() })
+        let result = ProbeResult { success: result.is_ok(), connection };
+        let changed = state.history.record(result, Moment(start - self.started), thresholds);
+        let update = changed.map(|state| ProbeUpdate { probe: probe.clone(), state });
+        self.schedule_probe(probe);
+        update
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
-    use std::num::NonZeroU16;
+    use std::num::{NonZeroU8, NonZeroU16};
 
-    use signpost_core::health::Vote;
+    use signpost_core::health::{Connection, ProbeState, ProbeThresholds, Vote};
     use signpost_core::model::Label;
+    use signpost_core::model::probe_spec::ProbeSpec;
 
     use super::*;
 
     const CONFIG: HealthConfig = HealthConfig {
-        interval: Duration::from_millis(20),
-        timeout: Duration::from_millis(500),
+        interval: Some(Duration::from_millis(20)),
+        timeout: Some(Duration::from_millis(500)),
         thresholds: ProbeThresholds { fall: NonZeroU8::new(3).unwrap(), rise: NonZeroU8::new(2).unwrap() },
         quorum: signpost_core::settings::QuorumConfig::Local,
     };
 
     /// Simulates probes that succeed if the last octet of the address is even.
-    fn probe_even(probe: Probe, _: Duration) -> Pin<Box<dyn Future<Output = Result<(), ProbeFailure>> + Send>> {
+    fn probe_even(probe: Probe, _: ProbeTimeouts) -> Pin<Box<dyn Future<Output = ProbeOutcome> + Send>> {
         let last = match probe.address {
             IpAddr::V4(a) => a.octets()[3],
             IpAddr::V6(a) => a.octets()[15],
         };
-        let result = if last % 2 == 0 { Ok(()) } else { Err(ProbeFailure::Unreachable) };
-        Box::pin(std::future::ready(result))
+        Box::pin(std::future::ready(match last % 2 {
+            0 => (Connection::Established(Duration::ZERO), Ok(())),
+            _ => (Connection::Refused, Err(ProbeFailure::Unreachable)),
+        }))
     }
 
     fn probe(address: &str) -> Probe {
@@ -359,7 +379,7 @@ mod tests {
         }
         let mut votes = HashMap::new();
         while votes.len() < 2 {
-            let ProbeUpdate { probe, vote, failing } = next(&mut updates).await;
+            let ProbeUpdate { probe, state: ProbeState { vote, failing, .. } } = next(&mut updates).await;
             if vote == Vote::Abstain {
                 // The first failure is reported before the vote changes, because it may show that this
                 // instance is isolated.
@@ -386,13 +406,44 @@ mod tests {
         // Without a specification, the same address is another target.
         let default = probe("192.0.2.3");
         let prober = Prober::new(CONFIG, Box::new(probe_even), Arc::default(), 1, 1);
-        assert_eq!(prober.interval(&specified), Duration::from_secs(300));
-        assert_eq!(prober.timeout(&specified), CONFIG.timeout);
-        assert_eq!(prober.timeout(&default), CONFIG.interval, "the timeout is at most the interval");
-        assert_eq!(prober.thresholds(&specified), ProbeThresholds { fall: NonZeroU8::MIN, ..CONFIG.thresholds });
+        let ProbeRules { interval, timeout, thresholds, .. } = prober.rules(&specified);
+        assert_eq!((interval, Some(timeout)), (Duration::from_secs(300), CONFIG.timeout));
+        assert_eq!(Some(prober.rules(&default).timeout), CONFIG.interval, "the timeout is at most the interval");
+        assert_eq!(thresholds, ProbeThresholds { fall: NonZeroU8::MIN, ..CONFIG.thresholds });
         commands.send(ProberCommand::Start(default.clone())).unwrap();
-        let votes = [next(&mut updates).await, next(&mut updates).await].map(|update| (update.probe, update.vote));
+        let votes =
+            [next(&mut updates).await, next(&mut updates).await].map(|update| (update.probe, update.state.vote));
         assert_eq!(votes, [(default.clone(), Vote::Abstain), (default, Vote::Down)]);
+    }
+
+    #[test]
+    fn targets_with_one_address_share_one_probe_per_second() {
+        let config = HealthConfig { interval: None, ..CONFIG };
+        let mut prober = Prober::new(config, Box::new(probe_even), Arc::default(), 1, 1);
+        let targets = [80, 81, 82].map(|port| Probe { port: NonZeroU16::new(port).unwrap(), ..probe("192.0.2.2") });
+        for target in targets.iter().chain(&targets).cloned().chain([probe("192.0.2.4")]) {
+            prober.apply_command(ProberCommand::Start(target));
+        }
+        let seconds = |prober: &Prober| ["192.0.2.2", "192.0.2.4"].map(|a| prober.rules(&probe(a)).interval.as_secs());
+        assert_eq!(seconds(&prober), [3, 1]);
+        targets[1..].iter().for_each(|target| prober.apply_command(ProberCommand::Stop(target.clone())));
+        assert_eq!(seconds(&prober), [1, 1]);
+    }
+
+    #[tokio::test]
+    async fn the_vote_of_another_cluster_shortens_a_long_interval() {
+        let RunningProber { commands, mut updates, .. } = start_prober();
+        let config = HealthConfig { interval: Some(Duration::from_secs(86_400)), ..CONFIG };
+        let target = probe("192.0.2.3");
+        for command in
+            [ProberCommand::Configure(config), ProberCommand::Start(target.clone()), ProberCommand::Hurry(target)]
+        {
+            commands.send(command).unwrap();
+        }
+        assert_eq!(
+            [next(&mut updates).await.state.vote, next(&mut updates).await.state.vote],
+            [Vote::Abstain, Vote::Down]
+        );
     }
 
     #[tokio::test]
@@ -407,7 +458,7 @@ mod tests {
         }
         // Every target gets its vote after two probes.
         for _ in 0..TARGETS {
-            assert_eq!(next(&mut updates).await.vote, Vote::Up);
+            assert_eq!(next(&mut updates).await.state.vote, Vote::Up);
         }
         let (probes, seconds) = (counters.succeeded.load(Relaxed), started.elapsed().as_secs_f64());
         assert!(probes as f64 <= 60.0 * (seconds + 1.0), "{probes} probes in {seconds} s");

@@ -105,6 +105,9 @@ impl Inspector<'_> {
         for (key, directive, namespace_uid) in self.control.directives().directives(cluster) {
             snapshot::write_directive(&mut lines, key.clone(), directive.clone(), namespace_uid.map(|uid| &**uid));
         }
+        if let Some(health) = self.control.health() {
+            snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));
+        }
         let mut host_kinds = config.cluster(cluster).kinds();
         host_kinds.retain(|kind| kind.spec().requirement == Requirement::Hosts);
         Some(SnapshotStart { head, lines, services: self.control.index().stored_keys(cluster), host_kinds })

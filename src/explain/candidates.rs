@@ -35,7 +35,7 @@ pub(super) fn explain_service(
     // Order within a band.
     service.candidates.sort_by_key(|candidate| {
         let view = candidate.view.as_ref();
-        (view.is_some_and(|v| v.unresponsive), view.is_some_and(|v| v.suspect), candidate.name.clone())
+        (view.is_some_and(|v| v.unresponsive), view.is_some_and(|v| v.failing), candidate.name.clone())
     });
     let included = IncludedCandidates::new(&service);
     let answer = AnswerTargets::new(&service, request, message);
@@ -240,14 +240,12 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str) -> Str
     if candidate.import {
         reasons.push("addresses of the ServiceImport".to_owned());
     }
+    // The band of a suspect candidate does not depend on its load.
+    let is_overloaded = view.band.is_overloaded() && (candidate.shedding.overloaded || !view.suspect);
     if candidate.mass_unready {
-        let rank = if view.band.is_overloaded() {
-            "after all other clusters"
-        } else {
-            "ignored, because no cluster is better"
-        };
+        let rank = if is_overloaded { "after all other clusters" } else { "ignored, because no cluster is better" };
         reasons.push(format!("most services of the cluster became unready at once, {rank}"));
-    } else if view.band.is_overloaded() {
+    } else if is_overloaded {
         reasons.push("overloaded, after all other clusters".to_owned());
     } else if candidate.shedding.overloaded {
         reasons.push("all clusters are overloaded, load is ignored".to_owned());
@@ -264,6 +262,8 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str) -> Str
         reasons.push(format!("{family} addresses are down, returned only if no other cluster has any"));
     }
     if view.suspect {
+        reasons.push("suspect, after all working clusters".to_owned());
+    } else if view.failing {
         reasons.push("suspect, last in its band".to_owned());
     }
     if view.unresponsive {

@@ -69,6 +69,9 @@ struct CaseFederation {
     /// Addresses with the verdict Down.
     #[serde(default)]
     down: Vec<IpAddr>,
+    /// Addresses that fail for this instance, but that another cluster reaches.
+    #[serde(default)]
+    disputed: Vec<IpAddr>,
     /// Addresses that are suspect.
     #[serde(default)]
     suspect: Vec<IpAddr>,
@@ -225,6 +228,7 @@ impl CaseFederation {
         let (mut publisher, reader) = Publisher::new(Arc::new(self.simulated_config(config)), &loaded.zones, 1);
         publisher.set_geo_map(geo_map);
         let mut control = Control::new(publisher, Environment::default());
+        self.disputed.iter().for_each(|address| control.assume_health(*address, Health::Disputed));
         self.suspect.iter().for_each(|address| control.assume_health(*address, Health::Suspect));
         self.down.iter().for_each(|address| control.assume_health(*address, Health::Down));
         for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {

@@ -51,6 +51,7 @@ pub use self::overrides::backend_shedding;
 pub use self::reconfigure::new_index;
 use self::unsynced::UnsyncedSources;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
+use crate::health::HealthMemory;
 use crate::index::{Index, LimitExceeded};
 use crate::load::LoadTracker;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Label, Moment};
@@ -144,6 +145,17 @@ impl Control {
         }
         self.actions.extend(self.overrides.health.iter_mut().flat_map(HealthMonitor::take_actions));
         std::mem::take(&mut self.actions)
+    }
+
+    /// Returns the verdicts, probe results and votes that a successor of this process needs.
+    pub fn health_memory(&self, now: Moment) -> HealthMemory {
+        self.health().map(|health| health.tracker().memory(now)).unwrap_or_default()
+    }
+
+    /// Continues with the [`health_memory`](Control::health_memory) of the previous process, whose services need not be
+    /// known yet. The next [`Event::Compile`] changes the answers.
+    pub fn restore_health(&mut self, memory: HealthMemory, now: Moment) {
+        self.update_health(|health| health.restore(memory, now));
     }
 
     /// Returns the time at which the next [`Event::Timeout`] is due.

@@ -5,7 +5,7 @@
 //! decides whether a candidate is in the answer, and its SRV priority. Within a band, the order is a weighted random
 //! one.
 //!
-//! 1. `view.rs` finds the candidates that the client can reach, and assigns bands by distance and load.
+//! 1. `view.rs` finds the candidates that the client can reach, and assigns bands by distance, load and health.
 //! 2. `selection.rs` omits unready, drained and down candidates, unless no others remain.
 //! 3. `addresses.rs`, `targets.rs`, `bindings.rs` or `alias.rs` orders the addresses, targets, address hints or host names
 //!    of the selected candidates. `limits.rs` decides how many addresses an answer has. The order comes from `order.rs`,

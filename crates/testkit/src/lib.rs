@@ -24,6 +24,7 @@ pub mod signpost;
 pub mod source_code;
 pub mod tunnel;
 pub mod veth;
+pub mod voting;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;

@@ -72,6 +72,8 @@ pub struct Setup {
     pub sections: String,
     /// Program that starts Signpost, and its arguments. Signpost starts directly if this is empty.
     pub command_prefix: Vec<String>,
+    /// Path of the build of Signpost that is started.
+    pub program: String,
 }
 
 /// Cluster in the configuration.
@@ -120,6 +122,7 @@ impl Setup {
             mcs: false,
             sections: String::new(),
             command_prefix: vec![],
+            program: program().to_owned(),
         }
     }
 
@@ -205,7 +208,7 @@ impl Signpost {
         fs::write(&zone_file, setup.zone_file()).expect("the directory is writable");
         fs::write(directory.path().join("mcs.zone"), MCS_ZONE).expect("the directory is writable");
         fs::write(&config, setup.config(ports, &zone_file)).expect("the directory is writable");
-        let command = [program(), "serve", "--config", &config.display().to_string()].map(String::from);
+        let command = [&setup.program, "serve", "--config", &config.display().to_string()].map(String::from);
         let mut words = setup.command_prefix.iter().cloned().chain(command);
         let process = Process::start(ProcessOptions {
             name: "signpost",

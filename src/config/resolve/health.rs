@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use signpost_core::health::ProbeThresholds;
+use signpost_core::health::{DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, ProbeThresholds};
 use signpost_core::model::probe_spec::PROBE_INTERVALS;
 use signpost_core::model::{ClusterId, Label, are_labels};
 use signpost_core::settings::Alternatives;
@@ -13,8 +13,6 @@ use super::{ConfigResolver, shortened};
 use crate::config::error::ConfigFault;
 use crate::config::raw::{RawDirectives, RawHealth, RawQuorum, Spanned};
 
-const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_FALL: NonZeroU8 = NonZeroU8::new(3).unwrap();
 const DEFAULT_RISE: NonZeroU8 = NonZeroU8::new(2).unwrap();
 
@@ -54,11 +52,12 @@ impl ConfigResolver<'_> {
     ) -> Option<HealthConfig> {
         let RawHealth { quorum, cluster, namespace: _, replica, allow_single_voter, interval, timeout, fall, rise } =
             raw?;
-        let interval = self.duration_in_range(interval, "health.interval", PROBE_INTERVALS, DEFAULT_INTERVAL);
+        let interval = interval
+            .map(|raw| self.duration_in_range(Some(raw), "health.interval", PROBE_INTERVALS, MAX_DEFAULT_INTERVAL));
         // An endpoint has only one probe at a time, so the timeout cannot exceed the interval.
-        let min_timeout = Duration::from_secs(1);
+        let timeouts = Duration::from_secs(1)..=interval.unwrap_or(MAX_DEFAULT_INTERVAL);
         let timeout =
-            self.duration_in_range(timeout, "health.timeout", min_timeout..=interval, DEFAULT_TIMEOUT.min(interval));
+            timeout.map(|raw| self.duration_in_range(Some(raw), "health.timeout", timeouts, DEFAULT_PROBE_TIMEOUT));
         let mut probe_count = |raw: Option<Spanned<u64>>, key, default: NonZeroU8| {
             let number = self.number_in_range(raw, key, 1..=100, "probes", default.get());
             NonZeroU8::new(number).unwrap_or(default)

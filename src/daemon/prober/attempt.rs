@@ -1,19 +1,21 @@
 //! One probe: a TCP connection, and a request if the service specifies one. A timeout and
 //! [`MAX_RESPONSE_BYTES`] limit what a server can make the prober do.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Uri, Version};
 use hyper_util::rt::TokioIo;
-use signpost_core::health::Probe;
+use signpost_core::health::{Connection, Probe, ProbeTimeouts};
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -92,22 +94,36 @@ impl TlsConnectors {
     }
 }
 
-/// Probes once, within a timeout.
-pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeout: Duration) -> Result<(), ProbeFailure> {
-    tokio::time::timeout(timeout, connect_and_check(&connectors, &probe)).await.unwrap_or(Err(ProbeFailure::Timeout))
-}
+/// Result of the connection attempts of a probe, and result of the whole probe.
+pub type ProbeOutcome = (Connection, Result<(), ProbeFailure>);
 
-async fn connect_and_check(connectors: &TlsConnectors, probe: &Probe) -> Result<(), ProbeFailure> {
-    let address = SocketAddr::new(probe.address, probe.port.get());
-    let stream = TcpStream::connect(address).await.map_err(|_| ProbeFailure::Unreachable)?;
-    // Closing with a reset avoids the TIME_WAIT state, in which hundreds of thousands of connections would
-    // stay.
-    let _ = stream.set_zero_linger();
-    match probe.spec.as_ref().map(|spec| &spec.method) {
-        None | Some(ProbeMethod::Connect | ProbeMethod::Disabled) => Ok(()),
+/// Probes once, within the timeouts.
+pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeouts: ProbeTimeouts) -> ProbeOutcome {
+    let (address, start) = (SocketAddr::new(probe.address, probe.port.get()), Instant::now());
+    for limit in timeouts.first_attempt.into_iter().chain([timeouts.last_attempt]) {
+        let attempt_start = Instant::now();
+        let stream = match timeout(limit, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                return (Connection::Refused, Err(ProbeFailure::Unreachable));
+            }
+            Ok(Err(_)) => return (Connection::NoResponse, Err(ProbeFailure::Unreachable)),
+            Err(_) => continue,
+        };
+        let connection = Connection::Established(attempt_start.elapsed());
+        // Closing with a reset avoids the TIME_WAIT state, in which hundreds of thousands of connections would
+        // stay.
+        let _ = stream.set_zero_linger();
+        let Some(ProbeMethod::Request(request)) = probe.spec.as_ref().map(|spec| &spec.method) else {
+            return (connection, Ok(()));
+        };
+        // The round-trip time says nothing about the time that an application needs, so it gets the whole timeout.
+        let remaining = timeouts.total.saturating_sub(start.elapsed());
         // Boxed to keep the future small, because tens of thousands of probes only connect.
-        Some(ProbeMethod::Request(request)) => Box::pin(check_over_tls(connectors, stream, address, request)).await,
+        let result = Box::pin(timeout(remaining, check_over_tls(&connectors, stream, address, request))).await;
+        return (connection, result.unwrap_or(Err(ProbeFailure::Timeout)));
     }
+    (Connection::NoResponse, Err(ProbeFailure::Timeout))
 }
 
 /// Sends the request, after a TLS handshake if the request needs one.

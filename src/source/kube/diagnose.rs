@@ -98,7 +98,7 @@ pub fn diagnose_voters(config: &Config) -> Option<Finding> {
         return Some(Finding::passed(format!("{count} can remove an address that is down, even while one is missing")));
     };
     let problem = match benefit {
-        WitnessBenefit::Removal => "can never remove an address that is down",
+        WitnessBenefit::Removal => "cannot remove the addresses of a cluster that has disappeared",
         WitnessBenefit::RemovalWithoutOneVoter => "cannot remove the addresses of the others while one is missing",
     };
     let witnesses = if witnesses == 1 { "a witness".to_owned() } else { format!("{witnesses} witnesses") };
@@ -192,8 +192,7 @@ mod tests {
             };
             let mut config = Config::with_clusters(exports.iter().enumerate().map(cluster).collect());
             let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
-            config.health =
-                Some(HealthConfig { interval: REQUEST_TIMEOUT, timeout: REQUEST_TIMEOUT, thresholds, quorum });
+            config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum });
             diagnose_voters(&config).map(|finding| finding.text)
         };
         let majority = || {
@@ -203,7 +202,10 @@ mod tests {
         };
         let (all, none) = (ExportRule::All, ExportRule::Nothing);
         for (exports, part) in [
-            (&[all, all][..], "2 voting clusters can never remove an address that is down: add a witness (a voting"),
+            (
+                &[all, all][..],
+                "2 voting clusters cannot remove the addresses of a cluster that has disappeared: add a witness (a voting",
+            ),
             (&[all, all, all], "the others while one is missing: add 2 witnesses"),
             (&[all, all, none], "the others while one is missing: add 2 witnesses"),
             (&[all, all, all, none], "the others while one is missing: add a witness"),

@@ -7,11 +7,11 @@ use signpost_testkit::dig::Dig;
 use signpost_testkit::signpost::{ZONE, metric};
 use signpost_testkit::{assert_holds, check_equal, wait_for};
 
-use super::{FAST_PROBES, OTHER_PORT, TIMEOUT, TestInstance, VotingClusters, WEB_PORT, address, service, voter_metric};
+use super::{OTHER_PORT, TIMEOUT, TestInstance, WEB_PORT, address, service, three_voters, voter_metric};
 
 #[test]
 fn forged_reports_affect_only_the_vote_of_their_cluster() {
-    let test = VotingClusters::new("forged", FAST_PROBES);
+    let test = three_voters("forged");
     let forging_cluster = &test.clusters[2];
     // A service of the other two clusters. With session affinity, the order of its addresses is constant for
     // each client, so that whole answers can be compared.

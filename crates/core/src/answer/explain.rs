@@ -48,7 +48,9 @@ pub struct CandidateView {
     pub aliases: Vec<String>,
     /// Families (IPv4, IPv6) whose addresses are all down. Otherwise, `addresses` has no down addresses.
     pub down: [bool; 2],
-    /// True if every address is suspect, which puts the candidate behind others of its band.
+    /// True if no address works, which puts the candidate behind others of its band.
+    pub failing: bool,
+    /// True if the failing addresses are suspect, which puts the candidate behind the working ones of all bands.
     pub suspect: bool,
     /// True if the cluster's API server is unresponsive, which puts the candidate behind others of its band.
     pub unresponsive: bool,
@@ -141,6 +143,7 @@ pub fn explain_service(
                 addresses: entry.ip_addresses(visible.addresses).collect(),
                 aliases: aliases(entry, visible),
                 down: [visible.state.down.ipv4, visible.state.down.ipv6],
+                failing: visible.is_failing(),
                 suspect: visible.is_suspect(),
                 unresponsive: visible.unresponsive,
                 returned: [0, 1].map(|n| visible.state.has_family(n == 0) && selections[n].includes(&visible.state)),

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use tracing::{info, warn};
 
 use super::{Action, ChangeKind, Control, RestoredCluster};
+use crate::health::HealthMemory;
 use crate::index::{HeldDeletions, IndexChanges, ObjectKind, Update};
 use crate::model::{ClusterId, Moment};
 use crate::table::Publisher;
@@ -73,7 +74,8 @@ impl Control {
     }
 
     pub(super) fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, objects, overdue, directive_namespaces } = snapshot;
+        let RestoredCluster { written, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
+        self.restore_health(HealthMemory::of_reached(self.cluster_name(cluster).clone(), reached_endpoints), self.now);
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);

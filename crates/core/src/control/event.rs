@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
-use crate::health::{AddressFamily, Probe, Vote};
+use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, ObjectKey, Update};
 use crate::model::directive::DirectiveNamespace;
 use crate::model::votes::ProbedEndpoint;
@@ -93,6 +93,8 @@ pub struct RestoredCluster {
     pub overdue: Vec<ServiceKey>,
     /// UIDs of the namespaces in which the directives were read.
     pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
+    /// Endpoints that the probes have reached, in the form of [`ProbedEndpoint::to_text`].
+    pub reached_endpoints: Vec<String>,
 }
 
 /// Command from the health monitor.
@@ -102,18 +104,18 @@ pub enum ProberCommand {
     /// Adds a cluster whose Services ask for a started probe. The probe counts for the limits of one of its clusters.
     AddCluster(Probe, Label),
     Stop(Probe),
+    /// Calls [`hurry`](crate::health::ProbeHistory::hurry) for a target.
+    Hurry(Probe),
     /// Calls [`reset_failure_rate`](crate::health::ProbeHistory::reset_failure_rate) for all targets of a family.
     ResetFailureRates(AddressFamily),
     Configure(HealthConfig),
 }
 
-/// Change of the vote on a target, or of its field `failing`.
+/// Changed state of a probed target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeUpdate {
     pub probe: Probe,
-    pub vote: Vote,
-    /// True if the last probe failed, regardless of the vote.
-    pub failing: bool,
+    pub state: ProbeState,
 }
 
 /// Change of this instance's votes on endpoint health.

@@ -12,8 +12,8 @@ use tracing::{info, warn};
 use super::vote_exchange::{ReportChange, Reporter, apply_change, report_changes};
 use super::{Action, Change, ChangeKind, ProbeUpdate, ProberCommand, ReplicaIdentity, ReporterSettings, VoteUpdate};
 use crate::health::{
-    Effects, EndpointStatus, Health, HealthTracker, Probe, ProbeTargets, StatusCounts, Vote, VoteChanges, VoteCounter,
-    VoterStatus, may_be_probed,
+    Effects, EndpointStatus, Health, HealthMemory, HealthTracker, MAX_DEFAULT_INTERVAL, Probe, ProbeTargets,
+    StatusCounts, Vote, VoteChanges, VoteCounter, VoterStatus, may_be_probed,
 };
 use crate::index::{Object, Update};
 use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
@@ -75,7 +75,7 @@ fn new_vote_counter(config: &Config, health: &HealthConfig) -> Option<VoteCounte
 /// Returns the time for which few enough probes must fail before an isolation ends. It is sufficient for an
 /// Up vote.
 fn isolation_hold(health: &HealthConfig) -> Duration {
-    health.interval * u32::from(health.thresholds.rise.get())
+    health.interval.unwrap_or(MAX_DEFAULT_INTERVAL) * u32::from(health.thresholds.rise.get())
 }
 
 /// Returns the service's key if it has its own probe specification. Its endpoints then share their verdicts
@@ -235,13 +235,24 @@ impl HealthMonitor {
 
     /// Turns the effects of a step into actions. Returns the services that need new answers.
     fn apply_effects(&mut self, effects: Effects) -> Vec<FederatedKey> {
-        let Effects { changed, votes, rewrite_report, requested_reports, started_probes, ended_probes, reconnected } =
-            effects;
+        let Effects {
+            changed,
+            votes,
+            rewrite_report,
+            requested_reports,
+            started_probes,
+            ended_probes,
+            urgent_probes,
+            reached_clusters,
+            reconnected,
+        } = effects;
         let id =
             |name| (0..).zip(self.tracker.clusters()).find(|(_, other)| **other == name).map(|(id, _)| ClusterId(id));
         self.actions.extend(requested_reports.into_iter().filter_map(id).map(Action::RelistReports));
+        self.actions.extend(reached_clusters.into_iter().filter_map(id).map(Action::SaveSnapshot));
         self.actions.extend(started_probes.into_iter().map(ProberCommand::Start).map(Action::Probe));
         self.actions.extend(ended_probes.into_iter().map(ProberCommand::Stop).map(Action::Probe));
+        self.actions.extend(urgent_probes.into_iter().map(ProberCommand::Hurry).map(Action::Probe));
         self.actions.extend(reconnected.into_iter().map(ProberCommand::ResetFailureRates).map(Action::Probe));
         if let Some(reporter) = &self.reporter {
             for (endpoint, vote) in votes {
@@ -316,6 +327,12 @@ impl HealthMonitor {
         self.apply_effects(effects)
     }
 
+    /// Continues with the state of an earlier process. Returns the services that need new answers.
+    pub fn restore(&mut self, memory: HealthMemory, now: Moment) -> Vec<FederatedKey> {
+        let effects = self.tracker.restore(memory, now);
+        self.apply_effects(effects)
+    }
+
     /// Returns how answers treat an address of a backend.
     pub fn health_of(
         &self,
@@ -332,7 +349,7 @@ impl HealthMonitor {
 
     /// Applies a result of the prober. Returns the services that need new answers.
     pub fn apply_probe_update(&mut self, update: ProbeUpdate, now: Moment) -> Vec<FederatedKey> {
-        let effects = self.tracker.apply_probe_update(&update.probe, update.vote, update.failing, now);
+        let effects = self.tracker.apply_probe_update(&update.probe, update.state, now);
         self.apply_effects(effects)
     }
 

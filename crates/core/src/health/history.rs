@@ -1,9 +1,24 @@
-//! Turns the probe results of one target into this instance's vote.
+//! Turns the probe results of one target into this instance's vote, and decides when and for how long it is probed.
 
 use std::num::NonZeroU8;
+use std::time::Duration;
 
 use super::Vote;
+use crate::model::Moment;
+use crate::random::Random;
 
+/// Shortest time between two probes of an address that works.
+pub const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest interval of probes unless one is configured.
+pub const MAX_DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout of a whole probe unless one is configured.
+pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of probes per second up to which the default interval is shorter than [`MAX_DEFAULT_INTERVAL`].
+const FAST_PROBES_PER_SECOND: u32 = 250;
+/// Minimum time from the first failure to the probe that makes the vote Down. An outage of one second is shorter.
+const MIN_OUTAGE: Duration = Duration::from_millis(1400);
+/// Shortest time for which a connection attempt waits, however short the round-trip time is.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of latest probe results that the failure rate covers, as a multiple of [`ProbeThresholds::fall`]. At
 /// most 64 results are stored.
 const RATE_WINDOW: u32 = 6;
@@ -20,36 +35,157 @@ pub struct ProbeThresholds {
     pub rise: NonZeroU8,
 }
 
+/// Timing and thresholds for the probes of one target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProbeRules {
+    /// Average time from the start of one probe to that of the next.
+    pub interval: Duration,
+    /// Time after which a probe has failed.
+    pub timeout: Duration,
+    /// True if the measured round-trip time may shorten the wait for a connection.
+    pub adapts_timeout: bool,
+    pub thresholds: ProbeThresholds,
+}
+
+/// Returns the interval of a target unless one is configured. `targets` is the number of all targets, and
+/// `with_same_address` the number of those with its address, which share one probe per second.
+pub fn default_probe_interval(targets: usize, with_same_address: usize) -> Duration {
+    let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    let for_all = Duration::from_secs(1) * count(targets) / FAST_PROBES_PER_SECOND;
+    let for_address = MIN_PROBE_INTERVAL * count(with_same_address.max(1));
+    if defect!(FewTargetsProbedRarely) {
+        MAX_DEFAULT_INTERVAL
+    } else {
+        for_all.max(for_address).min(MAX_DEFAULT_INTERVAL)
+    }
+}
+
+/// Time limits of one probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProbeTimeouts {
+    /// Time after which a first connection attempt is abandoned, because a packet was probably lost. The kernel would
+    /// repeat the packet only after a second. `None`: there is only one attempt.
+    pub first_attempt: Option<Duration>,
+    /// Time for the last connection attempt.
+    pub last_attempt: Duration,
+    /// Time for the whole probe, including its request and response.
+    pub total: Duration,
+}
+
+/// Result of one probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProbeResult {
+    pub success: bool,
+    pub connection: Connection,
+}
+
+/// Result of the connection attempts of a probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Connection {
+    /// The handshake took this time, which is the round-trip time.
+    Established(Duration),
+    Refused,
+    /// Nothing came back from the address, or there is no route to it. A firewall has the same effect.
+    NoResponse,
+}
+
+/// State of a target that the prober reports whenever it changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ProbeState {
+    /// Vote by the thresholds. It is [`Vote::Abstain`] until enough probes agree.
+    pub vote: Vote,
+    /// True if the last probe failed, regardless of the vote.
+    pub failing: bool,
+    /// True if the address responded to the last failed probe, with a refusal or with a wrong response.
+    pub is_rejected: bool,
+}
+
 /// Vote on one probed target, and the latest results that may change the vote.
 ///
 /// A target that fails for seconds again and again never fails often enough in a row. The failure rate
 /// detects it. Failures of an outage, which is detected by consecutive failures, do not count for the rate, so
 /// that the vote is Up soon after the outage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ProbeHistory {
-    vote: Vote,
-    last_success: Option<bool>,
+    state: ProbeState,
     /// Number of consecutive results that equal the last one.
     run: u8,
     /// Latest results since the last outage, the newest one in the lowest bit. Failures are ones.
     failures: u64,
-}
-
-impl Default for ProbeHistory {
-    fn default() -> Self {
-        ProbeHistory { vote: Vote::Abstain, last_success: None, run: 0, failures: 0 }
-    }
+    /// Start of the last probe.
+    last_start: Moment,
+    /// Start of the first probe of the current run.
+    run_start: Moment,
+    /// Round-trip time. It follows a longer sample at once, and shorter ones slowly.
+    round_trip: Option<Duration>,
+    /// True if the next probe repeats a first failure at once. Such a probe does not count for the failure rate.
+    is_repetition: bool,
+    /// True if another cluster has voted Down since the last success.
+    is_urgent: bool,
 }
 
 impl ProbeHistory {
-    /// Records a probe result and returns the vote if it changed.
-    pub fn record(&mut self, success: bool, thresholds: ProbeThresholds) -> Option<Vote> {
-        let is_repeated = self.last_success.replace(success) == Some(success);
-        self.run = if is_repeated { self.run.saturating_add(1) } else { 1 };
+    /// Returns the time limits of the next probe.
+    ///
+    /// The wait for a connection doubles with each failure, like the retransmission timeout of TCP (RFC 6298 section
+    /// 5.5). A target that is Down gets the whole timeout, so that it returns if it has only become slow.
+    pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
+        let total = rules.timeout;
+        let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
+        let round_trip =
+            self.round_trip.filter(|_| adapts && (self.state.vote != Vote::Down || defect!(SlowStaysDown)));
+        let first = round_trip.map(|time| (2 * time).max(MIN_ATTEMPT_TIMEOUT)).filter(|first| 2 * *first <= total);
+        let Some(first) = first else { return ProbeTimeouts { first_attempt: None, last_attempt: total, total } };
+        let failures = if self.state.failing { self.run } else { 0 };
+        let factor = match rules.thresholds.fall.get().saturating_sub(failures) {
+            0 | 1 => 8,
+            2 => 4,
+            3.. => 2,
+        };
+        let first_attempt = Some(first).filter(|_| !defect!(LostPacketFailsProbe));
+        ProbeTimeouts { first_attempt, last_attempt: (factor * first).min(total - first), total }
+    }
+
+    /// Returns the start of the next probe, which may be in the past.
+    ///
+    /// A first failure is repeated at once. The probe that decides follows one interval after the first failure. By
+    /// then, all targets have been probed, so the tracker knows whether this instance is cut off.
+    pub fn schedule(&mut self, rules: ProbeRules, random: &mut Random) -> Moment {
+        let interval = if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval };
+        // The time from start to start varies by a tenth, so that the probes spread evenly.
+        let varied = interval * 9 / 10 + interval / 5 * random.below(1024) / 1024;
+        let regular = self.last_start + varied.max(interval.min(MIN_PROBE_INTERVAL));
+        let is_undecided = self.state.failing && self.state.vote != Vote::Down && !defect!(FailureNotRepeated);
+        self.is_repetition = is_undecided && self.run == 1 && rules.thresholds.fall.get() > 2;
+        match self.run {
+            _ if self.is_repetition || is_undecided && defect!(ShortOutageDecides) => self.last_start,
+            1 | 2 if is_undecided => self.run_start + interval.max(MIN_OUTAGE),
+            _ => regular,
+        }
+    }
+
+    /// Shortens the interval until the next success or vote, because another cluster votes Down. Call
+    /// [`schedule`](ProbeHistory::schedule) afterwards.
+    pub fn hurry(&mut self) {
+        self.is_urgent = self.state.vote != Vote::Down;
+    }
+
+    /// Records the result of the probe that began at `start`. Returns the state if it changed.
+    pub fn record(&mut self, result: ProbeResult, start: Moment, thresholds: ProbeThresholds) -> Option<ProbeState> {
+        let (ProbeResult { success, connection }, before) = (result, self.state);
+        if let Connection::Established(sample) = connection {
+            self.round_trip = Some(self.round_trip.map_or(sample, |known| sample.max((7 * known + sample) / 8)));
+        }
+        if before.failing == success || self.run == 0 {
+            (self.run, self.run_start) = (0, start);
+        }
+        (self.run, self.last_start) = (self.run.saturating_add(1), start);
         let fall = u32::from(thresholds.fall.get());
-        let window = u64::MAX >> (u64::BITS - (RATE_WINDOW * fall).min(u64::BITS));
-        self.failures = (self.failures << 1 | u64::from(!success)) & window;
-        let defect_extra = if defect!(SlowDetection) { 2 } else { 0 };
+        if !std::mem::take(&mut self.is_repetition) {
+            let window = u64::MAX >> (u64::BITS - (RATE_WINDOW * fall).min(u64::BITS));
+            self.failures = (self.failures << 1 | u64::from(!success)) & window;
+        }
+        let defect_extra = if defect!(SlowDetection) { 5 } else { 0 };
         let vote = if !success && u32::from(self.run) >= fall + defect_extra {
             self.failures = 0;
             Vote::Down
@@ -58,9 +194,12 @@ impl ProbeHistory {
         } else if success && self.run >= thresholds.rise.get() && self.failures.count_ones() < fall {
             Vote::Up
         } else {
-            self.vote
+            before.vote
         };
-        (std::mem::replace(&mut self.vote, vote) != vote).then_some(vote)
+        self.is_urgent &= !success && vote != Vote::Down;
+        let is_rejected = if success { before.is_rejected } else { connection != Connection::NoResponse };
+        self.state = ProbeState { vote, failing: !success, is_rejected };
+        (self.state != before).then_some(self.state)
     }
 
     /// Excludes all results so far from the failure rate, because the network of this instance has failed.
@@ -68,21 +207,20 @@ impl ProbeHistory {
         self.failures = 0;
     }
 
-    /// Reports whether the last probe failed.
-    pub fn is_failing(&self) -> bool {
-        self.last_success == Some(false)
-    }
-
     /// Reports whether another probe with this result would change nothing.
     #[cfg(test)]
     pub fn is_settled(&self, success: bool) -> bool {
         let result = if success { Vote::Up } else { Vote::Down };
-        self.vote == result && self.last_success == Some(success) && self.failures == 0
+        self.state.vote == result && self.state.failing != success && self.failures == 0
     }
+}
 
-    /// Returns the vote, which is [`Vote::Abstain`] until enough probes agree.
-    pub fn vote(&self) -> Vote {
-        self.vote
+#[cfg(test)]
+impl ProbeResult {
+    /// Returns the result for a nearby target that accepts or refuses the connection.
+    pub fn accepted_if(success: bool) -> ProbeResult {
+        let connection = if success { Connection::Established(Duration::from_millis(20)) } else { Connection::Refused };
+        ProbeResult { success, connection }
     }
 }
 
@@ -97,13 +235,68 @@ mod tests {
     /// change.
     fn changes(probes: &str, thresholds: ProbeThresholds) -> String {
         let mut history = ProbeHistory::default();
-        let record = |probe| match history.record(probe == '+', thresholds) {
-            None => '.',
-            Some(Vote::Up) => 'u',
-            Some(Vote::Down) => 'd',
-            Some(Vote::Abstain) => 'a',
+        let record = |probe| {
+            let before = history.state.vote;
+            history.record(ProbeResult::accepted_if(probe == '+'), Moment::default(), thresholds);
+            match history.state.vote {
+                vote if vote == before => '.',
+                Vote::Up => 'u',
+                Vote::Down => 'd',
+                Vote::Abstain => 'a',
+            }
         };
         probes.chars().map(record).collect()
+    }
+
+    const RULES: ProbeRules = ProbeRules {
+        interval: MIN_PROBE_INTERVAL,
+        timeout: DEFAULT_PROBE_TIMEOUT,
+        adapts_timeout: true,
+        thresholds: THRESHOLDS,
+    };
+
+    #[test]
+    fn the_default_interval_grows_with_the_number_of_targets() {
+        for (targets, with_same_address, millis) in
+            [(1, 1, 1000), (250, 1, 1000), (1000, 1, 4000), (50_000, 1, 5000), (9, 3, 3000), (200, 200, 5000)]
+        {
+            assert_eq!(default_probe_interval(targets, with_same_address).as_millis(), millis, "{targets} targets");
+        }
+    }
+
+    #[test]
+    fn a_target_in_a_steady_state_gets_at_most_one_probe_per_second() {
+        for success in [true, false] {
+            let (mut history, mut random, mut start) = (ProbeHistory::default(), Random::new(1), Moment::default());
+            for n in 0..1000 {
+                history.record(ProbeResult::accepted_if(success), start, THRESHOLDS);
+                // Not even the votes of other clusters raise the rate.
+                history.hurry();
+                let next = history.schedule(RULES, &mut random);
+                assert!(n < 2 || (1000..=1100).contains(&(next - start).as_millis()), "probe {n}: {history:?}");
+                start = next;
+            }
+        }
+    }
+
+    #[test]
+    fn timeouts_follow_the_round_trip_time_and_grow_with_each_failure() {
+        let timeouts = |round_trip: u64, rules: ProbeRules| {
+            let mut history = ProbeHistory::default();
+            assert_eq!(history.timeouts(rules).first_attempt, None, "the round-trip time is unknown");
+            let connection = Connection::Established(Duration::from_millis(round_trip));
+            history.record(ProbeResult { success: true, connection }, Moment::default(), THRESHOLDS);
+            [(); 4].map(|()| {
+                let ProbeTimeouts { first_attempt, last_attempt, .. } = history.timeouts(rules);
+                let silence = ProbeResult { success: false, connection: Connection::NoResponse };
+                history.record(silence, Moment::default(), THRESHOLDS);
+                (first_attempt.unwrap_or_default().as_millis(), last_attempt.as_millis())
+            })
+        };
+        assert_eq!(timeouts(1, RULES), [(100, 200), (100, 400), (100, 800), (0, 2000)]);
+        assert_eq!(timeouts(150, RULES), [(300, 600), (300, 1200), (300, 1700), (0, 2000)]);
+        assert_eq!(timeouts(600, RULES), [(0, 2000); 4]);
+        assert_eq!(timeouts(1, ProbeRules { adapts_timeout: false, ..RULES }), [(0, 2000); 4]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Health of external addresses: probe results become votes, and votes become verdicts.
 //!
-//! Only a quorum of voting clusters removes an address from answers. An address that this instance cannot
-//! reach, or that two clusters report as down, comes behind the other addresses of its band. Addresses without
-//! a verdict are served.
+//! Only a quorum of voting clusters removes an address from answers. Without a quorum, an address that this instance
+//! cannot reach, or that two clusters report as down, comes behind all working addresses. While another voter reaches
+//! it, it only comes last in its band. Addresses without a verdict are served.
 //!
 //! The state machines of this module do no I/O and use neither clocks nor random numbers. The daemon and the
 //! simulator therefore run the same code.
@@ -40,27 +40,36 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 pub use circuit_breaker::EndpointLosses;
-pub use history::{ProbeHistory, ProbeThresholds};
+pub use history::{
+    Connection, DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, ProbeHistory, ProbeResult, ProbeRules, ProbeState,
+    ProbeThresholds, ProbeTimeouts, default_probe_interval,
+};
 pub use isolation::AddressFamily;
 pub use own_report::OwnReport;
 pub use report_limits::ReportLimits;
-pub use tracker::{Effects, EndpointStatus, HealthTracker, OwnVoter, ProbeTargets, StatusCounts};
-pub use verdict::{EndpointState, HealthVerdict, Quorum, VoteTally};
+pub use tracker::{
+    Effects, EndpointStatus, HealthMemory, HealthTracker, KeptReason, OwnVoter, ProbeTargets, StatusCounts,
+};
+pub use verdict::{EndpointState, HealthVerdict, OwnResult, Quorum, VoteTally};
 pub use vote_counter::{
     HEARTBEAT_TIMEOUT, IgnoreReason, MAX_KNOWN_REPLICAS, VoteChanges, VoteCounter, VoterStatus, electorate_hash,
 };
 pub use witnesses::{Voters, WitnessAdvice, WitnessBenefit};
 
+use serde::{Deserialize, Serialize};
+
 use crate::model::probe_spec::ProbeSpec;
 
 /// Effect of an address's health on answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum Health {
     /// Up, or without a verdict.
     #[default]
     Fine,
-    /// Not down, but this instance cannot reach it, or two clusters report it as down: listed behind the other
-    /// addresses of its band.
+    /// Failing for this instance or for two clusters, but reached by another one: listed last in its band.
+    Disputed,
+    /// Failing and reached by nobody, but not removed: listed behind the working addresses of all bands. The modes
+    /// `nearest` and `single` omit it if any address works.
     Suspect,
     /// Omitted from answers, unless all addresses of the service are down.
     Down,
@@ -77,17 +86,18 @@ pub struct Probe {
 }
 
 /// Vote of one cluster on one endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub enum Vote {
     Up,
     Down,
+    #[default]
     Abstain,
 }
 
 /// Returns the maximum number of `clusters` that can plausibly fail at the same time. If more seem to fail,
-/// the observer itself is probably isolated.
+/// the observer itself is probably isolated. These are fewer than half of the clusters, but one of two.
 pub fn max_tolerated_losses(clusters: usize) -> usize {
-    clusters.saturating_sub(1) / 2
+    if clusters == 2 && !defect!(OneOfTwoIsolates) { 1 } else { clusters.saturating_sub(1) / 2 }
 }
 
 /// Reports whether an address may be probed. Services could otherwise make Signpost connect to itself, to
@@ -155,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_than_half_of_the_clusters_may_fail_at_once() {
-        assert_eq!([0, 1, 2, 3, 4, 5, 7].map(max_tolerated_losses), [0, 0, 0, 1, 1, 2, 3]);
+    fn fewer_than_half_of_the_clusters_or_one_of_two_may_fail_at_once() {
+        assert_eq!([0, 1, 2, 3, 4, 5, 7].map(max_tolerated_losses), [0, 0, 1, 1, 1, 2, 3]);
     }
 }

@@ -13,6 +13,7 @@
 mod api_servers;
 mod defects;
 mod dns;
+mod failover;
 mod faults;
 mod incidents;
 mod instance;
@@ -31,10 +32,10 @@ use std::sync::Arc;
 use api_servers::{StoredVersion, VoteObject};
 pub use defects::Defect;
 use faults::{Incident, InjectedFault};
-use instance::SimulatedInstance;
+use instance::{InstanceSettings, SimulatedInstance};
 use invariants::{Invariants, Violation};
 
-use super::{Health, HealthTracker, Probe, ProbeThresholds, ReportLimits};
+use super::{Health, HealthTracker, Probe, ProbeResult, ProbeThresholds, ReportLimits};
 use crate::control::Event;
 use crate::model::Label;
 use crate::model::votes::{EndpointHost, ProbedEndpoint};
@@ -65,8 +66,6 @@ type Millis = u64;
 
 const SECOND: Millis = 1_000;
 const MINUTE: Millis = 60 * SECOND;
-const PROBE_INTERVAL: Millis = 5 * SECOND;
-const PROBE_TIMEOUT: Millis = 2 * SECOND;
 const HEARTBEAT_INTERVAL: Millis = 5 * SECOND;
 /// Maximum time from the end of the last fault until all instances must agree. It includes hold times, the
 /// limit for flapping endpoints, the freeze of the circuit breaker, and the expiry of unconfirmed verdicts.
@@ -96,6 +95,7 @@ struct FaultPlan {
     /// Number of additional endpoints in the first cluster.
     additional: usize,
     report_limits: ReportLimits,
+    settings: InstanceSettings,
     /// True if the clocks of the instances have different offsets.
     is_skewed: bool,
     incidents: Vec<Incident>,
@@ -115,8 +115,8 @@ enum SimulatorEvent {
     ProbeEnd {
         instance: usize,
         target: usize,
-        success: bool,
-        duration: Millis,
+        result: ProbeResult,
+        start: Millis,
         epoch: u64,
     },
     Write {
@@ -178,6 +178,9 @@ struct Simulation {
     /// End of the last scheduled fault.
     quiet_from: Millis,
     invariants: Invariants,
+    /// False if changes of health do not follow from the votes that an instance has received: it decides alone, or
+    /// continues with the verdicts of its predecessor.
+    checks_changes: bool,
     /// Latest steps, shown with a violation.
     trace: VecDeque<String>,
     /// Changes of health: time, instance, target and new health.
@@ -213,6 +216,7 @@ impl Simulation {
         }
         let mut simulation = Simulation {
             invariants: Invariants::new(&plan, instances.len()),
+            checks_changes: !plan.settings.decides_alone,
             active: Vec::new(),
             month: 0,
             quiet_from: 0,
@@ -296,10 +300,10 @@ impl Simulation {
                 self.start_probe(instance, target);
                 Ok(())
             }
-            SimulatorEvent::ProbeEnd { instance, target, success, duration, epoch }
+            SimulatorEvent::ProbeEnd { instance, target, result, start, epoch }
                 if self.instances[instance].epoch == epoch =>
             {
-                self.finish_probe(instance, target, success, duration)
+                self.finish_probe(instance, target, result, start)
             }
             SimulatorEvent::Write { instance, epoch } if self.instances[instance].epoch == epoch => {
                 if self.instances[instance].write_at == Some(self.now) {

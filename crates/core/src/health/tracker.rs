@@ -3,6 +3,7 @@
 
 mod endpoint;
 mod evaluation;
+mod memory;
 mod own_votes;
 mod safeguards;
 #[cfg(test)]
@@ -13,10 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use endpoint::{ProbeStatus, TrackedEndpoint};
+pub use evaluation::KeptReason;
+use memory::EndpointMemory;
+pub use memory::HealthMemory;
 
 use super::circuit_breaker::{CircuitBreaker, EndpointLosses};
 use super::isolation::{IsolationDetector, ReachableEndpoints};
-use super::{AddressFamily, Health, HealthVerdict, IgnoreReason, Probe, Vote, VoteChanges, VoteCounter};
+use super::{AddressFamily, Health, HealthVerdict, IgnoreReason, Probe, ProbeState, Vote, VoteChanges, VoteCounter};
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{Label, Moment};
 
@@ -45,6 +49,10 @@ pub struct Effects {
     /// Targets to probe periodically from now on.
     pub started_probes: Vec<Probe>,
     pub ended_probes: Vec<Probe>,
+    /// Targets on which another cluster has begun to vote Down. They need [`ProbeHistory::hurry`](super::ProbeHistory::hurry).
+    pub urgent_probes: Vec<Probe>,
+    /// Clusters with an endpoint that this instance has reached for the first time. Their snapshots record this.
+    pub reached_clusters: BTreeSet<Label>,
     /// Families in which the network of this instance works again. All their targets need
     /// [`ProbeHistory::reset_failure_rate`](super::ProbeHistory::reset_failure_rate).
     pub reconnected: Vec<AddressFamily>,
@@ -103,6 +111,8 @@ pub struct HealthTracker {
     clusters: Vec<Label>,
     endpoints: BTreeMap<ProbedEndpoint, TrackedEndpoint>,
     probes: HashMap<Probe, ProbeStatus>,
+    /// Knowledge of an earlier process about endpoints that are not tracked yet, with the time of its arrival.
+    remembered: HashMap<ProbedEndpoint, (EndpointMemory, Moment)>,
     /// Next deadline of each endpoint that has one.
     deadlines: BTreeSet<(Moment, ProbedEndpoint)>,
     /// Down endpoints of each cluster.
@@ -123,7 +133,7 @@ pub struct HealthTracker {
     /// Number of endpoints by the published [`Vote`] of this instance.
     own_vote_counts: [usize; 3],
     /// Number of changes so far by new [`Health`].
-    transitions: [u64; 3],
+    transitions: [u64; 4],
     /// Number of received votes on endpoints that are unknown to this instance.
     unknown_endpoint_votes: u64,
 }
@@ -149,6 +159,7 @@ impl HealthTracker {
             clusters,
             endpoints: BTreeMap::new(),
             probes: HashMap::new(),
+            remembered: HashMap::new(),
             deadlines: BTreeSet::new(),
             down,
             reachable,
@@ -157,7 +168,7 @@ impl HealthTracker {
             frozen: false,
             status_counts: [0; 4],
             own_vote_counts: [0; 3],
-            transitions: [0; 3],
+            transitions: [0; 4],
             unknown_endpoint_votes: 0,
         }
     }
@@ -179,7 +190,7 @@ impl HealthTracker {
         (tracker.isolation, tracker.isolated, tracker.frozen) = (self.isolation, self.isolated, self.frozen);
         tracker.unknown_endpoint_votes = self.unknown_endpoint_votes;
         tracker.transitions = self.transitions;
-        tracker.probes = self.probes;
+        (tracker.probes, tracker.remembered) = (self.probes, self.remembered);
         tracker.probes.values_mut().for_each(|status| status.endpoints.clear());
         for (endpoint, tracked) in self.endpoints {
             let Some(cluster) = tracker.clusters.iter().position(|name| *name == endpoint.cluster) else { continue };
@@ -220,6 +231,7 @@ impl HealthTracker {
                     return effects;
                 };
                 self.insert(endpoint.clone(), TrackedEndpoint::new(cluster, targets), &mut effects);
+                self.apply_memory(endpoint, &mut effects);
             }
         }
         effects
@@ -244,7 +256,7 @@ impl HealthTracker {
         for probe in &tracked.targets.probes {
             let status = self.probes.entry(probe.clone()).or_insert_with(|| {
                 effects.started_probes.push(probe.clone());
-                ProbeStatus { vote: Vote::Abstain, failing: false, reached: false, endpoints: BTreeSet::new() }
+                ProbeStatus::default()
             });
             status.endpoints.insert(endpoint.clone());
         }
@@ -296,15 +308,19 @@ impl HealthTracker {
         probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.failing))
     }
 
-    /// Applies a changed probe result. `failing` is true if the last probe failed, even if the vote is not
-    /// Down.
-    pub fn apply_probe_update(&mut self, probe: &Probe, vote: Vote, failing: bool, now: Moment) -> Effects {
+    /// Applies a changed probe result.
+    pub fn apply_probe_update(&mut self, probe: &Probe, state: ProbeState, now: Moment) -> Effects {
+        let ProbeState { vote, failing, is_rejected } = state;
         let mut effects = Effects::default();
         // The probe may have been stopped while this update was on its way.
         let Some(status) = self.probes.get_mut(probe) else { return effects };
         let endpoints: Vec<ProbedEndpoint> = status.endpoints.iter().cloned().collect();
         status.reached |= vote == Vote::Up;
-        (status.vote, status.failing) = (vote, failing);
+        (status.failing, status.is_rejected) = (failing, is_rejected);
+        // The vote of an earlier process applies until the prober has enough results.
+        if vote != Vote::Abstain {
+            status.vote = vote;
+        }
         for endpoint in &endpoints {
             let Some(tracked) = self.endpoints.get(endpoint) else { continue };
             let all_failing = self.all_failing(&tracked.targets.probes);
@@ -349,6 +365,8 @@ impl HealthTracker {
     /// Applies the passing of time. Call it at [`next_deadline`](HealthTracker::next_deadline).
     pub fn tick(&mut self, now: Moment) -> Effects {
         let mut effects = self.update_votes(now, |vote_counter| vote_counter.tick(now));
+        // The results of an earlier process may show an isolation.
+        self.update_safeguards(now, &mut effects);
         while let Some((at, _)) = self.deadlines.first()
             && *at <= now
             && let Some((_, endpoint)) = self.deadlines.pop_first()
@@ -396,6 +414,12 @@ impl HealthTracker {
     /// Returns `None` for an unknown endpoint.
     pub fn status(&self, endpoint: &ProbedEndpoint) -> Option<EndpointStatus> {
         self.endpoints.get(endpoint).map(TrackedEndpoint::status)
+    }
+
+    /// Returns the endpoints of a cluster that this instance has ever reached.
+    pub fn reached_endpoints(&self, cluster: &Label) -> impl Iterator<Item = &ProbedEndpoint> {
+        let reached = self.endpoints.iter().filter(|(_, tracked)| tracked.was_ever_reached);
+        reached.map(|(endpoint, _)| endpoint).filter(move |endpoint| endpoint.cluster == *cluster)
     }
 
     /// Returns the targets through which an endpoint is probed.
@@ -454,7 +478,7 @@ impl HealthTracker {
     }
 
     /// Returns the number of changes so far, by new [`Health`].
-    pub fn transitions(&self) -> [u64; 3] {
+    pub fn transitions(&self) -> [u64; 4] {
         self.transitions
     }
 

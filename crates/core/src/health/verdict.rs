@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Health, Vote};
 use crate::model::Moment;
 
@@ -14,7 +16,7 @@ const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum number of transitions of one endpoint within [`FLAP_WINDOW`]. The last one is always a removal,
 /// because only returns are delayed.
 const MAX_TRANSITIONS: usize = 6;
-/// Maximum time for which an endpoint stays Down while too few voters are counted to confirm the verdict.
+/// Maximum time for which an endpoint stays Down while neither the voters nor the own probes confirm the verdict.
 const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of voters, and the votes that are needed for a decision.
@@ -56,7 +58,7 @@ impl Quorum {
 }
 
 /// Counted votes on one endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VoteTally {
     pub down: usize,
     pub up: usize,
@@ -76,8 +78,17 @@ impl VoteTally {
     }
 }
 
+/// Conclusion from the probes of this instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OwnResult {
+    Reached,
+    Failed,
+    /// The probes have no result yet, may bypass the load balancer, or may be blocked by a firewall.
+    Inconclusive,
+}
+
 /// Decision whether an endpoint is up or down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub enum HealthVerdict {
     /// Undecided, or no longer confirmed by the voters. Served like [`Up`](HealthVerdict::Up).
     #[default]
@@ -90,26 +101,37 @@ pub enum HealthVerdict {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EndpointState {
     verdict: HealthVerdict,
-    tally: VoteTally,
     /// Times at which the endpoint went Down or returned, oldest first, within [`FLAP_WINDOW`].
     transitions: Vec<Moment>,
     /// Start of the period in which the votes allow the endpoint to return.
     recovering_since: Option<Moment>,
-    /// Start of the period in which fewer than a majority of the voters are counted.
+    /// Start of the period in which fewer than a majority of the voters are counted, and the own probes do not fail.
     unconfirmed_since: Option<Moment>,
 }
 
 impl EndpointState {
+    /// Continues with the verdict of an earlier process.
+    pub fn with_verdict(verdict: HealthVerdict) -> EndpointState {
+        EndpointState { verdict, ..EndpointState::default() }
+    }
+
     /// Applies the current votes and the passing of time. Returns whether the verdict changed. While
     /// `frozen`, no endpoint goes Down.
-    pub fn update(&mut self, tally: VoteTally, quorum: Quorum, frozen: bool, now: Moment) -> bool {
-        self.tally = tally;
+    pub fn update(&mut self, tally: VoteTally, own: OwnResult, quorum: Quorum, frozen: bool, now: Moment) -> bool {
         self.transitions.retain(|&at| now - at < FLAP_WINDOW);
         let before = self.verdict;
         let has_majority = tally.counted >= quorum.majority();
-        self.unconfirmed_since = if has_majority { None } else { self.unconfirmed_since.or(Some(now)) };
-        let can_return =
-            before == HealthVerdict::Down && has_majority && tally.down < quorum.majority() && tally.up > 0;
+        let is_confirmed = has_majority || own == OwnResult::Failed && !defect!(DeadEndpointReturns);
+        self.unconfirmed_since = if is_confirmed { None } else { self.unconfirmed_since.or(Some(now)) };
+        let has_recovered = match own {
+            _ if has_majority && tally.up > 0 => true,
+            _ if defect!(ReturnNeedsUpVote) => false,
+            OwnResult::Reached => true,
+            // One of two voters is the owner, which never votes Up. The end of its vote for Down must suffice.
+            OwnResult::Inconclusive => quorum.voters == 2,
+            OwnResult::Failed => false,
+        };
+        let can_return = before == HealthVerdict::Down && tally.down < quorum.majority() && has_recovered;
         let defect_delay =
             if defect!(ClockDependentVerdict) { now.0.as_secs() % 5 } else { 3 * u64::from(defect!(RandomVerdict)) };
         self.recovering_since =
@@ -168,14 +190,17 @@ impl EndpointState {
         self.verdict
     }
 
-    /// Returns the effect on answers. `failing` is true if this instance cannot reach the endpoint, even if
-    /// its vote is not Down.
-    pub fn health(&self, failing: bool, quorum: Quorum) -> Health {
-        let is_suspect = failing || self.tally.down >= quorum.suspicion_threshold();
+    /// Returns the effect on answers. `is_reached_by_others` is true if another cluster votes Up.
+    pub fn health(&self, tally: VoteTally, own: OwnResult, is_reached_by_others: bool, quorum: Quorum) -> Health {
+        let is_failing = own == OwnResult::Failed || tally.down >= quorum.suspicion_threshold();
+        let is_reached = (is_reached_by_others || own == OwnResult::Reached) && !defect!(UpVotesDoNotProtect);
         match self.verdict {
             HealthVerdict::Down => Health::Down,
-            HealthVerdict::Unknown | HealthVerdict::Up if is_suspect => Health::Suspect,
-            HealthVerdict::Unknown | HealthVerdict::Up => Health::Fine,
+            HealthVerdict::Unknown | HealthVerdict::Up => match (is_failing, is_reached) {
+                (false, _) => Health::Fine,
+                (true, true) if tally.down < quorum.removal_threshold() => Health::Disputed,
+                (true, _) => Health::Suspect,
+            },
         }
     }
 }
@@ -185,6 +210,7 @@ mod exhaustive;
 
 #[cfg(test)]
 mod tests {
+    use super::OwnResult::{Failed, Inconclusive, Reached};
     use super::*;
 
     fn moment(seconds: u64) -> Moment {
@@ -205,7 +231,7 @@ mod tests {
             for down in 0..=voters {
                 for counted in down..=voters {
                     let mut state = EndpointState::default();
-                    state.update(tally(down, 0, counted), quorum, false, moment(1));
+                    state.update(tally(down, 0, counted), Inconclusive, quorum, false, moment(1));
                     let expected = if down >= threshold {
                         Health::Down
                     } else if down >= 2 {
@@ -214,7 +240,7 @@ mod tests {
                         Health::Fine
                     };
                     assert_eq!(
-                        state.health(false, quorum),
+                        state.health(tally(down, 0, counted), Inconclusive, false, quorum),
                         expected,
                         "{voters} voters, {counted} counted, {down} of them vote Down"
                     );
@@ -227,31 +253,50 @@ mod tests {
     fn an_endpoint_returns_after_the_hold_time() {
         let quorum = Quorum::new(3, false);
         let mut state = EndpointState::default();
-        assert!(state.update(tally(2, 0, 3), quorum, false, moment(0)));
-        assert!(!state.update(tally(1, 1, 3), quorum, false, moment(5)));
+        assert!(state.update(tally(2, 0, 3), Inconclusive, quorum, false, moment(0)));
+        assert!(!state.update(tally(1, 1, 3), Inconclusive, quorum, false, moment(5)));
         assert_eq!(state.next_deadline(), Some(moment(15)));
         assert!(
-            !state.update(tally(1, 0, 3), quorum, false, moment(10)),
+            !state.update(tally(1, 0, 3), Inconclusive, quorum, false, moment(10)),
             "without an Up vote, the hold time starts again"
         );
         assert_eq!(state.next_deadline(), None);
-        assert!(!state.update(tally(0, 1, 3), quorum, false, moment(20)));
-        assert!(!state.update(tally(0, 1, 3), quorum, false, moment(29)));
-        assert!(state.update(tally(0, 1, 3), quorum, false, moment(30)));
-        assert_eq!(
-            (state.verdict(), state.health(false, quorum), state.health(true, quorum)),
-            (HealthVerdict::Up, Health::Fine, Health::Suspect)
-        );
+        assert!(!state.update(tally(0, 1, 3), Inconclusive, quorum, false, moment(20)));
+        assert!(!state.update(tally(0, 1, 3), Inconclusive, quorum, false, moment(29)));
+        assert!(state.update(tally(0, 1, 3), Inconclusive, quorum, false, moment(30)));
+        assert_eq!(state.verdict(), HealthVerdict::Up);
+    }
+
+    #[test]
+    fn a_failing_endpoint_leaves_its_band_only_if_nobody_reaches_it() {
+        // Down votes of five voters, own result, whether another cluster votes Up.
+        for (down, own, is_reached_by_others, expected) in [
+            (1, Inconclusive, false, Health::Fine),
+            (1, Failed, true, Health::Disputed),
+            (0, Failed, false, Health::Suspect),
+            (2, Reached, false, Health::Disputed),
+            (2, Inconclusive, true, Health::Disputed),
+            (2, Inconclusive, false, Health::Suspect),
+            // The circuit breaker has postponed the removal.
+            (3, Reached, true, Health::Suspect),
+        ] {
+            let (votes, quorum) = (tally(down, usize::from(is_reached_by_others), 5), Quorum::new(5, false));
+            assert_eq!(
+                EndpointState::default().health(votes, own, is_reached_by_others, quorum),
+                expected,
+                "{down} {own:?}"
+            );
+        }
     }
 
     #[test]
     fn an_unconfirmed_removal_ends_after_five_minutes() {
         let quorum = Quorum::new(3, false);
         let mut state = EndpointState::default();
-        state.update(tally(2, 0, 3), quorum, false, moment(0));
-        assert!(!state.update(tally(0, 1, 1), quorum, false, moment(10)));
-        assert!(!state.update(tally(0, 1, 1), quorum, false, moment(309)));
-        assert!(state.update(tally(0, 1, 1), quorum, false, moment(310)));
+        state.update(tally(2, 0, 3), Inconclusive, quorum, false, moment(0));
+        assert!(!state.update(tally(0, 1, 1), Inconclusive, quorum, false, moment(10)));
+        assert!(!state.update(tally(0, 1, 1), Inconclusive, quorum, false, moment(309)));
+        assert!(state.update(tally(0, 1, 1), Inconclusive, quorum, false, moment(310)));
         assert_eq!(state.verdict(), HealthVerdict::Unknown);
     }
 
@@ -259,9 +304,9 @@ mod tests {
     fn a_freeze_postpones_removals() {
         let quorum = Quorum::new(3, false);
         let mut state = EndpointState::default();
-        assert!(!state.update(tally(3, 0, 3), quorum, true, moment(0)));
-        assert_eq!(state.health(false, quorum), Health::Suspect);
-        assert!(state.update(tally(3, 0, 3), quorum, false, moment(1)));
+        assert!(!state.update(tally(3, 0, 3), Inconclusive, quorum, true, moment(0)));
+        assert_eq!(state.health(tally(3, 0, 3), Inconclusive, false, quorum), Health::Suspect);
+        assert!(state.update(tally(3, 0, 3), Inconclusive, quorum, false, moment(1)));
     }
 
     #[test]
@@ -274,7 +319,7 @@ mod tests {
                 let down = usize::from(second / period % 2 == 0);
                 // A Down endpoint gets Up votes until it returns, which is the worst case for the bound.
                 let down = if state.verdict() == HealthVerdict::Down { 0 } else { down };
-                if state.update(tally(down, 1 - down, 1), quorum, false, moment(second)) {
+                if state.update(tally(down, 1 - down, 1), Inconclusive, quorum, false, moment(second)) {
                     transitions.push(second);
                 }
             }

@@ -300,6 +300,12 @@ impl VoteCounter {
         tally
     }
 
+    /// Returns the counted vote of one cluster on an endpoint.
+    pub fn vote(&self, cluster: &Label, endpoint: &ProbedEndpoint) -> Vote {
+        let voter = self.position(cluster).filter(|voter| self.voters[*voter].is_counted());
+        voter.zip(self.votes.get(endpoint)).map_or(Vote::Abstain, |(voter, counts)| counts[voter].vote())
+    }
+
     /// Returns each voter with its vote on an endpoint and the time of its last heartbeat.
     pub fn votes(&self, endpoint: &ProbedEndpoint) -> impl Iterator<Item = (&Label, Vote, Option<Moment>)> {
         let counts = self.votes.get(endpoint);

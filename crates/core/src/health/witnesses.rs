@@ -14,7 +14,7 @@ pub struct WitnessAdvice {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WitnessBenefit {
-    /// Without witnesses, the votes never suffice to remove an address.
+    /// Without witnesses, the votes do not suffice to remove an address unless its own cluster votes Down.
     Removal,
     /// Without witnesses, the votes do not suffice while one voter is missing.
     RemovalWithoutOneVoter,
@@ -24,7 +24,8 @@ pub enum WitnessBenefit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voters {
     pub count: usize,
-    /// True if at least one of them exports Services. It abstains from votes on its own addresses.
+    /// True if at least one of them exports Services. Its vote on its own addresses is missing if it has disappeared, or
+    /// if its probes bypass the load balancers.
     pub have_services: bool,
     pub allow_single_voter: bool,
 }

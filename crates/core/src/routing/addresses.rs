@@ -1,10 +1,12 @@
 //! Addresses of an answer, and their order.
 
-use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
+use super::candidate::{FAILING_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{WeightedAddress, shuffle_addresses};
 use super::view::in_band;
 use super::{Scratch, ServiceView, VisibleCandidate};
+use crate::health::defect;
 use crate::random::Random;
+use crate::settings::AnswerMode;
 use crate::table::AnswerLimits;
 use crate::wire::record::max_rrset_addresses;
 
@@ -56,7 +58,9 @@ impl<'a> ServiceView<'a> {
     ) -> usize {
         if source == AddressSource::Service {
             let selection = scratch.summary.selection(v4);
-            scratch.swap_bands_by_load(random, |c| selection.includes(&c.state) && c.state.has_family(v4));
+            scratch.swap_bands_by_load(random, |c| {
+                selection.includes(&c.state) && c.state.has_family(v4) && !c.is_suspect_in(v4)
+            });
         }
         scratch.draw_address_order(random, affinity);
         let limit = self.collect_addresses(v4, source, scratch);
@@ -101,18 +105,23 @@ impl<'a> ServiceView<'a> {
     fn collect_addresses(&self, v4: bool, source: AddressSource, scratch: &mut Scratch) -> usize {
         scratch.addresses.clear();
         let limits = self.limits;
-        let (span, has_pods) = match source {
+        let (span, failing, suspect, has_pods) = match source {
             AddressSource::Service if scratch.is_simple => return ServiceView::collect_simple(v4, limits, scratch),
             AddressSource::Service => return self.collect_bands(v4, scratch),
             AddressSource::Cluster(index) | AddressSource::Selected(index) => {
                 let candidate = &scratch.candidates[usize::from(index)];
-                (candidate.addresses.family(v4), candidate.pods.is_some())
+                let span = candidate.addresses.family(v4);
+                (span, candidate.failing_count(v4), candidate.suspect_count(v4), candidate.pods.is_some())
             }
-            AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), true),
+            AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), 0, 0, true),
         };
-        let (order, count) = (scratch.address_order, span.count.min(max_rrset_addresses(v4) as u32));
-        let address = |n| WeightedAddress { offset: span.offset(order.index(n, span.count), v4), weight: 1, group: 0 };
-        scratch.addresses.extend((0..count).map(address));
+        let (order, healthy) = (scratch.address_order, span.count - failing);
+        let omitted = if healthy > 0 && limits.mode != AnswerMode::Ordered { suspect } else { 0 };
+        let address = |n| {
+            let index = if n < healthy { order.index(n, healthy) } else { n };
+            WeightedAddress { offset: span.offset(index, v4), weight: 1, group: u16::from(n >= healthy) }
+        };
+        scratch.addresses.extend((0..(span.count - omitted).min(max_rrset_addresses(v4) as u32)).map(address));
         // All addresses are in one band.
         limits.address_limit(scratch.addresses.len(), self.pod_limit(has_pods))
     }
@@ -141,6 +150,9 @@ impl<'a> ServiceView<'a> {
     /// Collects addresses by band, then by penalty, then by their position in the candidate: first addresses
     /// of all candidates come before second ones. An address of several clusters is included once, at its
     /// best position, with the sum of the weights.
+    ///
+    /// Suspect addresses follow in a second pass over the bands. Resolvers shuffle the addresses, so only the mode
+    /// `ordered` lists them beside working ones.
     fn collect_bands(&self, v4: bool, scratch: &mut Scratch) -> usize {
         let limits = self.limits;
         let Scratch { candidates, summary, addresses, max_penalty, address_order, .. } = scratch;
@@ -151,22 +163,27 @@ impl<'a> ServiceView<'a> {
         let merge = self.entry.shares_addresses();
         // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
         let enough = if has_pods { max_count } else { usize::from(limits.max_addresses) };
-        let (mut group, mut best_count) = (0, 0);
-        for band in summary.bands() {
+        let (mut group, mut best_count, mut has_only_suspects) = (0, 0, false);
+        let is_suspect = |c: &VisibleCandidate| c.suspect.has(v4) && !defect!(SuspectStaysInBand);
+        let passes = if *max_penalty & FAILING_PENALTY == 0 { &[false][..] } else { &[false, true] };
+        for (is_suspect_pass, band) in passes.iter().flat_map(|pass| summary.bands().map(move |band| (*pass, band))) {
+            if is_suspect_pass && best_count > 0 && limits.mode != AnswerMode::Ordered && !has_only_suspects {
+                break;
+            }
+            has_only_suspects |= is_suspect_pass && best_count == 0;
             let band = || in_band(candidates, band, selection);
             // Pods form one group: a second pod is no worse than the first.
             let one_group = band().any(|c| c.pods.is_some());
-            let mut has_healthy = false;
             for penalty in 0..=*max_penalty {
-                let (suspect, unresponsive) = (penalty & SUSPECT_PENALTY != 0, penalty & UNRESPONSIVE_PENALTY != 0);
+                let (failing, unresponsive) = (penalty & FAILING_PENALTY != 0, penalty & UNRESPONSIVE_PENALTY != 0);
                 // Index of the candidate's first address with this penalty, and number of such addresses.
-                let part = |c: &VisibleCandidate| match (suspect, c.unresponsive == unresponsive) {
-                    (_, false) => (0, 0),
-                    (false, true) => (0, c.healthy_count(v4)),
-                    (true, true) => (c.healthy_count(v4), c.suspect_count(v4)),
+                let part = |c: &VisibleCandidate| match failing {
+                    _ if c.unresponsive != unresponsive => (0, 0),
+                    false if !is_suspect_pass => (0, c.healthy_count(v4)),
+                    true if is_suspect(c) == is_suspect_pass => (c.healthy_count(v4), c.failing_count(v4)),
+                    false | true => (0, 0),
                 };
                 let depth = band().map(|c| part(c).1).max().unwrap_or(0);
-                let before = addresses.len();
                 for row in 0..depth {
                     if !merge && addresses.len() >= enough {
                         break;
@@ -187,10 +204,8 @@ impl<'a> ServiceView<'a> {
                     group += u16::from(!one_group);
                 }
                 group += 1;
-                has_healthy |= !suspect && addresses.len() > before;
             }
-            // If all addresses of a band are suspect, the answer includes the next band.
-            if best_count == 0 && has_healthy {
+            if best_count == 0 {
                 best_count = addresses.len();
             }
             // The answer is full without the next band.
@@ -198,7 +213,6 @@ impl<'a> ServiceView<'a> {
                 break;
             }
         }
-        let best_count = if best_count == 0 { addresses.len() } else { best_count };
         limits.address_limit(best_count, max_pods)
     }
 

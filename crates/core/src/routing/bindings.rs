@@ -69,7 +69,10 @@ impl<'a> ServiceView<'a> {
         let Scratch { candidates, addresses, address_order, .. } = scratch;
         addresses.clear();
         for candidate in in_band(candidates, band, selection).filter(|c| has_family && !c.has_better_family(v4)) {
-            for (row, offset) in (0..MAX_HINTS as u16).zip(candidate.ordered_addresses(v4, *address_order)) {
+            // Clients choose any hint, so only the record of a suspect candidate has suspect addresses.
+            let omitted = if candidate.is_suspect() { 0 } else { candidate.suspect_count(v4) };
+            let rows = (candidate.addresses.family(v4).count - omitted).min(MAX_HINTS as u32) as u16;
+            for (row, offset) in (0..rows).zip(candidate.ordered_addresses(v4, *address_order)) {
                 let is_known = self.entry.shares_addresses() && self.same_address(addresses, offset, v4).is_some();
                 // The capacity is sufficient for hundreds of clusters in one band.
                 if !is_known && addresses.len() < addresses.capacity() {

@@ -9,7 +9,7 @@ use crate::load::Shedding;
 use crate::location::{Proximity, Tier};
 use crate::model::ClusterId;
 use crate::table::ServiceEntry;
-use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, flag};
+use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, PerFamily, flag};
 
 /// Candidate (usually a cluster that has the service) that exists in the client's view.
 #[derive(Clone, Copy)]
@@ -24,8 +24,10 @@ pub struct VisibleCandidate {
     /// Offset of the pods, if clients in this view reach them. The addresses are then those of the pods.
     pub pods: Option<NonZero<u32>>,
     pub addresses: AddressSpans,
-    /// Number of suspect IPv4 and IPv6 addresses. They follow the other addresses of their family.
-    pub suspect: [u8; 2],
+    /// Number of failing IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    pub failing: [u8; 2],
+    /// Families whose failing addresses come behind the working addresses of all bands, not only of their own band.
+    pub suspect: PerFamily,
     /// True if the cluster's API server is unresponsive.
     pub unresponsive: bool,
     /// Offset after the aliases, which are returned instead of the addresses.
@@ -33,7 +35,7 @@ pub struct VisibleCandidate {
 }
 
 // Bits of a penalty. Within a band, candidates are ordered by penalty.
-pub(super) const SUSPECT_PENALTY: u8 = 1;
+pub(super) const FAILING_PENALTY: u8 = 1;
 pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
 
 impl VisibleCandidate {
@@ -82,27 +84,33 @@ impl VisibleCandidate {
             ports: candidate.ports_at(),
             pods,
             addresses,
+            failing: health.failing,
             suspect: health.suspect,
             unresponsive,
             aliases,
         }
     }
 
+    pub fn failing_count(&self, v4: bool) -> u32 {
+        u32::from(self.failing[usize::from(!v4)])
+    }
+
+    /// Returns the number of failing addresses that come behind the working addresses of all bands.
     pub fn suspect_count(&self, v4: bool) -> u32 {
-        u32::from(self.suspect[usize::from(!v4)])
+        if self.suspect.has(v4) { self.failing_count(v4) } else { 0 }
     }
 
-    /// Returns the number of addresses that are not suspect. They are the first of their family.
+    /// Returns the number of addresses that are not failing. They are the first of their family.
     pub fn healthy_count(&self, v4: bool) -> u32 {
-        self.addresses.family(v4).count - self.suspect_count(v4)
+        self.addresses.family(v4).count - self.failing_count(v4)
     }
 
-    /// Returns the offset of each address in this order, suspect ones last.
+    /// Returns the offset of each address in this order, failing ones last.
     pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
-        let (span, healthy, suspect) = (self.addresses.family(v4), self.healthy_count(v4), self.suspect_count(v4));
+        let (span, healthy, failing) = (self.addresses.family(v4), self.healthy_count(v4), self.failing_count(v4));
         let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
-        let suspect_part = (0..suspect).map(move |n| healthy + order.index(n, suspect));
-        healthy_part.chain(suspect_part).map(move |n| span.offset(n, v4))
+        let failing_part = (0..failing).map(move |n| healthy + order.index(n, failing));
+        healthy_part.chain(failing_part).map(move |n| span.offset(n, v4))
     }
 
     /// Reports whether this family is down and the other one exists and is not down.
@@ -111,15 +119,26 @@ impl VisibleCandidate {
         if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
     }
 
-    /// Reports whether all addresses are suspect.
-    pub fn is_suspect(&self) -> bool {
-        self.suspect != [0; 2] && [true, false].into_iter().all(|v4| self.healthy_count(v4) == 0)
+    /// Reports whether the candidate has failing addresses and no working ones.
+    pub fn is_failing(&self) -> bool {
+        let has_none_working = |v4| self.healthy_count(v4) == 0 || self.state.down.has(v4);
+        self.failing != [0; 2] && [true, false].into_iter().all(has_none_working)
     }
 
-    /// Returns the rank within the band: 0, then suspect candidates, then those of unresponsive clusters,
+    /// Reports whether the candidate has addresses of this family, and all of them are suspect.
+    pub fn is_suspect_in(&self, v4: bool) -> bool {
+        self.suspect.has(v4) && self.healthy_count(v4) == 0
+    }
+
+    /// Reports whether the candidate has suspect addresses, and neither working nor disputed ones.
+    pub fn is_suspect(&self) -> bool {
+        self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
+    }
+
+    /// Returns the rank within the band: 0, then failing candidates, then those of unresponsive clusters,
     /// then those that are both.
     pub fn penalty(&self) -> u8 {
-        (u8::from(self.is_suspect()) * SUSPECT_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
+        (u8::from(self.is_failing()) * FAILING_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
     }
 
     pub fn has(&self, flag: u8) -> bool {

@@ -23,6 +23,11 @@ impl Band {
         Band::new(Tier::new(self.0 % Tier::COUNT), overloaded)
     }
 
+    /// Returns the band that comes `steps` bands later, or the last one.
+    pub fn later_by(self, steps: u8) -> Band {
+        Band(self.0.saturating_add(steps).min(Band::COUNT - 1))
+    }
+
     pub fn is_overloaded(self) -> bool {
         self.0 >= Tier::COUNT
     }
@@ -200,13 +205,18 @@ impl CandidateSummary {
         }
     }
 
-    /// Removes all bands. Each candidate's band is then [added](CandidateSummary::add_band) again, depending on its load.
-    pub fn clear_bands(&mut self) {
-        (self.bands, self.loaded) = ([0; 2], true);
+    /// Replaces the bands after load or health has changed those of the candidates.
+    pub fn set_bands<'c>(&mut self, candidates: impl Iterator<Item = &'c CandidateState>) {
+        self.bands = [0; 2];
+        candidates.filter(|candidate| candidate.has_address()).for_each(|candidate| self.add_band(candidate.band));
+    }
+
+    pub fn set_loaded(&mut self) {
+        self.loaded = true;
     }
 
     #[inline]
-    pub fn add_band(&mut self, band: Band) {
+    fn add_band(&mut self, band: Band) {
         self.bands[usize::from(band.0 / Tier::COUNT)] |= 1 << (band.0 % Tier::COUNT);
     }
 

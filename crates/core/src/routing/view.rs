@@ -2,10 +2,11 @@
 
 use std::hint::cold_path;
 
-use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
+use super::candidate::{FAILING_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Selection, VisibleCandidate};
+use crate::health::defect;
 use crate::load::Shedding;
 use crate::location::Proximity;
 use crate::model::ClusterId;
@@ -99,7 +100,7 @@ impl<'a> ServiceView<'a> {
             if candidate.has(flag::PODS) || candidate.has_ingress_details() {
                 cold_path();
                 has_pods |= visible.pods.is_some();
-                max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
+                max_penalty |= u8::from(visible.failing != [0; 2]) * FAILING_PENALTY;
                 has_aliases |= visible.aliases.is_some();
             }
             is_loaded |= shedding != Shedding::default();
@@ -110,6 +111,9 @@ impl<'a> ServiceView<'a> {
         }
         if is_loaded {
             apply_shedding(candidates, &mut summary);
+        }
+        if max_penalty & FAILING_PENALTY != 0 {
+            move_suspects_last(candidates, &mut summary);
         }
         scratch.summary = summary;
         scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
@@ -156,14 +160,26 @@ fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSu
         candidates.iter_mut().for_each(|c| c.shedding = Shedding::default());
         return;
     }
-    summary.clear_bands();
-    for c in candidates {
+    for c in candidates.iter_mut() {
         c.state.band = c.state.band.overloaded(c.shedding.overloaded);
         c.weight = c.shedding.scale_weight(c.weight.into()) as u16;
-        if c.state.has_address() {
-            summary.add_band(c.state.band);
-        }
     }
+    summary.set_loaded();
+    summary.set_bands(candidates.iter().map(|c| &c.state));
+}
+
+/// Gives the suspect candidates bands of their own, behind those of all other candidates. They keep their order.
+#[cold]
+fn move_suspects_last(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
+    let others = candidates.iter().filter(|c| c.state.has_address() && !c.is_suspect());
+    let Some(last) = others.map(|c| c.state.band).max().filter(|_| !defect!(SuspectStaysInBand)) else { return };
+    let bit = |c: &VisibleCandidate| 1_u128 << c.state.band.number();
+    let suspect_bands = candidates.iter().filter(|c| c.is_suspect()).fold(0, |bands, c| bands | bit(c));
+    for c in candidates.iter_mut().filter(|c| c.is_suspect()) {
+        let better_suspect_bands = (suspect_bands & (bit(c) - 1)).count_ones() as u8;
+        c.state.band = last.later_by(1 + better_suspect_bands);
+    }
+    summary.set_bands(candidates.iter().map(|c| &c.state));
 }
 
 /// Buffers and intermediate results of the routing for one answer.
@@ -217,12 +233,12 @@ impl Scratch {
     /// reports whether a candidate is in the answer.
     ///
     /// This is the lowest shed fraction among the best band's candidates, so a candidate without load does
-    /// not lose clients.
+    /// not lose clients. Load never moves clients to a suspect candidate.
     #[inline]
     pub fn swap_bands_by_load(&mut self, random: &mut Random, includes: impl Fn(&VisibleCandidate) -> bool) {
         if self.summary.is_loaded() {
             let Scratch { candidates, summary, .. } = self;
-            let includes = &includes;
+            let includes = &|c: &VisibleCandidate| includes(c) && !c.is_suspect();
             let candidates_in = |band: Band| candidates.iter().filter(move |c| c.state.band == band && includes(c));
             let mut bands = summary.bands().filter(|band| candidates_in(*band).next().is_some());
             if let (Some(best), Some(next)) = (bands.next(), bands.next()) {

@@ -31,7 +31,7 @@ pub use self::location_warning::LocationWarning;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
 pub use self::source::{ApiAccess, ClusterSource};
-use crate::health::ProbeThresholds;
+use crate::health::{DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, Probe, ProbeRules, ProbeThresholds};
 use crate::model::{
     AvailabilityZone, ClusterId, CookieSecrets, FederatedKey, HostName, Label, Network, Region, View, ViewRule,
 };
@@ -141,12 +141,31 @@ pub struct RateLimitConfig {
 /// Settings for probes of external addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthConfig {
-    /// Time between two probes of an address; it varies by a tenth.
-    pub interval: Duration,
-    /// Time after which a probe without an answer has failed; at most `interval`.
-    pub timeout: Duration,
+    /// Time between two probes of an address; it varies by a tenth. `None`: see [`default_probe_interval`](crate::health::default_probe_interval).
+    pub interval: Option<Duration>,
+    /// Time after which a probe without an answer has failed; at most `interval`. `None`: it depends on the round-trip time.
+    pub timeout: Option<Duration>,
     pub thresholds: ProbeThresholds,
     pub quorum: QuorumConfig,
+}
+
+impl HealthConfig {
+    /// Returns the rules for a target, whose own specification takes precedence. `default_interval` comes from
+    /// [`default_probe_interval`](crate::health::default_probe_interval).
+    pub fn probe_rules(&self, probe: &Probe, default_interval: Duration) -> ProbeRules {
+        let spec = probe.spec.as_deref();
+        let interval = spec.and_then(|spec| spec.interval).or(self.interval);
+        let timeout = spec.and_then(|spec| spec.timeout).or(self.timeout);
+        ProbeRules {
+            interval: interval.unwrap_or(default_interval),
+            timeout: timeout.unwrap_or(DEFAULT_PROBE_TIMEOUT).min(interval.unwrap_or(MAX_DEFAULT_INTERVAL)),
+            adapts_timeout: timeout.is_none(),
+            thresholds: ProbeThresholds {
+                fall: spec.and_then(|spec| spec.fall).unwrap_or(self.thresholds.fall),
+                rise: spec.and_then(|spec| spec.rise).unwrap_or(self.thresholds.rise),
+            },
+        }
+    }
 }
 
 /// Instances that decide whether an address is down.

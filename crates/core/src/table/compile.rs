@@ -280,7 +280,7 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
     }
 }
 
-/// Orders the addresses of each family by health: suspect ones last. Down addresses are omitted unless all are down.
+/// Orders the addresses of each family by health: failing ones last. Down addresses are omitted unless all are down.
 fn order_by_health(
     addresses: &[IpAddr],
     health: impl Fn(IpAddr) -> health::Health,
@@ -297,10 +297,13 @@ fn order_by_health(
             ordered.extend(family().filter(|(_, health)| **health == verdict).map(|(address, _)| *address));
             ordered.len() - before
         };
-        let up = append(health::Health::Fine).min(MAX_CANDIDATE_ADDRESSES);
-        let suspect = append(health::Health::Suspect).min(MAX_CANDIDATE_ADDRESSES - up);
-        summary.suspect[usize::from(!v4)] = suspect as u8;
-        if up + suspect == 0 && !health::defect!(EmptyAnswer) && append(health::Health::Down) > 0 {
+        let [fine, disputed, suspect] =
+            [health::Health::Fine, health::Health::Disputed, health::Health::Suspect].map(&mut append);
+        // An entry has one kind of failing addresses per family. Beside suspect ones, disputed ones count as working.
+        let (working, failing) = if suspect > 0 { (fine + disputed, suspect) } else { (fine, disputed) };
+        summary.failing[usize::from(!v4)] = failing.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(working)) as u8;
+        *(if v4 { &mut summary.suspect.ipv4 } else { &mut summary.suspect.ipv6 }) = suspect > 0;
+        if working + failing == 0 && !health::defect!(EmptyAnswer) && append(health::Health::Down) > 0 {
             *(if v4 { &mut summary.down.ipv4 } else { &mut summary.down.ipv6 }) = true;
         }
     }

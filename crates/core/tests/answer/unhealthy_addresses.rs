@@ -1,5 +1,5 @@
-//! Answers for services with down and suspect addresses: no answer becomes empty because of a verdict, and
-//! suspect addresses are not removed.
+//! Answers for services with down and suspect addresses: no answer becomes empty because of a verdict, working
+//! addresses come before suspect ones, and disputed addresses stay in their band.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -67,7 +67,13 @@ fn query_addresses(server: &mut TestServer, view: View, v4: bool) -> AddressAnsw
 
 /// Returns random verdicts, none of them worse than `worst`.
 fn verdicts(worst: Health) -> impl Strategy<Value = Verdicts> {
-    let one = prop_oneof![Just(Health::Fine), Just(Health::Suspect), Just(worst), Just(worst)];
+    let one = prop_oneof![
+        Just(Health::Fine),
+        Just(Health::Disputed),
+        Just(Health::Suspect.min(worst)),
+        Just(worst),
+        Just(worst)
+    ];
     let pairs = (0..4usize).flat_map(|c| (0..3usize).flat_map(move |n| [true, false].map(|v4| address(c, n, v4))));
     let all: Vec<IpAddr> = pairs.collect();
     prop::collection::vec(one, all.len()).prop_map(move |list| all.iter().copied().zip(list).collect())
@@ -111,7 +117,24 @@ proptest! {
     }
 
     #[test]
-    fn a_suspect_address_is_last_but_not_removed(mode in modes(), counts in counts(), verdicts in verdicts(Health::Suspect)) {
+    fn working_addresses_come_before_suspect_ones_of_all_bands(mode in modes(), counts in counts(), verdicts in verdicts(Health::Suspect)) {
+        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(AnswerMode::Ordered, &counts, &Verdicts::new()));
+        let is_suspect = |address: &IpAddr| verdicts.get(address) == Some(&Health::Suspect);
+        for (view, v4) in [View::External, C0].into_iter().flat_map(|view| [(view, true), (view, false)]) {
+            let (answer, all) = (query_addresses(&mut checked, view, v4), query_addresses(&mut healthy, view, v4).set());
+            let suspects: Vec<bool> = answer.addresses.iter().map(|(address, _)| is_suspect(address)).collect();
+            prop_assert!(suspects.is_sorted(), "{:?}", answer.addresses);
+            match mode {
+                AnswerMode::Ordered => prop_assert_eq!(answer.set(), all),
+                AnswerMode::Nearest { .. } | AnswerMode::Single => {
+                    prop_assert_eq!(suspects.contains(&true), !all.is_empty() && all.iter().all(is_suspect), "{:?}", answer.addresses);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_disputed_address_is_last_in_its_band(mode in modes(), counts in counts(), verdicts in verdicts(Health::Disputed)) {
         let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(mode, &counts, &Verdicts::new()));
         for v4 in [true, false] {
             let (checked, healthy) =
@@ -122,13 +145,13 @@ proptest! {
                 AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert_eq!(checked.addresses.len(), healthy.addresses.len()),
             }
             let suspects: Vec<bool> =
-                checked.addresses.iter().map(|(a, _)| verdicts.get(a) == Some(&Health::Suspect)).collect();
+                checked.addresses.iter().map(|(a, _)| verdicts.get(a) == Some(&Health::Disputed)).collect();
             prop_assert!(suspects.is_sorted(), "{:?}", checked.addresses);
             let internal = query_addresses(&mut start_server(mode, &counts, &verdicts), C0, v4).set();
             let healthy = query_addresses(&mut start_server(mode, &counts, &Verdicts::new()), C0, v4).set();
             match mode {
-                AnswerMode::Ordered | AnswerMode::Nearest { spare: 0 } => prop_assert!(internal.is_superset(&healthy)),
-                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert!(internal.len() >= healthy.len()),
+                AnswerMode::Ordered | AnswerMode::Nearest { spare: 0 } => prop_assert_eq!(internal, healthy),
+                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert_eq!(internal.len(), healthy.len()),
             }
         }
     }

@@ -1,4 +1,5 @@
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{Port, Protocol};
@@ -37,7 +38,13 @@ async fn probe(address: SocketAddr, spec: &str, timeout: Duration) -> Result<(),
     let number = NonZeroU16::new(address.port()).unwrap();
     let ports = [Port { name: None, protocol: Protocol::Tcp, number }];
     let spec = Some(Arc::new(ProbeSpec::parse(spec, &ports).unwrap()));
-    probe_once(TlsConnectors::new(), Probe { address: address.ip(), port: number, spec }, timeout).await
+    probe_once(TlsConnectors::new(), Probe { address: address.ip(), port: number, spec }, single_attempt(timeout))
+        .await
+        .1
+}
+
+fn single_attempt(timeout: Duration) -> ProbeTimeouts {
+    ProbeTimeouts { first_attempt: None, last_attempt: timeout, total: timeout }
 }
 
 /// Reads the headers of a request.
@@ -171,9 +178,33 @@ async fn a_tcp_probe_succeeds_if_the_port_accepts_connections() {
 }
 
 #[tokio::test]
+async fn a_second_attempt_follows_an_unanswered_one() {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let address = listener.local_addr().unwrap();
+    // The kernel ignores further connections while this one is not accepted.
+    let _waiting = TcpStream::connect(address).await.unwrap();
+    let target = Probe { address: address.ip(), port: NonZeroU16::new(address.port()).unwrap(), spec: None };
+    let probe = |last_attempt| {
+        let timeouts = ProbeTimeouts { first_attempt: Some(Duration::ZERO), last_attempt, total: LONG_TIMEOUT };
+        probe_once(TlsConnectors::new(), target.clone(), timeouts)
+    };
+    assert_eq!(probe(Duration::from_millis(10)).await, (Connection::NoResponse, Err(ProbeFailure::Timeout)));
+    let accept_later = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        listener.accept().await
+    };
+    let (outcome, _) = tokio::join!(probe(LONG_TIMEOUT), accept_later);
+    assert!(matches!(outcome, (Connection::Established(_), Ok(()))), "{outcome:?}");
+    drop(listener);
+    assert_eq!(probe(LONG_TIMEOUT).await, (Connection::Refused, Err(ProbeFailure::Unreachable)));
+}
+
+#[tokio::test]
 async fn a_tcp_probe_needs_less_than_one_kilobyte() {
     let probe = Probe { address: "127.0.0.1".parse().unwrap(), port: NonZeroU16::MIN, spec: None };
-    let bytes = size_of_val(&probe_once(TlsConnectors::new(), probe, LONG_TIMEOUT));
+    let bytes = size_of_val(&probe_once(TlsConnectors::new(), probe, single_attempt(LONG_TIMEOUT)));
     assert!(bytes < 1_024, "{bytes} bytes for each of tens of thousands of probes");
 }
 

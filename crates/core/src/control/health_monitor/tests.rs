@@ -1,7 +1,7 @@
 use std::num::NonZeroU8;
 
 use super::*;
-use crate::health::ProbeThresholds;
+use crate::health::{ProbeState, ProbeThresholds};
 use crate::metrics::Scrape;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{ClusterAddress, Label, Port};
@@ -13,8 +13,8 @@ mod reports;
 mod voters;
 
 const CONFIG: HealthConfig = HealthConfig {
-    interval: Duration::from_secs(5),
-    timeout: Duration::from_secs(2),
+    interval: None,
+    timeout: None,
     thresholds: ProbeThresholds { fall: NonZeroU8::new(3).unwrap(), rise: NonZeroU8::new(2).unwrap() },
     quorum: QuorumConfig::Local,
 };
@@ -29,6 +29,11 @@ fn key(name: &str) -> FederatedKey {
 
 fn probe(address: &str) -> Probe {
     Probe { address: address.parse().unwrap(), port: NonZeroU16::new(80).unwrap(), spec: None }
+}
+
+/// Returns the state of a target whose failed probes are refused.
+fn state(vote: Vote, failing: bool) -> ProbeState {
+    ProbeState { vote, failing, is_rejected: true }
 }
 
 fn backend(cluster: u16, addresses: &[&str]) -> ClusterBackend {
@@ -93,9 +98,10 @@ impl TestMonitor {
             match command {
                 ProberCommand::Start(probe) => commands[0].insert(probe),
                 ProberCommand::Stop(probe) => commands[1].insert(probe),
-                ProberCommand::AddCluster(..) | ProberCommand::ResetFailureRates(_) | ProberCommand::Configure(_) => {
-                    true
-                }
+                ProberCommand::AddCluster(..)
+                | ProberCommand::Hurry(_)
+                | ProberCommand::ResetFailureRates(_)
+                | ProberCommand::Configure(_) => true,
             };
         }
         commands
@@ -103,7 +109,7 @@ impl TestMonitor {
 
     /// Enters a probe result, and returns the names of the changed services.
     fn set_probe_result(&mut self, address: &str, vote: Vote, second: u64) -> Vec<String> {
-        let update = ProbeUpdate { probe: probe(address), vote, failing: vote == Vote::Down };
+        let update = ProbeUpdate { probe: probe(address), state: state(vote, vote == Vote::Down) };
         self.inner
             .apply_probe_update(update, at(second))
             .iter()
@@ -163,7 +169,7 @@ fn a_service_with_its_own_probe_has_its_own_verdict() {
         monitor.inner.health_of(&key(name), backend, "104.16.1.1".parse().unwrap(), &no_hostname)
     };
     let set_result = |monitor: &mut TestMonitor, probe: Probe, vote: Vote, second: u64| {
-        let update = ProbeUpdate { probe, vote, failing: vote == Vote::Down };
+        let update = ProbeUpdate { probe, state: state(vote, vote == Vote::Down) };
         let services = monitor.inner.apply_probe_update(update, at(second));
         services.iter().map(|key| key.as_service().unwrap().name.to_string()).collect::<Vec<_>>()
     };
@@ -269,7 +275,7 @@ fn an_isolated_instance_removes_nothing() {
     for n in [1, 2, 3] {
         for cluster in [0, 1] {
             let probe = probe(&format!("104.16.{cluster}.{n}"));
-            let update = ProbeUpdate { probe, vote: Vote::Abstain, failing: true };
+            let update = ProbeUpdate { probe, state: state(Vote::Abstain, true) };
             assert_eq!(monitor.inner.apply_probe_update(update, at(0)), []);
         }
     }
@@ -291,7 +297,7 @@ fn the_circuit_breaker_also_stops_gradual_losses() {
     let mut monitor = three_clusters();
     let down = |monitor: &mut TestMonitor, cluster: u16, n: u16, second: u64| {
         // Without the flag `failing`, the instance does not count as isolated.
-        let update = ProbeUpdate { probe: probe(&format!("104.16.{cluster}.{n}")), vote: Vote::Down, failing: false };
+        let update = ProbeUpdate { probe: probe(&format!("104.16.{cluster}.{n}")), state: state(Vote::Down, false) };
         monitor.inner.apply_probe_update(update, at(second));
         monitor.health(cluster, &format!("104.16.{cluster}.{n}"))
     };

@@ -33,8 +33,7 @@ fn times_of(control: &mut Control, until: u64, is_wanted: impl Fn(&Action) -> bo
 
 fn set_quorum(control: &mut Control, quorum: Option<QuorumConfig>) -> Vec<Action> {
     let thresholds = ProbeThresholds { fall: 3.try_into().unwrap(), rise: 2.try_into().unwrap() };
-    let interval = Duration::from_secs(5);
-    let health = quorum.map(|quorum| HealthConfig { interval, timeout: interval, thresholds, quorum });
+    let health = quorum.map(|quorum| HealthConfig { interval: None, timeout: None, thresholds, quorum });
     control.reload(Arc::new(Config { health, ..Config::clone(control.config()) }))
 }
 
@@ -74,11 +73,9 @@ fn probes_start_and_stop_with_the_configuration() {
     for command in commands {
         let ProberCommand::Start(probe) = command else { continue };
         let failing = probe.address == Ipv4Addr::from(B);
-        control.send(Event::ProbeResults(vec![ProbeUpdate {
-            probe,
-            vote: if failing { Vote::Down } else { Vote::Up },
-            failing,
-        }]));
+        let vote = if failing { Vote::Down } else { Vote::Up };
+        let state = crate::health::ProbeState { vote, failing, is_rejected: true };
+        control.send(Event::ProbeResults(vec![ProbeUpdate { probe, state }]));
     }
     control.send(Event::Compile);
     assert_eq!(answer(), [A]);

@@ -9,6 +9,9 @@ use crate::index::{Object, Update};
 use crate::model::ClusterId;
 use crate::model::votes::{EndpointVote, Heartbeat, HeartbeatContent, ReportContent, VoteReport};
 
+/// Minimum time between two writes of a report with one shard.
+const MIN_WRITE_INTERVAL: Millis = 250;
+
 /// Object with votes in the API server of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoteObject {
@@ -50,7 +53,7 @@ impl Simulation {
     /// already.
     pub fn schedule_write(&mut self, instance: usize, at: Millis) {
         let state = &mut self.instances[instance];
-        let at = at.max(state.written_at + SECOND);
+        let at = at.max(state.written_at + MIN_WRITE_INTERVAL);
         if state.write_at.is_none_or(|before| at < before) {
             state.write_at = Some(at);
             let epoch = state.epoch;
@@ -60,7 +63,10 @@ impl Simulation {
 
     /// Writes like `ReportWriter`: first the changed shards, then the heartbeat that names them.
     pub fn write_report(&mut self, instance: usize) {
-        self.instances[instance].written_at = self.now;
+        // A heartbeat alone does not delay the next vote.
+        if self.instances[instance].report.is_dirty() {
+            self.instances[instance].written_at = self.now;
+        }
         if !self.can_write(instance) {
             let retry = self.now + SECOND + self.below(14 * SECOND);
             return self.schedule_write(instance, retry);

@@ -26,7 +26,7 @@ pub enum Defect {
     OutdatedReportAccepted,
     /// Q8: verdicts depend on the offset of the local clock.
     ClockDependentVerdict,
-    /// Q9: a dead endpoint stays in answers for more than 20 s.
+    /// Q9: a dead endpoint stays in answers for more than 4 s.
     SlowDetection,
     /// Q10: a recovered endpoint returns late.
     SlowRecovery,
@@ -40,7 +40,7 @@ pub enum Defect {
     RemovalByApiLoss,
     /// Q15: endpoints of too many clusters are removed at the same time.
     MassRemoval,
-    /// Q16: an instance that is cut off never returns unconfirmed endpoints to its answers.
+    /// Q16: an instance that cannot read the votes never returns an endpoint to its answers.
     UnconfirmedRemovalKept,
     /// Q17: the same inputs lead to different verdicts.
     RandomVerdict,
@@ -51,10 +51,8 @@ pub enum Defect {
     /// An endpoint that fails again and again, but never several times in a row, is not noticed.
     FailureRateIgnored,
     /// A single voter changes the order of answers. See [`scenarios`](super::scenarios) for this and the
-    /// next two defects.
+    /// next defect.
     SuspicionByOneVoter,
-    /// A restarted instance ignores what the other clusters report, until it has probed several times.
-    SlowRestart,
     /// Reports without a heartbeat prevent that the report of a running replica counts.
     JunkDisplacesReports,
     /// A directive ends when its namespace is deleted. The tests of the directives find this defect.
@@ -74,11 +72,48 @@ pub enum Defect {
     DownVotesOutlastIsolation,
     /// An instance without IPv6 does not vote on IPv4 endpoints.
     MissingIpv6Isolates,
+    /// A suspect address only comes last in its band. See [`failover`](super::failover) for this and all following
+    /// defects.
+    SuspectStaysInBand,
+    /// An address leaves its band although another cluster reaches it.
+    UpVotesDoNotProtect,
+    /// The failed probes of an instance's own cluster do not count.
+    OwnFailuresIgnored,
+    /// The successful probes of an instance's own cluster count.
+    OwnSuccessCounts,
+    /// The failure of one of two clusters counts as an isolation.
+    OneOfTwoIsolates,
+    /// Silence from an address that was never reached changes the answers.
+    FirewallMovesClients,
+    /// Refused connections to an address that was never reached do not count.
+    RefusalIgnored,
+    /// A restarted instance does not know which addresses it has reached.
+    RestartForgetsReached,
+    /// A successor does not know which votes its predecessor has counted.
+    UpgradeForgetsVotes,
+    /// A removed endpoint returns after five minutes without a majority, although the own probes still fail.
+    DeadEndpointReturns,
+    /// A removed endpoint only returns with a vote for Up.
+    ReturnNeedsUpVote,
+    /// The interval of probes does not depend on the number of targets.
+    FewTargetsProbedRarely,
+    /// A failed probe is only repeated after the interval.
+    FailureNotRepeated,
+    /// The probes after a failure follow each other without a pause.
+    ShortOutageDecides,
+    /// The vote of another cluster does not speed up the own probes.
+    VotesDoNotHurry,
+    /// Each probe waits for the whole timeout.
+    TimeoutIgnoresRoundTrip,
+    /// A probe with a short timeout makes only one connection attempt.
+    LostPacketFailsProbe,
+    /// A target that is Down keeps its short timeout.
+    SlowStaysDown,
 }
 
 /// Defects that random faults must reveal, each with the seed that is tried first. If a change of the simulator
 /// makes the search slow, copy the new seeds from the output of the test.
-const KNOWN_SEEDS: [(Defect, u64); 17] = [
+const KNOWN_SEEDS: [(Defect, u64); 16] = [
     (Defect::RemovalWithoutQuorum, 24),
     (Defect::RemovalByOneCluster, 1),
     (Defect::EmptyAnswer, 13),
@@ -90,11 +125,10 @@ const KNOWN_SEEDS: [(Defect, u64); 17] = [
     (Defect::SlowDetection, 1),
     (Defect::SlowRecovery, 1),
     (Defect::UnboundedFlapping, 6),
-    (Defect::DivergentVerdicts, 45),
+    (Defect::DivergentVerdicts, 8),
     (Defect::RemovalOnTie, 1),
     (Defect::RemovalByApiLoss, 45),
     (Defect::MassRemoval, 4),
-    (Defect::UnconfirmedRemovalKept, 1),
     (Defect::RandomVerdict, 1),
 ];
 

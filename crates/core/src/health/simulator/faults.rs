@@ -33,8 +33,16 @@ pub enum InjectedFault {
     ForgedReports { cluster: usize },
     /// All endpoints, instances and the API server of a cluster are unreachable.
     ClusterDown { cluster: usize },
-    /// An endpoint refuses connections for a few seconds again and again.
+    /// An endpoint refuses connections for a moment again and again.
     ShortOutages { target: usize },
+    /// An endpoint does not respond.
+    EndpointSilent { target: usize },
+    /// Connections inside a cluster bypass its load balancers, so they always succeed.
+    Bypass { cluster: usize },
+    /// One of a hundred packets is lost, in each direction.
+    PacketLoss,
+    /// All connections have this round-trip time.
+    Latency { round_trip: Millis },
 }
 
 impl InjectedFault {
@@ -162,6 +170,7 @@ impl FaultPlan {
             others,
             additional: 0,
             report_limits: ReportLimits::DEFAULT,
+            settings: Default::default(),
             is_skewed: false,
             incidents,
             months,

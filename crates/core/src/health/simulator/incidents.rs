@@ -20,7 +20,7 @@ impl Simulation {
             self.quiet_from = self.quiet_from.max(start + until);
             if is_single {
                 let detected = SimulatorEvent::CheckSingleFault { incident: n, has_recovered: false };
-                self.push(start + from + 20 * SECOND, detected);
+                self.push(start + from + 4 * SECOND, detected);
                 let recovered = SimulatorEvent::CheckSingleFault { incident: n, has_recovered: true };
                 self.push(start + until + 30 * SECOND, recovered);
             }
@@ -71,12 +71,6 @@ impl Simulation {
 
     pub fn end_fault(&mut self, incident: usize) -> Result<(), Violation> {
         let fault = self.plan.incidents[incident].fault.clone();
-        if let InjectedFault::Isolated { cluster } = fault {
-            let Incident { from, until, .. } = self.plan.incidents[incident];
-            for instance in self.running().filter(|n| self.instances[*n].cluster == cluster).collect::<Vec<_>>() {
-                self.invariants.check_isolated(instance, self.instances[instance].tracker(), until - from, self.now)?;
-            }
-        }
         self.trace(|| format!("fault ends: {fault:?}"));
         self.active.retain(|n| *n != incident);
         self.invariants.record_fault_end(&fault, self.now);

@@ -5,21 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::dns::{self, DnsClient};
-use super::{
-    FaultPlan, MINUTE, Millis, PROBE_INTERVAL, PROBE_TIMEOUT, SECOND, Simulation, SimulatorEvent, THRESHOLDS,
-    Violation, label,
-};
+use super::probes::SimulatedProbe;
+use super::{FaultPlan, MINUTE, Millis, SECOND, Simulation, SimulatorEvent, THRESHOLDS, Violation, label};
 use crate::control::{Action, Control, Environment, Event, ReplicaIdentity, VoteUpdate};
-use crate::health::{Health, HealthTracker, HealthVerdict, OwnReport, ProbeHistory};
+use crate::health::{Health, HealthMemory, HealthTracker, HealthVerdict, OwnReport};
 use crate::index::{ObjectKind, Update};
 use crate::model::{ClusterId, Label, Moment};
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig, ZoneConfig};
-use crate::table::Publisher;
+use crate::table::{GeoMap, Publisher};
 use crate::zonefile::ZoneData;
 
 /// Smallest offset of a clock. The time limits for unsynced clusters have then ended with every offset, so that
 /// runs with different offsets have the same events.
 const MIN_OFFSET: Millis = 60 * MINUTE;
+
+/// Configuration of all instances.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InstanceSettings {
+    /// True for `quorum: local`.
+    pub decides_alone: bool,
+    /// `None`: the default interval of probes.
+    pub interval: Option<Duration>,
+    /// True if each cluster has a region with clients, and there is a zone for each answer mode.
+    pub has_regions: bool,
+}
 
 /// Signpost instance with its own clock.
 pub struct SimulatedInstance {
@@ -34,17 +43,16 @@ pub struct SimulatedInstance {
     pub sequence: u64,
     /// Hash of the voters that the report names.
     pub electorate: u64,
-    control: Control,
+    pub control: Control,
     /// Health of each target after the last step.
     health: Vec<Health>,
     pub report: OwnReport,
-    pub histories: Vec<ProbeHistory>,
-    /// Targets for which a probe is scheduled or running.
-    pub is_probing: Vec<bool>,
-    dns: DnsClient,
+    /// State of the prober by target.
+    pub probes: Vec<SimulatedProbe>,
+    pub dns: DnsClient,
     /// Time of the next write.
     pub write_at: Option<Millis>,
-    /// Time of the last write.
+    /// Time of the last write of votes.
     pub written_at: Millis,
     pub tick_at: Option<Millis>,
     /// Earliest arrival of the next event from each cluster, because events arrive in order.
@@ -56,9 +64,12 @@ pub struct SimulatedInstance {
 impl SimulatedInstance {
     /// Creates an instance that has not received any event.
     pub fn new(plan: &FaultPlan, cluster: usize, replica: Arc<str>, offset: Millis, epoch: u64) -> SimulatedInstance {
-        let config = config(plan.clusters, cluster);
-        let zone = ZoneData::minimal(&config.zones[0].name);
-        let (publisher, reader) = Publisher::new(Arc::new(config), &[zone], 1);
+        let config = Arc::new(config(plan, cluster));
+        let zones: Vec<ZoneData> = config.zones.iter().map(|zone| ZoneData::minimal(&zone.name)).collect();
+        let (mut publisher, reader) = Publisher::new(config.clone(), &zones, 1);
+        if plan.settings.has_regions {
+            publisher.set_geo_map(GeoMap::new(&config, Default::default(), Vec::new()));
+        }
         // Forged reports use small numbers.
         let identity = ReplicaIdentity { name: replica.clone(), incarnation: 1_000_000 + epoch };
         let mut control = Control::new(publisher, Environment { replica: identity, ..Environment::default() });
@@ -75,8 +86,7 @@ impl SimulatedInstance {
             control,
             health: vec![Health::Fine; targets],
             report: OwnReport::default(),
-            histories: vec![ProbeHistory::default(); targets],
-            is_probing: vec![false; targets],
+            probes: vec![SimulatedProbe::default(); targets],
             dns: DnsClient::new(reader),
             write_at: None,
             written_at: 0,
@@ -92,24 +102,20 @@ impl SimulatedInstance {
 }
 
 /// Returns the configuration of an instance in the cluster `own`. All clusters vote.
-fn config(clusters: usize, own: usize) -> Config {
+fn config(plan: &FaultPlan, own: usize) -> Config {
     let namespace = Label::parse("signpost").expect("the name is valid");
     let cluster =
         |n| ClusterConfig { vote_namespace: Some(namespace.clone()), ..ClusterConfig::named(label(n).as_str()) };
-    let mut config = Config::with_clusters((0..clusters).map(cluster).collect());
+    let mut config = Config::with_clusters((0..plan.clusters).map(cluster).collect());
     config.zones.push(ZoneConfig::named(dns::ZONE));
+    if plan.settings.has_regions {
+        dns::add_regions(&mut config);
+    }
     let own_cluster = Some(ClusterId(own as u16));
-    config.health = Some(HealthConfig {
-        interval: Duration::from_millis(PROBE_INTERVAL),
-        timeout: Duration::from_millis(PROBE_TIMEOUT),
-        thresholds: THRESHOLDS,
-        quorum: QuorumConfig::Majority(MajorityConfig {
-            own_cluster,
-            namespace,
-            replica: None,
-            allow_single_voter: false,
-        }),
-    });
+    let majority = MajorityConfig { own_cluster, namespace, replica: None, allow_single_voter: false };
+    let quorum = if plan.settings.decides_alone { QuorumConfig::Local } else { QuorumConfig::Majority(majority) };
+    config.health =
+        Some(HealthConfig { interval: plan.settings.interval, timeout: None, thresholds: THRESHOLDS, quorum });
     config
 }
 
@@ -131,11 +137,18 @@ impl Simulation {
 
     /// Starts an instance that knows all Services, but no votes and no probe results.
     pub fn start_instance(&mut self, instance: usize) {
+        self.start_instance_with(instance, Vec::new());
+    }
+
+    /// Starts an instance that continues with the knowledge of an earlier process.
+    pub fn start_instance_with(&mut self, instance: usize, memories: Vec<HealthMemory>) {
         let old = &self.instances[instance];
         let epoch = old.epoch + 1;
         self.instances[instance] =
             SimulatedInstance::new(&self.plan, old.cluster, old.replica.clone(), old.offset, epoch);
         self.invariants.record_start(instance);
+        let now = self.moment(instance);
+        memories.into_iter().for_each(|memory| self.instances[instance].control.restore_health(memory, now));
         for cluster in 0..self.names.len() {
             let targets = self.targets.iter().filter(|(owner, ..)| *owner == cluster);
             let services = dns::services(targets.map(|(.., probe)| probe));
@@ -155,7 +168,7 @@ impl Simulation {
         let tracker = self.instances[instance].tracker();
         let is_up = |target: usize| tracker.verdict(&self.targets[target].1) == Some(HealthVerdict::Up);
         self.invariants.record_up_targets(instance, is_up);
-        if tracker.transitions() != transitions {
+        if tracker.transitions() != transitions && self.checks_changes {
             self.check_changes(instance)?;
         }
         let now = self.moment(instance);
@@ -238,7 +251,8 @@ impl Simulation {
         // Answers only change if an endpoint is or was Down. The order of answers is tested elsewhere.
         if omitted_endpoints || self.invariants.omits_endpoints(instance) {
             let state = &mut self.instances[instance];
-            self.invariants.check_answer(&state.dns.query(), state.tracker())?;
+            let answer = state.dns.addresses(dns::ZONE, dns::UNKNOWN_CLIENT).into_iter().collect();
+            self.invariants.check_answer(&answer, state.tracker())?;
         }
         Ok(())
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::faults::InjectedFault;
-use super::{Defect, FaultPlan, MINUTE, Millis, SECOND, SERVICE_PORT, VoteObject};
-use crate::health::{HEARTBEAT_TIMEOUT, Health, HealthTracker, HealthVerdict, Vote, VoteCounter, max_tolerated_losses};
+use super::{Defect, FaultPlan, MINUTE, Millis, SERVICE_PORT, VoteObject};
+use crate::health::{HEARTBEAT_TIMEOUT, Health, HealthTracker, Vote, VoteCounter, max_tolerated_losses};
 use crate::model::votes::{EndpointHost, HeartbeatContent, ProbedEndpoint, ReportContent, VoteReport};
 use crate::model::{Label, Moment};
 
@@ -280,7 +280,8 @@ impl Invariants {
         now: Moment,
     ) -> Result<(), Violation> {
         let mut own_probes = self.probed_down.iter().filter(|((i, _, t), _)| (*i, *t) == (instance, target));
-        if tracker.health(endpoint) != Health::Suspect || own_probes.any(|(_, until)| until.is_none()) {
+        let is_failing = matches!(tracker.health(endpoint), Health::Disputed | Health::Suspect);
+        if !is_failing || own_probes.any(|(_, until)| until.is_none()) {
             return Ok(());
         }
         let voters = self.down_voters(instance, endpoint, time, now);
@@ -395,30 +396,7 @@ impl Invariants {
         violation(Defect::OutdatedReportAccepted, format!("an outdated report changed a vote: {changed:?}"))
     }
 
-    /// Checks that an instance serves all endpoints again after it was isolated for long enough.
-    pub fn check_isolated(
-        &self,
-        instance: usize,
-        tracker: &HealthTracker,
-        duration: Millis,
-        now: Millis,
-    ) -> Result<(), Violation> {
-        let down: Vec<_> = tracker.endpoints().filter(|e| tracker.verdict(e) == Some(HealthVerdict::Down)).collect();
-        // A Down verdict expires five minutes after the last votes were ignored, which takes up to 25 s itself.
-        let transitions = &self.inputs[instance].transitions;
-        let last = transitions.values().filter_map(|all| all.back()).max();
-        let is_recent = |at: &&Millis| **at + 10 * MINUTE > now;
-        // The limit for flapping endpoints may delay the return further.
-        let is_flapping = transitions.values().any(|all| all.iter().filter(is_recent).count() > 4);
-        let has_expired = !is_flapping && last.is_none_or(|last| *last + 5 * MINUTE + 25 * SECOND < now);
-        if duration > 5 * MINUTE + 30 * SECOND && has_expired && !down.is_empty() && self.clusters > 2 {
-            let details = format!("isolated for {} s, but {down:?} are still omitted", duration / SECOND);
-            return violation(Defect::UnconfirmedRemovalKept, details);
-        }
-        Ok(())
-    }
-
-    /// Checks the time limits for a single failure: the endpoint failed 20 s ago, or recovered 30 s ago.
+    /// Checks the time limits for a single failure: the endpoint failed 4 s ago, or recovered 30 s ago.
     pub fn check_single_failure(
         &self,
         target: usize,
@@ -427,17 +405,13 @@ impl Invariants {
         endpoint: &ProbedEndpoint,
         now: Millis,
     ) -> Result<(), Violation> {
-        // Two clusters have no majority without the one that fails.
-        if self.clusters < 3 {
-            return Ok(());
-        }
         for (instance, tracker) in trackers {
             let is_down = tracker.health(endpoint) == Health::Down;
             if !has_recovered && !is_down {
                 let voters: Vec<_> = tracker.vote_counter().into_iter().flat_map(VoteCounter::voters).collect();
                 let running: Vec<_> = trackers.iter().map(|(n, _)| n).collect();
                 let details = format!(
-                    "instance {instance} of {running:?} still includes the endpoint after 20 s; its voters are {voters:?}"
+                    "instance {instance} of {running:?} still includes the endpoint after 4 s; its voters are {voters:?}"
                 );
                 return violation(Defect::SlowDetection, details);
             }

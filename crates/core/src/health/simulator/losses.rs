@@ -6,9 +6,9 @@ use super::{Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, 
 use crate::health::{Health, HealthTracker, ReportLimits, max_tolerated_losses};
 use crate::random::Random;
 
-/// Duration of each outage and each pause of [`InjectedFault::ShortOutages`]. It is shorter than the interval
-/// between two probes.
-const SHORT_OUTAGE: Millis = 4 * SECOND;
+/// Duration of each outage and each pause of [`InjectedFault::ShortOutages`]. It is too short for three failures
+/// in a row.
+const SHORT_OUTAGE: Millis = 1400;
 
 impl InjectedFault {
     /// Reports whether a target refuses all connections at this time.
@@ -25,7 +25,7 @@ impl InjectedFault {
     pub fn detection_time(&self) -> Option<Millis> {
         match self {
             // Three probes with timeouts, and the exchange of the votes.
-            InjectedFault::ClusterDown { .. } => Some(30 * SECOND),
+            InjectedFault::ClusterDown { .. } => Some(5 * SECOND),
             // The probes rarely fail six times within 18 probes if they hit the pauses.
             InjectedFault::ShortOutages { .. } => Some(4 * MINUTE),
             _ => None,
@@ -72,6 +72,7 @@ impl FaultPlan {
             others: 0,
             additional,
             report_limits: ReportLimits::DEFAULT,
+            settings: Default::default(),
             is_skewed: false,
             incidents,
             months,

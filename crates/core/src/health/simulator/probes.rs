@@ -1,29 +1,79 @@
 //! Probers of the simulated instances, and the network between them and the endpoints.
 
-use super::{InjectedFault, Millis, PROBE_INTERVAL, PROBE_TIMEOUT, Simulation, SimulatorEvent, THRESHOLDS, Violation};
-use crate::control::{Event, ProbeUpdate, ProberCommand};
-use crate::health::{AddressFamily, Vote};
+use std::time::Duration;
 
-/// Result of a connection attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConnectResult {
-    Connected,
-    Refused,
-    /// The target did not respond within the timeout.
-    TimedOut,
+use super::{InjectedFault, Millis, SECOND, Simulation, SimulatorEvent, THRESHOLDS, Violation};
+use crate::control::{Event, ProbeUpdate, ProberCommand};
+use crate::health::{
+    AddressFamily, Connection, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval,
+};
+use crate::model::Moment;
+use crate::random::Random;
+
+/// Round-trip time without the fault [`InjectedFault::Latency`].
+const ROUND_TRIP: Millis = 20;
+/// Times after the start of a connection attempt at which Linux sends a SYN packet.
+const SYN_TIMES: [Millis; 2] = [0, SECOND];
+
+/// State of one target in the prober of an instance.
+#[derive(Debug, Clone, Default)]
+pub struct SimulatedProbe {
+    history: ProbeHistory,
+    /// Start of the scheduled probe. `None`: a probe is running, or further ones would change nothing.
+    next_start: Option<Millis>,
+    is_running: bool,
+}
+
+/// Behaviour of the network and of the target during one probe.
+#[derive(Debug, Clone, Copy)]
+pub struct NetworkPath {
+    pub responds: bool,
+    pub accepts: bool,
+    pub round_trip: Millis,
+    /// True if one of a hundred packets is lost.
+    pub loses_packets: bool,
+}
+
+impl NetworkPath {
+    /// Returns the result and the duration of a TCP probe.
+    pub fn probe(self, timeouts: ProbeTimeouts, random: &mut Random) -> (ProbeResult, Millis) {
+        let mut elapsed = 0;
+        for limit in
+            timeouts.first_attempt.into_iter().chain([timeouts.last_attempt]).map(|limit| limit.as_millis() as u64)
+        {
+            for time in SYN_TIMES.map(|sent| sent + self.round_trip).into_iter().filter(|time| *time < limit) {
+                // Both the packet and its response have to arrive.
+                let is_lost = self.loses_packets && (random.below(100) == 0 || random.below(100) == 0);
+                if self.responds && !is_lost {
+                    let established = Connection::Established(Duration::from_millis(time));
+                    let connection = if self.accepts { established } else { Connection::Refused };
+                    return (ProbeResult { success: self.accepts, connection }, elapsed + time);
+                }
+            }
+            elapsed += limit;
+        }
+        (ProbeResult { success: false, connection: Connection::NoResponse }, elapsed)
+    }
 }
 
 impl Simulation {
     pub fn apply_prober_command(&mut self, instance: usize, command: ProberCommand) {
+        let target_of = |probe: Probe| {
+            self.targets.iter().position(|(.., known)| *known == probe).expect("only addresses of Services are probed")
+        };
         match command {
-            ProberCommand::Start(probe) => {
-                let target = self.targets.iter().position(|(.., known)| *known == probe);
-                self.schedule_probe(instance, target.expect("only addresses of Services are probed"));
+            ProberCommand::Start(probe) => self.resume_probes(instance, target_of(probe)),
+            ProberCommand::Hurry(probe) => {
+                let target = target_of(probe);
+                if self.needs_probe(instance, target) {
+                    self.instances[instance].probes[target].history.hurry();
+                    self.schedule_probe(instance, target);
+                }
             }
             ProberCommand::ResetFailureRates(family) => {
-                for ((.., probe), history) in self.targets.iter().zip(&mut self.instances[instance].histories) {
+                for ((.., probe), state) in self.targets.iter().zip(&mut self.instances[instance].probes) {
                     if AddressFamily::of(probe.address) == family {
-                        history.reset_failure_rate();
+                        state.history.reset_failure_rate();
                     }
                 }
             }
@@ -33,16 +83,27 @@ impl Simulation {
         }
     }
 
-    /// Returns the result of a connection from an instance in cluster `from` to a target.
-    fn connect(&self, from: usize, target: usize) -> ConnectResult {
-        let to = self.targets[target].0;
-        if self.is_active(|fault| fault.blocks_connection(from, to)) {
-            ConnectResult::TimedOut
-        } else if self.is_active(|fault| fault.refuses_connection(target, self.now)) {
-            ConnectResult::Refused
-        } else {
-            ConnectResult::Connected
+    fn rules(&self, instance: usize, target: usize) -> ProbeRules {
+        let health = self.instances[instance].control.config().health.as_ref().expect("the configuration has probes");
+        health.probe_rules(&self.targets[target].2, default_probe_interval(self.targets.len(), 1))
+    }
+
+    /// Returns the path from an instance to a target.
+    fn path(&self, instance: usize, target: usize) -> NetworkPath {
+        let (from, to) = (self.instances[instance].cluster, self.targets[target].0);
+        let mut path = NetworkPath { responds: true, accepts: true, round_trip: ROUND_TRIP, loses_packets: false };
+        if from == to && self.is_active(|fault| *fault == InjectedFault::Bypass { cluster: to }) {
+            return path;
         }
+        for fault in self.active.iter().map(|n| &self.plan.incidents[*n].fault) {
+            path.responds &= !fault.blocks_connection(from, to) && *fault != InjectedFault::EndpointSilent { target };
+            path.accepts &= !fault.refuses_connection(target, self.now);
+            path.loses_packets |= *fault == InjectedFault::PacketLoss;
+            if let InjectedFault::Latency { round_trip } = *fault {
+                path.round_trip = round_trip;
+            }
+        }
+        path
     }
 
     /// Schedules the probes that would change something. Others are skipped to save time.
@@ -50,7 +111,7 @@ impl Simulation {
         for instance in self.running().collect::<Vec<_>>() {
             for target in 0..self.targets.len() {
                 if self.needs_probe(instance, target) {
-                    self.schedule_probe(instance, target);
+                    self.resume_probes(instance, target);
                 }
             }
         }
@@ -58,52 +119,67 @@ impl Simulation {
 
     /// Reports whether the next probe of a target may change something.
     fn needs_probe(&self, instance: usize, target: usize) -> bool {
-        let success = self.connect(self.instances[instance].cluster, target) == ConnectResult::Connected;
-        !self.instances[instance].histories[target].is_settled(success)
+        let path = self.path(instance, target);
+        !self.instances[instance].probes[target].history.is_settled(path.responds && path.accepts)
+            || path.loses_packets
+            || path.round_trip != ROUND_TRIP
             || self.is_active(|fault| *fault == InjectedFault::ShortOutages { target })
     }
 
+    /// Starts the probes of a target at a random time within the interval, unless they are running.
+    fn resume_probes(&mut self, instance: usize, target: usize) {
+        if self.instances[instance].probes[target].next_start.is_none() {
+            let at = self.now + self.below(self.rules(instance, target).interval.as_millis() as u64);
+            self.start_probe_at(instance, target, at);
+        }
+    }
+
     fn schedule_probe(&mut self, instance: usize, target: usize) {
-        if !std::mem::replace(&mut self.instances[instance].is_probing[target], true) {
-            let (at, epoch) = (self.now + self.below(PROBE_INTERVAL), self.instances[instance].epoch);
+        let rules = self.rules(instance, target);
+        let at = self.instances[instance].probes[target].history.schedule(rules, &mut self.random);
+        self.start_probe_at(instance, target, self.now.max(at.0.as_millis() as u64));
+    }
+
+    fn start_probe_at(&mut self, instance: usize, target: usize, at: Millis) {
+        let epoch = self.instances[instance].epoch;
+        let state = &mut self.instances[instance].probes[target];
+        if !state.is_running && state.next_start.is_none_or(|before| at < before) {
+            state.next_start = Some(at);
             self.push(at, SimulatorEvent::ProbeStart { instance, target, epoch });
         }
     }
 
     pub fn start_probe(&mut self, instance: usize, target: usize) {
+        let (path, rules, start) = (self.path(instance, target), self.rules(instance, target), self.now);
         let epoch = self.instances[instance].epoch;
-        let connected = self.connect(self.instances[instance].cluster, target);
-        let duration = if connected == ConnectResult::TimedOut { PROBE_TIMEOUT } else { 20 };
-        let success = connected == ConnectResult::Connected;
-        self.push(self.now + duration, SimulatorEvent::ProbeEnd { instance, target, success, duration, epoch });
+        let state = &mut self.instances[instance].probes[target];
+        // The probe may have been moved to an earlier time.
+        if state.next_start.take_if(|at| *at == start).is_some() {
+            state.is_running = true;
+            let (result, duration) = path.probe(state.history.timeouts(rules), &mut self.random);
+            self.push(start + duration, SimulatorEvent::ProbeEnd { instance, target, result, start, epoch });
+        }
     }
 
     pub fn finish_probe(
         &mut self,
         instance: usize,
         target: usize,
-        success: bool,
-        duration: Millis,
+        result: ProbeResult,
+        start: Millis,
     ) -> Result<(), Violation> {
-        let state = &mut self.instances[instance];
-        let history = &mut state.histories[target];
-        let before = history.is_failing();
-        let changed = history.record(success, THRESHOLDS).is_some() || history.is_failing() != before;
-        let (vote, failing) = (history.vote(), history.is_failing());
-        // The first failure may confirm the votes of other clusters.
-        let possible_vote = if vote == Vote::Abstain && failing { Vote::Down } else { vote };
-        self.invariants.record_probe(instance, state.cluster, target, possible_vote, self.now);
-        state.is_probing[target] = false;
+        let cluster = self.instances[instance].cluster;
+        let SimulatedProbe { history, is_running, .. } = &mut self.instances[instance].probes[target];
+        *is_running = false;
+        let changed = history.record(result, Moment(Duration::from_millis(start)), THRESHOLDS);
+        if let Some(state) = changed {
+            self.invariants.record_probe(instance, cluster, target, state.vote, self.now);
+        }
         if self.needs_probe(instance, target) {
-            self.instances[instance].is_probing[target] = true;
-            let wait = (PROBE_INTERVAL * 9 / 10 + self.below(PROBE_INTERVAL / 5)).saturating_sub(duration);
-            let (at, epoch) = (self.now + wait, self.instances[instance].epoch);
-            self.push(at, SimulatorEvent::ProbeStart { instance, target, epoch });
+            self.schedule_probe(instance, target);
         }
-        if !changed {
-            return Ok(());
-        }
+        let Some(state) = changed else { return Ok(()) };
         let probe = self.targets[target].2.clone();
-        self.handle(instance, Event::ProbeResults(vec![ProbeUpdate { probe, vote, failing }]))
+        self.handle(instance, Event::ProbeResults(vec![ProbeUpdate { probe, state }]))
     }
 }

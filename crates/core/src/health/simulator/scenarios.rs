@@ -3,15 +3,16 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::faults::{Incident, InjectedFault};
 use super::invariants::Violation;
-use super::{Defect, FaultPlan, Millis, SECOND, Simulation, SimulatorEvent, VoteObject, with_defect};
+use super::{Defect, FaultPlan, InstanceSettings, Millis, SECOND, Simulation, SimulatorEvent, VoteObject, with_defect};
 use crate::health::{Health, ReportLimits, electorate_hash};
 use crate::model::votes::{EndpointVote, Heartbeat, HeartbeatContent, ReportContent, VoteReport};
 
 /// Time after which all instances have probed all endpoints and count all votes.
-const START_TIME: Millis = 40 * SECOND;
+pub const START_TIME: Millis = 40 * SECOND;
 /// Maximum time from the restart of an instance to the first answer without an address that is known to be down. It
 /// includes the interval of heartbeats, a probe and the exchange of the new vote.
 const MAX_RESTART_TIME: Millis = 8 * SECOND;
@@ -29,6 +30,8 @@ fn start(seed: u64, report_limits: ReportLimits) -> Result<Simulation, Violation
         others: 4,
         additional: 0,
         report_limits,
+        // With the default interval, a restarted instance has its own results before it counts any votes.
+        settings: InstanceSettings { interval: Some(Duration::from_secs(10)), ..InstanceSettings::default() },
         is_skewed: false,
         incidents: Vec::new(),
         months: 1,
@@ -38,7 +41,7 @@ fn start(seed: u64, report_limits: ReportLimits) -> Result<Simulation, Violation
 }
 
 impl Simulation {
-    fn run_for(&mut self, duration: Millis) -> Result<(), Violation> {
+    pub fn run_for(&mut self, duration: Millis) -> Result<(), Violation> {
         let end = self.now + duration;
         while let Some(Reverse((at, ..))) = self.queue.peek()
             && *at <= end
@@ -54,13 +57,13 @@ impl Simulation {
         Ok(())
     }
 
-    fn start_endless_fault(&mut self, fault: InjectedFault) -> Result<(), Violation> {
+    pub fn start_endless_fault(&mut self, fault: InjectedFault) -> Result<(), Violation> {
         self.plan.incidents.push(Incident { month: 0, from: 0, until: Millis::MAX, fault, is_single: false });
         self.start_fault(self.plan.incidents.len() - 1)
     }
 
     /// Writes a report of the replica `name` into a cluster. All votes are Down.
-    fn write_down_votes(&mut self, cluster: usize, name: &str, generation: u64, targets: &[usize]) {
+    pub fn write_down_votes(&mut self, cluster: usize, name: &str, generation: u64, targets: &[usize]) {
         let vote = |target: usize| EndpointVote { endpoint: self.targets[target].1.clone(), up: false };
         let mut votes: Vec<EndpointVote> = targets.iter().copied().map(vote).collect();
         votes.sort();
@@ -71,7 +74,7 @@ impl Simulation {
     }
 
     /// Writes the heartbeat for a report with the generation `sequence`.
-    fn write_heartbeat(&mut self, cluster: usize, name: &str, sequence: u64) {
+    pub fn write_heartbeat(&mut self, cluster: usize, name: &str, sequence: u64) {
         let replica: Arc<str> = name.into();
         let content = Some(HeartbeatContent { incarnation: 1, sequence, generations: vec![sequence] });
         let heartbeat = Heartbeat { replica: replica.clone(), content };
@@ -106,6 +109,8 @@ fn lying_voter(seed: u64) -> Result<(), Violation> {
 fn restart_with_a_dead_endpoint(seed: u64) -> Result<(), Violation> {
     let mut simulation = start(seed, ReportLimits::DEFAULT)?;
     let target = 0;
+    // The owner abstains, so that a removal may need the vote of the restarted instance.
+    simulation.start_endless_fault(InjectedFault::Bypass { cluster: 0 })?;
     simulation.start_endless_fault(InjectedFault::EndpointDown { target })?;
     for instance in 0..simulation.instances.len() {
         simulation.run_for(START_TIME)?;
@@ -115,7 +120,7 @@ fn restart_with_a_dead_endpoint(seed: u64) -> Result<(), Violation> {
         simulation.run_for(MAX_RESTART_TIME)?;
         if simulation.instances[instance].tracker().health(&simulation.targets[target].1) != Health::Down {
             let details = format!("instance {instance} returns a dead address {MAX_RESTART_TIME} ms after its restart");
-            return Err(Violation { defect: Defect::SlowRestart, details });
+            return Err(Violation { defect: Defect::VotesDoNotHurry, details });
         }
     }
     Ok(())
@@ -175,7 +180,7 @@ type Scenario = fn(u64) -> Result<(), Violation>;
 /// Scenarios by the defect that they find.
 const SCENARIOS: [(Defect, Scenario); 4] = [
     (Defect::SuspicionByOneVoter, lying_voter),
-    (Defect::SlowRestart, restart_with_a_dead_endpoint),
+    (Defect::VotesDoNotHurry, restart_with_a_dead_endpoint),
     (Defect::RestartOpensBreaker, restart_with_many_dead_endpoints),
     (Defect::JunkDisplacesReports, restart_with_many_reports),
 ];

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::own_votes::ReceivedVotes;
 use super::{EndpointStatus, ProbeTargets};
 use crate::health::circuit_breaker::LOSS_WINDOW;
 use crate::health::isolation::Reachability;
@@ -23,6 +24,8 @@ pub struct TrackedEndpoint {
     pub failing: bool,
     /// True if a probe has succeeded since the start or the last review of an isolation.
     pub was_reached: bool,
+    /// True if the own probes have ever been Up, also those of an earlier process. No firewall blocks them then.
+    pub was_ever_reached: bool,
     /// True if the verdict or the result of the own probes has been Up at any time.
     pub was_up: bool,
     /// Time of the removal, if the endpoint is Down and the circuit breaker has counted that.
@@ -35,6 +38,11 @@ pub struct TrackedEndpoint {
     pub reachability: Option<Reachability>,
     /// Published vote of this instance.
     pub own_vote: Vote,
+    /// Number of other clusters that voted Down at the last evaluation.
+    pub others_down: usize,
+    /// Votes that the previous process had counted, and the end of their use. A new process counts a voter only after
+    /// its next heartbeat.
+    pub inherited_votes: Option<Box<(ReceivedVotes, Moment)>>,
 }
 
 impl TrackedEndpoint {
@@ -47,12 +55,15 @@ impl TrackedEndpoint {
             deadline: None,
             failing: false,
             was_reached: false,
+            was_ever_reached: false,
             was_up: false,
             removed_at: None,
             lost_since: None,
             is_known_loss: false,
             reachability: None,
             own_vote: Vote::Abstain,
+            others_down: 0,
+            inherited_votes: None,
         }
     }
 
@@ -70,7 +81,7 @@ impl TrackedEndpoint {
         match (self.health, self.state.verdict()) {
             (Health::Fine, HealthVerdict::Up | HealthVerdict::Down) => EndpointStatus::Up,
             (Health::Fine, HealthVerdict::Unknown) => EndpointStatus::Unknown,
-            (Health::Suspect, _) => EndpointStatus::Suspect,
+            (Health::Disputed | Health::Suspect, _) => EndpointStatus::Suspect,
             (Health::Down, _) => EndpointStatus::Down,
         }
     }
@@ -92,15 +103,18 @@ impl TrackedEndpoint {
     /// Returns the time of the next evaluation if no votes change.
     pub fn next_deadline(&self, now: Moment) -> Option<Moment> {
         let known_loss = self.lost_since.filter(|_| self.failing).map(|since| since + LOSS_WINDOW);
-        self.state.next_deadline().into_iter().chain(known_loss.filter(|at| *at > now)).min()
+        let inherited = self.inherited_votes.as_deref().map(|(_, until)| *until);
+        self.state.next_deadline().into_iter().chain(known_loss.filter(|at| *at > now)).chain(inherited).min()
     }
 }
 
 /// Last reported result of one probe target.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ProbeStatus {
     pub vote: Vote,
     pub failing: bool,
+    /// See [`ProbeState::is_rejected`](crate::health::ProbeState::is_rejected).
+    pub is_rejected: bool,
     /// True after the first successful probe. Before that, failures of special-purpose addresses do not count,
     /// because such an address may not be routed from here.
     pub reached: bool,

@@ -1,12 +1,56 @@
 //! Turns the votes into verdicts, and keeps the counts and deadlines of the tracker consistent with them.
 
+use super::own_votes::Evidence;
 use super::{Effects, HealthTracker};
 use crate::health::circuit_breaker::LOSS_WINDOW;
-use crate::health::{Health, Quorum, Vote, VoteChanges, VoteTally};
+use crate::health::{Health, OwnResult, Quorum, Vote, VoteChanges, VoteCounter};
 use crate::model::Moment;
 use crate::model::votes::ProbedEndpoint;
 
+/// Reason why an endpoint with failing probes is not removed from answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeptReason {
+    /// This instance has never reached the endpoint, so a firewall may block its probes. Answers do not change.
+    NeverReached,
+    /// Another cluster or this instance reaches the endpoint.
+    Reached,
+    /// Too many endpoints have failed at once.
+    CircuitBreaker,
+    /// Probes fail in so many clusters that this instance abstains.
+    Isolation,
+    TooFewVotes {
+        down: usize,
+        needed: usize,
+    },
+}
+
 impl HealthTracker {
+    /// Returns `None` if the endpoint is unknown, works, or is removed.
+    pub fn kept_reason(&self, endpoint: &ProbedEndpoint) -> Option<KeptReason> {
+        let tracked = self.endpoints.get(endpoint)?;
+        match tracked.health {
+            Health::Down => None,
+            Health::Fine => {
+                let has_failed = |probe| self.probes.get(probe).is_some_and(|status| status.vote == Vote::Down);
+                tracked.targets.probes.iter().all(has_failed).then_some(KeptReason::NeverReached)
+            }
+            Health::Disputed => Some(KeptReason::Reached),
+            Health::Suspect => {
+                let (down, needed) =
+                    (self.evidence(endpoint, tracked).votes.tally.down, self.quorum().removal_threshold());
+                Some(match down >= needed {
+                    true => KeptReason::CircuitBreaker,
+                    false if self.is_cut_off_from(tracked) => KeptReason::Isolation,
+                    false => KeptReason::TooFewVotes { down, needed },
+                })
+            }
+        }
+    }
+
+    fn quorum(&self) -> Quorum {
+        self.vote_counter.as_ref().map_or(Quorum::LOCAL, VoteCounter::quorum)
+    }
+
     /// Updates the verdicts on all endpoints.
     pub fn evaluate_all(&mut self, now: Moment, effects: &mut Effects) {
         // Endpoints that respond come first, because `check_removal` asks whether a cluster has any that are Up.
@@ -33,13 +77,20 @@ impl HealthTracker {
 
     /// Updates the verdict on one endpoint.
     pub(super) fn evaluate(&mut self, endpoint: &ProbedEndpoint, now: Moment, effects: &mut Effects) {
-        let Some((observed, vote)) = self.update_own_vote(endpoint, effects) else { return };
-        let Some(tracked) = self.endpoints.get(endpoint) else { return };
-        let (quorum, mut tally) = match &self.vote_counter {
-            Some(vote_counter) => (vote_counter.quorum(), vote_counter.tally(endpoint)),
-            None => (Quorum::LOCAL, VoteTally::single(vote, !self.is_cut_off_from(tracked))),
-        };
-        if defect!(RemovalByOneCluster) && observed == Vote::Down {
+        let quorum = self.quorum();
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        tracked.inherited_votes.take_if(|inherited| inherited.1 <= now);
+        let Some(Evidence { votes, probed, own_result, .. }) = self.update_own_vote(endpoint, effects) else { return };
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        if probed == Vote::Up && !std::mem::replace(&mut tracked.was_ever_reached, true) {
+            effects.reached_clusters.insert(endpoint.cluster.clone());
+        }
+        let has_new_down_vote = std::mem::replace(&mut tracked.others_down, votes.others_down()) < votes.others_down();
+        if has_new_down_vote && probed != Vote::Down && !defect!(VotesDoNotHurry) {
+            effects.urgent_probes.extend(tracked.targets.probes.iter().cloned());
+        }
+        let mut tally = votes.tally;
+        if defect!(RemovalByOneCluster) && own_result == OwnResult::Failed {
             tally.down = quorum.removal_threshold();
         }
         let is_postponed = tracked.state.should_go_down(tally, quorum) && !self.check_removal(endpoint, now);
@@ -48,10 +99,10 @@ impl HealthTracker {
         let cluster = tracked.cluster;
         self.status_counts[tracked.status() as usize] -= 1;
         self.up[cluster] -= usize::from(tracked.is_up());
-        tracked.state.update(tally, quorum, is_postponed, now);
+        tracked.state.update(tally, own_result, quorum, is_postponed, now);
         self.up[cluster] += usize::from(tracked.is_up());
-        tracked.was_up |= tracked.is_up() || observed == Vote::Up;
-        let health = tracked.state.health(observed == Vote::Down, quorum);
+        tracked.was_up |= tracked.is_up() || own_result == OwnResult::Reached;
+        let health = tracked.state.health(tally, own_result, votes.is_reached_by_others(), quorum);
         let before = std::mem::replace(&mut tracked.health, health);
         self.status_counts[tracked.status() as usize] += 1;
         if let Some(at) = tracked.removed_at.take_if(|_| health != Health::Down) {
@@ -59,7 +110,7 @@ impl HealthTracker {
         }
         let is_lost = health == Health::Down || is_postponed;
         tracked.lost_since = if is_lost { tracked.lost_since.or(Some(now)) } else { None };
-        let is_known_loss = tracked.lost_since.is_some_and(|since| now - since >= LOSS_WINDOW);
+        let is_known_loss = tracked.lost_since.is_some_and(|since| tracked.is_known_loss || now - since >= LOSS_WINDOW);
         let was_known_loss = std::mem::replace(&mut tracked.is_known_loss, is_known_loss);
         let deadline = tracked.next_deadline(now);
         if deadline != tracked.deadline {

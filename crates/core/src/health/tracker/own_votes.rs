@@ -1,41 +1,104 @@
-//! Derives the votes of this instance from the results of its probes.
+//! Derives the votes of this instance from the results of its probes, and collects those of the other clusters.
+
+use serde::{Deserialize, Serialize};
 
 use super::{Effects, HealthTracker, TrackedEndpoint};
-use crate::health::{Probe, Vote};
-use crate::model::Label;
+use crate::health::{OwnResult, Probe, Vote, VoteTally};
 use crate::model::votes::ProbedEndpoint;
 
+/// Counted votes on one endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ReceivedVotes {
+    pub tally: VoteTally,
+    /// Part of the tally that is the vote of this instance's cluster.
+    own_cluster: Vote,
+}
+
+impl ReceivedVotes {
+    pub fn others_down(self) -> usize {
+        self.tally.down - usize::from(self.own_cluster == Vote::Down)
+    }
+
+    pub fn is_reached_by_others(self) -> bool {
+        self.tally.up > usize::from(self.own_cluster == Vote::Up)
+    }
+}
+
+/// Everything that this instance knows about one endpoint.
+#[derive(Debug, Clone, Copy)]
+pub struct Evidence {
+    /// Votes of all clusters. If this instance decides alone, its vote is the only one.
+    pub votes: ReceivedVotes,
+    /// Vote by the thresholds of the probes, whether or not it proves anything.
+    pub probed: Vote,
+    pub own_result: OwnResult,
+    /// Vote that this instance publishes.
+    pub own_vote: Vote,
+}
+
 impl HealthTracker {
-    /// Publishes this instance's vote if it changed. Returns the same as [`own_votes`](HealthTracker::own_votes).
-    pub(super) fn update_own_vote(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) -> Option<(Vote, Vote)> {
-        let (observed, vote) = self.own_votes(endpoint, self.endpoints.get(endpoint)?);
-        let tracked = self.endpoints.get_mut(endpoint)?;
+    /// Publishes this instance's vote if it changed. Returns `None` for an unknown endpoint.
+    pub(super) fn update_own_vote(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) -> Option<Evidence> {
+        let evidence = self.evidence(endpoint, self.endpoints.get(endpoint)?);
+        let (tracked, vote) = (self.endpoints.get_mut(endpoint)?, evidence.own_vote);
         let before = std::mem::replace(&mut tracked.own_vote, vote);
         self.own_vote_counts[before as usize] -= 1;
         self.own_vote_counts[vote as usize] += 1;
         if before != vote {
             effects.votes.push((endpoint.clone(), vote));
         }
-        Some((observed, vote))
+        Some(evidence)
     }
 
-    /// Returns this instance's vote according to its probes, and the vote that it publishes. The two votes
-    /// differ while this instance is isolated.
-    fn own_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> (Vote, Vote) {
+    /// Decides what the probes of this instance prove, and how it votes.
+    pub(super) fn evidence(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Evidence {
+        let received = self.received_votes(endpoint, tracked);
+        let probes = &tracked.targets.probes;
+        let probed = self.probe_vote(probes);
         let is_own = self.own_voter.as_ref().is_some_and(|own_voter| own_voter.cluster == endpoint.cluster);
-        // Connections from inside the cluster may bypass the load balancer, so they prove nothing about it.
-        let observed = match is_own && !tracked.targets.is_proxied {
-            true => Vote::Abstain,
-            false => match self.probe_vote(&tracked.targets.probes) {
-                Vote::Abstain if self.confirms_others(endpoint, &tracked.targets.probes) => Vote::Down,
-                vote => vote,
-            },
+        // Connections from inside the cluster may bypass the load balancer, or may have no route to it.
+        let may_bypass = is_own && !tracked.targets.is_proxied;
+        // Silence from an address that was never reached may be a firewall. A refusal is rarely one, but with voters it
+        // counts only if another cluster agrees.
+        let is_rejected = || probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.is_rejected));
+        let is_failure_credible = || {
+            tracked.was_ever_reached
+                || is_rejected() && received.is_none_or(|votes| votes.others_down() > 0) && !defect!(RefusalIgnored)
+                || defect!(FirewallMovesClients)
         };
-        (observed, if self.is_cut_off_from(tracked) && !is_own { Vote::Abstain } else { observed })
+        let own_result = match probed {
+            Vote::Up if !may_bypass || defect!(OwnSuccessCounts) => OwnResult::Reached,
+            Vote::Down if is_failure_credible() && !(may_bypass && defect!(OwnFailuresIgnored)) => OwnResult::Failed,
+            Vote::Up | Vote::Down | Vote::Abstain => OwnResult::Inconclusive,
+        };
+        let is_cut_off = self.is_cut_off_from(tracked) && !(is_own && tracked.targets.is_proxied);
+        let own_vote = match own_result {
+            _ if is_cut_off => Vote::Abstain,
+            OwnResult::Reached => Vote::Up,
+            OwnResult::Failed => Vote::Down,
+            // An address that has never worked is removed if a majority cannot reach it.
+            OwnResult::Inconclusive if received.is_some() && !may_bypass => probed,
+            OwnResult::Inconclusive => Vote::Abstain,
+        };
+        let alone = || ReceivedVotes { tally: VoteTally::single(own_vote, !is_cut_off), own_cluster: own_vote };
+        Evidence { votes: received.unwrap_or_else(alone), probed, own_result, own_vote }
+    }
+
+    /// Returns `None` if this instance decides alone.
+    pub(super) fn received_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Option<ReceivedVotes> {
+        let vote_counter = self.vote_counter.as_ref()?;
+        let tally = vote_counter.tally(endpoint);
+        if let Some((inherited, _)) = tracked.inherited_votes.as_deref()
+            && inherited.tally.counted > tally.counted
+        {
+            return Some(*inherited);
+        }
+        let own_cluster = self.own_voter.as_ref().map(|own_voter| vote_counter.vote(&own_voter.cluster, endpoint));
+        Some(ReceivedVotes { tally, own_cluster: own_cluster.unwrap_or_default() })
     }
 
     /// Combines the results of an endpoint's targets: Up if one of them is Up, Down if all are Down.
-    fn probe_vote(&self, probes: &[Probe]) -> Vote {
+    pub(super) fn probe_vote(&self, probes: &[Probe]) -> Vote {
         let vote = |probe| self.probes.get(probe).map_or(Vote::Abstain, |status| status.vote(probe));
         let mut all = probes.iter().map(vote);
         if all.clone().any(|vote| vote == Vote::Up) {
@@ -45,22 +108,5 @@ impl HealthTracker {
         } else {
             Vote::Abstain
         }
-    }
-
-    /// Reports whether the first probe confirms the Down votes of the other clusters, which lack only one vote
-    /// for a removal. After a start, one failure is then enough for a vote, so that this instance does not
-    /// return an address for several probe intervals that is known to be down.
-    fn confirms_others(&self, endpoint: &ProbedEndpoint, probes: &[Probe]) -> bool {
-        let Some(vote_counter) = self.vote_counter.as_ref().filter(|_| !defect!(SlowRestart)) else { return false };
-        let has_failed =
-            |probe| self.probes.get(probe).is_some_and(|status| status.failing && !status.may_be_unrouted(probe));
-        if probes.is_empty() || !probes.iter().all(has_failed) {
-            return false;
-        }
-        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
-        let is_other_down =
-            |(cluster, vote, _): &(&Label, Vote, _)| *vote == Vote::Down && Some(*cluster) != own_cluster;
-        let others = vote_counter.votes(endpoint).filter(is_other_down).count();
-        others + 1 >= vote_counter.quorum().removal_threshold()
     }
 }

@@ -7,7 +7,7 @@ use std::num::{NonZeroU8, NonZeroU16};
 
 use super::*;
 use crate::health::simulator::{Defect, with_defect};
-use crate::health::{ProbeHistory, ProbeThresholds};
+use crate::health::{ProbeHistory, ProbeResult, ProbeThresholds};
 use crate::model::votes::EndpointHost;
 
 const THRESHOLDS: ProbeThresholds =
@@ -64,11 +64,10 @@ impl LocalInstance {
             let mut reconnected = self.tracker.tick(now).reconnected;
             let targets = self.targets.iter_mut().skip(self.second % self.interval).step_by(self.interval);
             for ProbedTarget { cluster, number, probe, history } in targets {
-                let before = (history.vote(), history.is_failing());
-                history.record(!fails(*cluster, *number), THRESHOLDS);
-                let (vote, failing) = (history.vote(), history.is_failing());
-                if (vote, failing) != before {
-                    reconnected.extend(self.tracker.apply_probe_update(probe, vote, failing, now).reconnected);
+                if let Some(state) =
+                    history.record(ProbeResult::accepted_if(!fails(*cluster, *number)), now, THRESHOLDS)
+                {
+                    reconnected.extend(self.tracker.apply_probe_update(probe, state, now).reconnected);
                 }
             }
             for target in &mut self.targets {
@@ -151,7 +150,7 @@ fn endpoints_that_have_returned_or_are_gone_do_not_count_for_the_breaker() {
 #[test]
 fn a_network_that_fails_in_two_steps_removes_no_second_cluster() {
     for pause in [30, 120, 1000] {
-        check(Defect::OwnVerdictConfirmsLoss, (5, vec![0, 0, 0]), || {
+        check(Defect::OwnVerdictConfirmsLoss, (5, vec![0, 5, 0]), || {
             let mut instance = LocalInstance::new(&[5, 5, 5]);
             instance.run_without_failures(20).run(pause, |cluster, _| cluster == 1);
             assert_eq!(instance.down(), [0, 5, 0], "the first step looks like the loss of a cluster");

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 
 use super::*;
 
-/// Number of voters, and the Down votes that remove an endpoint (table in docs/voting.md).
+/// Number of voters, and the Down votes that remove an endpoint.
 const REMOVAL_THRESHOLDS: [(usize, usize); 4] = [(2, 2), (3, 2), (4, 3), (5, 3)];
 const TIME_STEP: Duration = Duration::from_secs(1);
 
@@ -40,8 +40,7 @@ struct RelativeState {
 
 impl RelativeState {
     fn new(state: &EndpointState, now: Moment) -> RelativeState {
-        // The tally only affects the order of answers, not later verdicts.
-        let EndpointState { verdict, tally: _, transitions, recovering_since, unconfirmed_since } = state.clone();
+        let EndpointState { verdict, transitions, recovering_since, unconfirmed_since } = state.clone();
         let age = |at: Moment| (now - at).as_secs().min(FLAP_WINDOW.as_secs());
         RelativeState {
             verdict,
@@ -55,7 +54,6 @@ impl RelativeState {
         let at = |age: u64| Moment(now.0 - Duration::from_secs(age));
         EndpointState {
             verdict: self.verdict,
-            tally: VoteTally::default(),
             transitions: self.transitions.iter().copied().map(at).collect(),
             recovering_since: self.recovering_for.map(at),
             unconfirmed_since: self.unconfirmed_for.map(at),
@@ -67,30 +65,33 @@ impl RelativeState {
 fn assert_step(
     before: &RelativeState,
     after: HealthVerdict,
-    tally: VoteTally,
+    (tally, own): (VoteTally, OwnResult),
     removal_threshold: usize,
     voters: usize,
     frozen: bool,
     wait: u64,
 ) {
     let majority = voters / 2 + 1;
-    let step = || format!("{voters} voters; {before:?}, {wait} s later {tally:?}, frozen: {frozen}: {after:?}");
+    let step =
+        || format!("{voters} voters; {before:?}, {wait} s later {tally:?}, {own:?}, frozen: {frozen}: {after:?}");
     let has_majority = tally.counted >= majority;
-    let can_return = has_majority && tally.down < majority && tally.up > 0;
+    let is_confirmed = has_majority || own == OwnResult::Failed;
+    let works = has_majority && tally.up > 0 || own == OwnResult::Reached || voters == 2 && own != OwnResult::Failed;
+    let can_return = tally.down < majority && works;
     let recent = before.transitions.iter().filter(|age| *age + wait < 600).count();
     match (before.verdict, after) {
         (HealthVerdict::Down, HealthVerdict::Up) => {
             assert!(can_return && before.recovering_for.is_some_and(|age| age + wait >= 10), "{}", step());
         }
         (HealthVerdict::Down, HealthVerdict::Unknown) => {
-            assert!(!has_majority && before.unconfirmed_for.is_some_and(|age| age + wait >= 300), "{}", step());
+            assert!(!is_confirmed && before.unconfirmed_for.is_some_and(|age| age + wait >= 300), "{}", step());
         }
         (HealthVerdict::Down, HealthVerdict::Down) => {
             let is_stuck = can_return && before.recovering_for.is_some_and(|age| age + wait >= 600);
             assert!(!is_stuck, "the endpoint never returns: {}", step());
             // With five recent transitions, the limit for flapping endpoints may delay the return.
             assert!(
-                has_majority || recent > 4 || before.unconfirmed_for.is_none_or(|age| age + wait < 300),
+                is_confirmed || can_return || recent > 4 || before.unconfirmed_for.is_none_or(|age| age + wait < 300),
                 "{}",
                 step()
             );
@@ -107,7 +108,8 @@ fn every_reachable_state_follows_the_rules() {
         let first = RelativeState::new(&EndpointState::default(), now);
         let mut known = HashSet::from([first.clone()]);
         let mut next = VecDeque::from([first]);
-        let tallies = tallies(voters);
+        let results = [OwnResult::Reached, OwnResult::Failed, OwnResult::Inconclusive];
+        let inputs: Vec<_> = tallies(voters).into_iter().flat_map(|tally| results.map(|own| (tally, own))).collect();
         let mut steps = 0u64;
         while let Some(before) = next.pop_front() {
             let deadline = before.to_state(now).next_deadline().map(|at| at - now);
@@ -115,15 +117,15 @@ fn every_reachable_state_follows_the_rules() {
             let last = deadline.unwrap_or(FLAP_WINDOW).as_secs();
             let early = deadline.map(|at| at.saturating_sub(TIME_STEP).as_secs()).filter(|early| *early > 0);
             for wait in [0, last].into_iter().chain(early).collect::<BTreeSet<_>>() {
-                for (tally, frozen) in tallies.iter().flat_map(|tally| [(*tally, false), (*tally, true)]) {
+                for ((tally, own), frozen) in inputs.iter().flat_map(|input| [(*input, false), (*input, true)]) {
                     let then = now + Duration::from_secs(wait);
                     let mut state = before.to_state(now);
-                    let changed = state.update(tally, quorum(voters), frozen, then);
+                    let changed = state.update(tally, own, quorum(voters), frozen, then);
                     assert_eq!(changed, state.verdict != before.verdict);
-                    assert_step(&before, state.verdict, tally, removal_threshold, voters, frozen, wait);
+                    assert_step(&before, state.verdict, (tally, own), removal_threshold, voters, frozen, wait);
                     // One voter alone does not change the order of answers.
-                    let is_suspect = state.verdict != HealthVerdict::Down && tally.down > 1;
-                    assert_eq!(state.health(false, quorum(voters)) == Health::Suspect, is_suspect, "{state:?}");
+                    let is_fine = state.verdict != HealthVerdict::Down && tally.down <= 1 && own != OwnResult::Failed;
+                    assert_eq!(state.health(tally, own, false, quorum(voters)) == Health::Fine, is_fine, "{state:?}");
                     let after = RelativeState::new(&state, then);
                     assert!(
                         after.transitions.len() <= 6,
@@ -154,7 +156,7 @@ fn removes(votes: &[Vote], counted: usize) -> bool {
     let count = |wanted: Vote| received().filter(|vote| *vote == wanted).count();
     let tally = VoteTally { down: count(Vote::Down), up: count(Vote::Up), counted: received().count() };
     let mut state = EndpointState::default();
-    state.update(tally, quorum(votes.len()), false, Moment::default());
+    state.update(tally, OwnResult::Inconclusive, quorum(votes.len()), false, Moment::default());
     state.verdict() == HealthVerdict::Down
 }
 

@@ -48,6 +48,8 @@ pub(super) mod ingress_flag {
     pub const ALIASES: u8 = 1 << 4;
     /// Flag of a candidate without clusterIPs, whose ingress addresses are also for the clients in its cluster.
     pub const GATEWAY: u8 = 1 << 5;
+    /// Position of the bits for [`IngressHealth::suspect`](super::IngressHealth::suspect): IPv4, then IPv6.
+    pub const SUSPECT_SHIFT: u8 = 6;
 }
 
 /// State of a candidate that changes while its Service stays the same.
@@ -75,8 +77,11 @@ pub(crate) struct IngressHealth {
     /// Families whose addresses are all down. If only some addresses of a family are down, the entry does not
     /// contain them.
     pub down: PerFamily,
-    /// Number of suspect IPv4 and IPv6 addresses. They follow the other addresses of their family.
-    pub suspect: [u8; 2],
+    /// Number of failing IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    pub failing: [u8; 2],
+    /// Families whose failing addresses are [suspect](crate::health::Health::Suspect). Those of the other families are
+    /// [disputed](crate::health::Health::Disputed).
+    pub suspect: PerFamily,
 }
 
 /// One flag per address family.
@@ -90,6 +95,20 @@ impl PerFamily {
     #[inline]
     pub fn any(self) -> bool {
         self.ipv4 | self.ipv6
+    }
+
+    #[inline]
+    pub fn has(self, v4: bool) -> bool {
+        if v4 { self.ipv4 } else { self.ipv6 }
+    }
+
+    /// Returns IPv4 in bit 0 and IPv6 in bit 1.
+    pub(super) fn to_bits(self) -> u8 {
+        u8::from(self.ipv4) | u8::from(self.ipv6) << 1
+    }
+
+    fn from_bits(bits: u8) -> PerFamily {
+        PerFamily { ipv4: bits & 1 != 0, ipv6: bits & 2 != 0 }
     }
 }
 
@@ -152,8 +171,9 @@ impl CandidateEntry {
 
     #[cold]
     pub fn health(self) -> IngressHealth {
-        let [down, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
-        IngressHealth { down: PerFamily { ipv4: down & 1 != 0, ipv6: down & 2 != 0 }, suspect: [ipv4, ipv6] }
+        let [flags, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
+        let suspect = PerFamily::from_bits(flags >> ingress_flag::SUSPECT_SHIFT);
+        IngressHealth { down: PerFamily::from_bits(flags), failing: [ipv4, ipv6], suspect }
     }
 
     /// Returns the offset of the addresses.

@@ -55,7 +55,7 @@ fn an_isolation_ends_after_ten_minutes_if_the_clusters_are_reachable() {
     let fail = |monitor: &mut TestMonitor, range: std::ops::Range<u16>, second: u64| {
         for (cluster, n) in range.flat_map(|n| [(1, n), (2, n)]) {
             let probe = probe(&format!("104.16.{cluster}.{n}"));
-            monitor.inner.apply_probe_update(ProbeUpdate { probe, vote: Vote::Up, failing: true }, at(second));
+            monitor.inner.apply_probe_update(ProbeUpdate { probe, state: state(Vote::Up, true) }, at(second));
         }
     };
     fail(&mut monitor, 1..4, 10);

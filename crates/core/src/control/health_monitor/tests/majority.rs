@@ -32,7 +32,7 @@ fn one_vote_changes_nothing_two_change_the_order_and_a_quorum_removes() {
 #[test]
 fn two_clusters_need_a_witness_to_remove_an_endpoint() {
     let mut two = TestVoting::new(2, 2, None, false);
-    // The cluster that owns the endpoint abstains, so there is one vote.
+    // The probes of the cluster that owns the endpoint bypass the load balancer, so there is one vote.
     two.set_votes(&[0], 1, false, 1);
     assert_eq!(two.web_health(1), Health::Fine);
     let mut with_witness = TestVoting::new(3, 3, None, false);
@@ -57,7 +57,7 @@ fn a_tie_changes_nothing() {
     let mut voting = TestVoting::new(4, 4, None, false);
     voting.set_votes(&[0, 1], 3, false, 1);
     voting.set_votes(&[2, 3], 3, true, 1);
-    assert_eq!(voting.web_health(3), Health::Suspect);
+    assert_eq!(voting.web_health(3), Health::Disputed);
     voting.set_votes(&[2], 3, false, 2);
     assert_eq!(voting.web_health(3), Health::Down);
     // Two Down votes of four are fewer than three, and there are Up votes: the hold time begins.
@@ -65,11 +65,27 @@ fn a_tie_changes_nothing() {
     voting.advance(3..13, &[0, 1, 2, 3]);
     assert_eq!(voting.web_health(3), Health::Down, "the hold time of ten seconds is not over");
     voting.tick(13);
-    assert_eq!(voting.web_health(3), Health::Suspect);
+    assert_eq!(voting.web_health(3), Health::Disputed);
 }
 
 #[test]
-fn a_cluster_votes_on_its_own_addresses_only_with_ip_mode_proxy() {
+fn a_cluster_votes_down_on_an_own_address_that_it_has_reached_but_never_up() {
+    let mut voting = TestVoting::new(3, 3, Some(0), false);
+    voting.published_votes();
+    let own = endpoint(0, "104.16.0.1:80");
+    for (second, result, votes, health) in [
+        (1, Vote::Down, vec![], Health::Fine),
+        (2, Vote::Up, vec![], Health::Fine),
+        (3, Vote::Down, vec![(own.clone(), Some(false))], Health::Suspect),
+        (4, Vote::Up, vec![(own, None)], Health::Fine),
+    ] {
+        voting.monitor.set_probe_result("104.16.0.1", result, second);
+        assert_eq!((voting.published_votes(), voting.web_health(0)), (votes, health), "after {second} s");
+    }
+}
+
+#[test]
+fn a_cluster_votes_on_own_addresses_that_it_has_never_reached_only_with_ip_mode_proxy() {
     let mut voting = TestVoting::new(3, 3, Some(0), false);
     voting.published_votes();
     for cluster in [0, 1] {
@@ -77,7 +93,7 @@ fn a_cluster_votes_on_its_own_addresses_only_with_ip_mode_proxy() {
     }
     let down = |cluster| (endpoint(cluster, &format!("104.16.{cluster}.1:80")), Some(false));
     assert_eq!(voting.published_votes(), [down(1)]);
-    assert_eq!((voting.web_health(0), voting.web_health(1)), (Health::Fine, Health::Suspect));
+    assert_eq!((voting.web_health(0), voting.web_health(1)), (Health::Fine, Health::Fine));
     let own = ClusterBackend { ip_mode_proxy: true, ..backend(0, &["104.16.0.1"]) };
     voting.monitor.update_service("web", &[own, backend(1, &["104.16.1.1"]), backend(2, &["104.16.2.1"])]);
     voting.monitor.set_probe_result("104.16.0.1", Vote::Down, 2);

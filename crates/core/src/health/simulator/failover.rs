@@ -1,0 +1,483 @@
+//! Failures as clients see them: each cluster has a region with clients, which ask every surviving instance in every
+//! answer mode. The first test checks the table in docs/voting.md.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::InjectedFault::{
+    ApiDown, Bypass, ClusterDown, EndpointDown, EndpointSilent, Latency, NoConnection, PacketLoss,
+};
+use super::probes::NetworkPath;
+use super::scenarios::START_TIME;
+use super::{
+    Defect, FaultPlan, InjectedFault, InstanceSettings, MINUTE, Millis, SECOND, Simulation, THRESHOLDS, Violation, dns,
+    with_defect,
+};
+use crate::health::{Health, HealthMemory, ProbeHistory, ReportLimits, Vote, default_probe_interval};
+use crate::model::Moment;
+use crate::random::Random;
+use crate::settings::{HealthConfig, QuorumConfig};
+
+/// Number of seeds for each scenario.
+const SEEDS: u64 = 8;
+/// Time between two checks of the answers.
+const STEP: Millis = 100;
+/// Time for which the answers must stay right after a failure. It includes the end of unconfirmed verdicts and of a
+/// freeze of the circuit breaker.
+const OBSERVATION: Millis = 12 * MINUTE;
+
+const MAJORITY: InstanceSettings = InstanceSettings { decides_alone: false, interval: None, has_regions: true };
+const LOCAL: InstanceSettings = InstanceSettings { decides_alone: true, ..MAJORITY };
+
+/// Description of a wrong answer or of a violated invariant.
+type Outcome = Result<(), String>;
+
+/// Clusters with one instance and one load balancer each, so that targets, instances and clusters have equal numbers.
+struct Federation {
+    simulation: Simulation,
+    /// Clusters whose load balancer is dead.
+    dead: Vec<usize>,
+}
+
+fn describe(violation: Violation) -> String {
+    format!("{:?}: {}", violation.defect, violation.details)
+}
+
+impl Federation {
+    /// Starts the instances, and waits until all votes count. `faults` exist from the beginning.
+    fn start(
+        seed: u64,
+        clusters: usize,
+        settings: InstanceSettings,
+        faults: &[InjectedFault],
+    ) -> Result<Federation, String> {
+        let plan = FaultPlan {
+            seed,
+            clusters,
+            replicas: vec![1; clusters],
+            addresses: 1,
+            others: 0,
+            additional: 0,
+            report_limits: ReportLimits::DEFAULT,
+            settings,
+            is_skewed: false,
+            incidents: Vec::new(),
+            months: 1,
+        };
+        let mut federation = Federation { simulation: Simulation::new(plan), dead: Vec::new() };
+        faults.iter().try_for_each(|fault| federation.fail(fault.clone()))?;
+        // The heartbeats have another phase with each seed.
+        federation.run(START_TIME + seed * 650)?;
+        Ok(federation)
+    }
+
+    fn run(&mut self, duration: Millis) -> Outcome {
+        self.simulation.run_for(duration).map_err(describe)
+    }
+
+    fn fail(&mut self, fault: InjectedFault) -> Outcome {
+        if let EndpointDown { target: dead } | EndpointSilent { target: dead } | ClusterDown { cluster: dead } = fault {
+            self.dead.push(dead);
+        }
+        self.simulation.start_endless_fault(fault).map_err(describe)
+    }
+
+    fn repair(&mut self, fault: InjectedFault) -> Outcome {
+        if let EndpointDown { target } | EndpointSilent { target } = fault {
+            self.dead.retain(|dead| *dead != target);
+        }
+        let incident = self.simulation.plan.incidents.iter().rposition(|incident| incident.fault == fault);
+        self.simulation.end_fault(incident.expect("the fault has started")).map_err(describe)
+    }
+
+    /// Restarts an instance with the snapshots of its state directory.
+    fn restart(&mut self, instance: usize) {
+        let (tracker, names) = (self.simulation.instances[instance].tracker(), &self.simulation.names);
+        let reached = |name| tracker.reached_endpoints(name).map(|endpoint| endpoint.to_text()).collect();
+        let snapshots = names.iter().map(|name| HealthMemory::of_reached(name.clone(), reached(name))).collect();
+        self.simulation.stop_instance(instance);
+        self.simulation.start_instance_with(instance, snapshots);
+    }
+
+    /// Replaces an instance by a successor, as SIGUSR2 does.
+    fn upgrade(&mut self, instance: usize) {
+        let memory = self.simulation.instances[instance].control.health_memory(self.simulation.moment(instance));
+        self.simulation.checks_changes = false;
+        self.simulation.stop_instance(instance);
+        self.simulation.start_instance_with(instance, vec![memory]);
+    }
+
+    /// Returns the instances that clients can ask.
+    fn survivors(&self) -> Vec<usize> {
+        let is_gone = |cluster: usize| self.simulation.is_active(|fault| *fault == ClusterDown { cluster });
+        self.simulation.running().filter(|instance| !is_gone(*instance)).collect()
+    }
+
+    /// Returns the clusters that a client may use first after each kind of answer. Resolvers shuffle the addresses
+    /// of the mode `nearest`.
+    fn first_choices(&mut self, instance: usize, region: usize) -> [Vec<usize>; 4] {
+        let (client, dns) = (dns::client_near(region), &mut self.simulation.instances[instance].dns);
+        let cluster = |address: &IpAddr| match address {
+            IpAddr::V4(address) => usize::from(address.octets()[2]),
+            IpAddr::V6(_) => unreachable!("the query asks for A records"),
+        };
+        let ordered = dns.addresses(dns::ZONE, client).iter().take(1).map(cluster).collect();
+        let [nearest, single] =
+            dns::OTHER_ZONES.map(|(zone, _)| dns.addresses(zone, client).iter().map(cluster).collect());
+        let targets = dns.targets(client);
+        let best = targets.iter().map(|(priority, _)| *priority).min();
+        let srv = targets.iter().filter(|(priority, _)| Some(*priority) == best).map(|(_, cluster)| *cluster).collect();
+        [ordered, nearest, single, srv]
+    }
+
+    /// Checks that each client gets the cluster in its region if that works, and otherwise one that works.
+    fn check_answers(&mut self, instances: &[usize]) -> Outcome {
+        for (instance, region) in instances
+            .iter()
+            .flat_map(|n| (0..self.simulation.names.len()).map(|region| (*n, region)))
+            .collect::<Vec<_>>()
+        {
+            let choices = self.first_choices(instance, region);
+            let is_right = |cluster: &usize| {
+                if self.dead.contains(&region) { !self.dead.contains(cluster) } else { *cluster == region }
+            };
+            if !choices.iter().all(|clusters| !clusters.is_empty() && clusters.iter().all(is_right)) {
+                let now = self.simulation.now;
+                return Err(format!("at {now} ms, instance {instance} sends clients near c{region} to {choices:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the answers of all survivors are right now, and during this time.
+    fn expect_right_answers(&mut self, duration: Millis) -> Outcome {
+        let (survivors, mut checked) = (self.survivors(), None);
+        for _ in 0..=duration / STEP {
+            let instances = &self.simulation.instances;
+            let transitions: Vec<_> = survivors.iter().map(|n| instances[*n].tracker().transitions()).collect();
+            if checked.replace(transitions.clone()) != Some(transitions) {
+                self.check_answers(&survivors)?;
+            }
+            self.run(STEP)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the answers are right after `limit`, and stay so.
+    fn expect_failover(&mut self, limit: Millis) -> Outcome {
+        self.run(limit)?;
+        self.expect_right_answers(OBSERVATION)
+    }
+
+    /// Returns the health of a target in all survivors, without repetitions.
+    fn health(&self, target: usize) -> Vec<Health> {
+        let health = |n: usize| self.simulation.instances[n].tracker().health(&self.simulation.targets[target].1);
+        crate::model::sorted_unique(self.survivors().into_iter().map(health))
+    }
+
+    fn expect_health(&self, target: usize, expected: Health) -> Outcome {
+        let health = self.health(target);
+        if health == [expected] { Ok(()) } else { Err(format!("c{target} is {health:?} instead of {expected:?}")) }
+    }
+
+    /// Lets the first cluster report the addresses of all others as down for a minute.
+    fn lie(&mut self) -> Outcome {
+        let others: Vec<usize> = (1..self.simulation.names.len()).collect();
+        self.simulation.stop_instance(0);
+        self.simulation.invariants.record_fault_start(&InjectedFault::ForgedReports { cluster: 0 });
+        for sequence in 1..=12 {
+            self.simulation.write_down_votes(0, "r0", sequence, &others);
+            self.simulation.write_heartbeat(0, "r0", sequence);
+            self.expect_right_answers(5 * SECOND)?;
+        }
+        Ok(())
+    }
+
+    /// Lets the second load balancer refuse connections for one second, and later be silent for one second.
+    fn interrupt(&mut self) -> Outcome {
+        for fault in [EndpointDown { target: 1 }, EndpointSilent { target: 1 }] {
+            self.simulation.start_endless_fault(fault.clone()).map_err(describe)?;
+            self.expect_right_answers(SECOND - STEP)?;
+            self.repair(fault)?;
+            self.expect_right_answers(MINUTE)?;
+        }
+        Ok(())
+    }
+}
+
+/// Causes the event in a row of the table. Its last failure affects the second cluster.
+fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> Result<Federation, String> {
+    let firewall = NoConnection { from: 0, to: 1 };
+    let permanent = if row.starts_with("A firewall") { std::slice::from_ref(&firewall) } else { &[] };
+    let mut federation = Federation::start(seed, clusters, settings, permanent)?;
+    let lose_third_cluster = |federation: &mut Federation, pause: Millis| {
+        federation.fail(ClusterDown { cluster: 2 })?;
+        federation.run(pause)
+    };
+    let (refusal, loss) = (EndpointDown { target: 1 }, ClusterDown { cluster: 1 });
+    match row {
+        "A load balancer refuses connections" => federation.fail(refusal),
+        "A load balancer stops responding" => federation.fail(EndpointSilent { target: 1 }),
+        "A cluster disappears with its instance and API server" => federation.fail(loss),
+        "The same, and a surviving instance restarts" => {
+            federation.fail(loss)?;
+            federation.run(MINUTE).map(|()| federation.restart(0))
+        }
+        "A second cluster disappears 30 s later" => {
+            lose_third_cluster(&mut federation, 30 * SECOND).and(federation.fail(loss))
+        }
+        "A second cluster disappears 75 s later" => {
+            lose_third_cluster(&mut federation, 75 * SECOND).and(federation.fail(loss))
+        }
+        "Two clusters disappear at once" => lose_third_cluster(&mut federation, 0).and(federation.fail(loss)),
+        "A cluster is gone, and a load balancer of another one fails" => {
+            lose_third_cluster(&mut federation, 15 * MINUTE).and(federation.fail(refusal))
+        }
+        "One voter reports working addresses as down" => federation.lie(),
+        "A firewall has always blocked the probes of one instance" => Ok(()),
+        "1 % of the packets are lost" => federation.fail(PacketLoss),
+        "A load balancer fails for one second" => federation.interrupt(),
+        _ => panic!("docs/voting.md has an unknown row: {row}"),
+    }?;
+    Ok(federation)
+}
+
+/// Returns the event in each row of the first table of docs/voting.md, with the results for two, three and five clusters.
+fn documented_rows() -> Vec<(&'static str, Vec<(usize, &'static str)>)> {
+    let lines = include_str!("../../../../../docs/voting.md").lines().skip_while(|line| !line.starts_with('|'));
+    let mut rows =
+        lines.take_while(|line| line.starts_with('|')).map(|line| line.trim_matches('|').split('|').map(str::trim));
+    assert!(rows.next().is_some_and(|head| head.skip(1).eq(["2 clusters", "3 clusters", "5 clusters"])));
+    let rows = rows.skip(1).filter_map(|mut cells| Some((cells.next()?, [2, 3, 5].into_iter().zip(cells).collect())));
+    rows.collect()
+}
+
+/// Checks one cell of the table, such as `removed after 3 s`.
+fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
+    let mut federation = cause(row, seed, clusters, MAJORITY)?;
+    let (health, seconds) = match cell.strip_suffix(" s").and_then(|cell| cell.split_once(" after ")) {
+        Some(("removed", seconds)) => (Health::Down, seconds),
+        Some(("suspect", seconds)) => (Health::Suspect, seconds),
+        None if cell == "no change" => (Health::Fine, "0"),
+        _ => panic!("docs/voting.md has an unknown result: {cell}"),
+    };
+    federation.run(seconds.parse::<Millis>().expect("a number of seconds") * SECOND)?;
+    federation.expect_health(1, health)?;
+    federation.expect_right_answers(OBSERVATION)
+}
+
+#[test]
+fn each_row_of_the_documented_table_holds() {
+    let mut failures = Vec::new();
+    let rows = documented_rows();
+    assert_eq!(rows.len(), 12);
+    for (row, cells) in rows {
+        for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
+            let failure = (1..=SEEDS).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
+            failures
+                .extend(failure.map(|(seed, why)| format!("{row}, {clusters} clusters, {cell}, seed {seed}: {why}")));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn instances_that_decide_alone_give_right_answers_after_the_same_events() {
+    for (row, cells) in documented_rows() {
+        for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
+            // A restarted instance does not know the round-trip times.
+            let limit = if cell == "no change" {
+                0
+            } else if row.ends_with("restarts") {
+                8 * SECOND
+            } else {
+                4 * SECOND
+            };
+            for seed in 1..=SEEDS {
+                let outcome =
+                    cause(row, seed, clusters, LOCAL).and_then(|mut federation| federation.expect_failover(limit));
+                assert_eq!(outcome, Ok(()), "{row}, {clusters} clusters, seed {seed}");
+            }
+        }
+    }
+}
+
+/// Checks the documented result of the row that begins with these words.
+fn check_row(beginning: &str, clusters: usize, seed: u64) -> Outcome {
+    let (row, cells) = documented_rows().into_iter().find(|(row, _)| row.starts_with(beginning)).expect("a row");
+    let (_, cell) = cells.into_iter().find(|(column, _)| *column == clusters).expect("a column");
+    check_cell(row, cell, seed, clusters)
+}
+
+/// One instance loses its route to an address that the others still reach, and is then upgraded.
+fn broken_route(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 3, MAJORITY, &[])?;
+    federation.fail(NoConnection { from: 0, to: 1 })?;
+    federation.expect_right_answers(MINUTE)?;
+    federation.upgrade(0);
+    federation.expect_right_answers(MINUTE)
+}
+
+/// All instances are upgraded again and again while one address is removed and another one is suspect.
+fn upgrades_during_an_outage(seed: u64) -> Outcome {
+    for settings in [MAJORITY, LOCAL] {
+        let mut federation = cause("A second cluster disappears 30 s later", seed, 3, settings)?;
+        federation.run(4 * SECOND)?;
+        for pause in [0, SECOND, 3 * SECOND, MINUTE, OBSERVATION] {
+            federation.upgrade(0);
+            federation.expect_right_answers(pause)?;
+            federation.expect_health(2, Health::Down)?;
+        }
+    }
+    Ok(())
+}
+
+/// A load balancer dies that the probes of its own cluster bypass. They must not keep it in the answers of the other instance.
+fn bypassed_load_balancer(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 2, MAJORITY, &[Bypass { cluster: 1 }])?;
+    federation.fail(EndpointSilent { target: 1 })?;
+    federation.run(4 * SECOND)?;
+    federation.check_answers(&[0])
+}
+
+/// A load balancer refuses connections before the instances start for the first time.
+fn dead_from_the_start(seed: u64) -> Outcome {
+    for (clusters, settings) in [(2, MAJORITY), (2, LOCAL), (3, MAJORITY), (3, LOCAL)] {
+        Federation::start(seed, clusters, settings, &[EndpointDown { target: 1 }])?.expect_failover(0)?;
+    }
+    Ok(())
+}
+
+/// Each of two instances restarts while a load balancer is silent.
+fn restarts_with_a_silent_load_balancer(seed: u64) -> Outcome {
+    for settings in [MAJORITY, LOCAL] {
+        let mut federation = cause("A load balancer stops responding", seed, 2, settings)?;
+        federation.run(MINUTE)?;
+        for instance in [0, 1] {
+            federation.restart(instance);
+            federation.expect_failover(8 * SECOND)?;
+        }
+    }
+    Ok(())
+}
+
+/// The first of two lost clusters stays removed, although no majority confirms that.
+fn two_lost_clusters(seed: u64) -> Outcome {
+    for settings in [MAJORITY, LOCAL] {
+        let mut federation = cause("A second cluster disappears 30 s later", seed, 3, settings)?;
+        federation.expect_failover(4 * SECOND)?;
+        federation.expect_health(2, Health::Down)?;
+    }
+    Ok(())
+}
+
+/// A removed load balancer recovers after the other one of two clusters has disappeared.
+fn recovery_without_the_other_voter(seed: u64) -> Outcome {
+    let mut federation = cause("A load balancer refuses connections", seed, 2, MAJORITY)?;
+    federation.run(MINUTE)?;
+    federation.fail(ClusterDown { cluster: 0 })?;
+    federation.repair(EndpointDown { target: 1 })?;
+    // After a fault, the simulated watches need up to 10 s to resume.
+    federation.expect_failover(25 * SECOND)
+}
+
+/// A removed load balancer recovers while no votes can be exchanged, and the probes of its own cluster prove nothing.
+fn recovery_without_api_servers(seed: u64) -> Outcome {
+    let mut federation = cause("A load balancer refuses connections", seed, 3, MAJORITY)?;
+    federation.run(MINUTE)?;
+    (0..3).try_for_each(|cluster| federation.fail(ApiDown { cluster }))?;
+    federation.repair(EndpointDown { target: 1 })?;
+    federation.run(35 * SECOND)?;
+    federation.check_answers(&[0, 2])?;
+    federation.expect_failover(5 * MINUTE)
+}
+
+/// With a long interval, the voters that have not noticed a failure yet follow the first one quickly.
+fn long_interval(seed: u64) -> Outcome {
+    let settings = InstanceSettings { interval: Some(Duration::from_secs(30)), ..MAJORITY };
+    let mut federation = Federation::start(seed, 5, settings, &[])?;
+    federation.run(MINUTE)?;
+    federation.fail(EndpointDown { target: 1 })?;
+    // The first failure comes within one interval, and the probe that decides follows one interval later.
+    for _ in 0..60 * SECOND / STEP {
+        let Simulation { instances, targets, .. } = &federation.simulation;
+        if instances.iter().any(|instance| instance.tracker().own_vote(&targets[1].1) == Vote::Down) {
+            break;
+        }
+        federation.run(STEP)?;
+    }
+    federation.run(3 * SECOND)?;
+    federation.expect_health(1, Health::Down)
+}
+
+/// The round-trip time jumps from 20 ms to 700 ms, which moves nobody, and later to 1.9 s, which is just within the timeout.
+fn rising_latency(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 3, LOCAL, &[Latency { round_trip: 19 }])?;
+    federation.fail(Latency { round_trip: 700 })?;
+    federation.expect_right_answers(MINUTE)?;
+    federation.fail(Latency { round_trip: 19 })?;
+    federation.run(MINUTE)?;
+    federation.fail(Latency { round_trip: 1900 })?;
+    federation.run(MINUTE)?;
+    (0..3).try_for_each(|target| federation.expect_health(target, Health::Fine))
+}
+
+/// One instance probes 1,000 endpoints for a day, with round-trip times of 1 to 300 ms and 1 % packet loss. Without a
+/// vote for Down, no quorum removes an endpoint or makes it suspect.
+fn a_day_with_packet_loss(seed: u64) -> Outcome {
+    const ENDPOINTS: usize = 1_000;
+    const DAY: Moment = Moment(Duration::from_secs(86_400));
+    let config = HealthConfig { interval: None, timeout: None, thresholds: THRESHOLDS, quorum: QuorumConfig::Local };
+    let probe = crate::health::Probe { address: [104, 16, 0, 1].into(), port: super::SERVICE_PORT, spec: None };
+    let (rules, mut random) = (config.probe_rules(&probe, default_probe_interval(ENDPOINTS, 1)), Random::new(seed));
+    for endpoint in 0..ENDPOINTS as u64 {
+        let path = NetworkPath { responds: true, accepts: true, round_trip: 1 + endpoint % 300, loses_packets: true };
+        let (mut history, mut start) = (ProbeHistory::default(), Moment::default());
+        while start < DAY {
+            let (result, duration) = path.probe(history.timeouts(rules), &mut random);
+            if history.record(result, start, THRESHOLDS).is_some_and(|state| state.vote == Vote::Down) {
+                return Err(format!("endpoint {endpoint} gets a vote for Down after {:?}", start.0));
+            }
+            start = history.schedule(rules, &mut random).max(start + Duration::from_millis(duration));
+        }
+    }
+    Ok(())
+}
+
+type Scenario = fn(u64) -> Outcome;
+
+/// Scenarios by the defect that they find, with their numbers of seeds.
+const SCENARIOS: [(Defect, Scenario, u64); 21] = [
+    (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
+    (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
+    (Defect::OwnFailuresIgnored, |seed| check_row("A cluster is gone", 3, seed), SEEDS),
+    (Defect::OwnSuccessCounts, bypassed_load_balancer, SEEDS),
+    (Defect::OneOfTwoIsolates, |seed| check_row("A load balancer refuses", 2, seed), SEEDS),
+    (Defect::FirewallMovesClients, |seed| check_row("A firewall", 2, seed), SEEDS),
+    (Defect::SuspicionByOneVoter, |seed| check_row("One voter", 2, seed), SEEDS),
+    (Defect::RefusalIgnored, dead_from_the_start, SEEDS),
+    (Defect::RestartForgetsReached, restarts_with_a_silent_load_balancer, SEEDS),
+    (Defect::UpgradeForgetsVotes, broken_route, SEEDS),
+    (Defect::DeadEndpointReturns, two_lost_clusters, SEEDS),
+    (Defect::DeadEndpointReturns, upgrades_during_an_outage, SEEDS),
+    (Defect::ReturnNeedsUpVote, recovery_without_the_other_voter, SEEDS),
+    (Defect::UnconfirmedRemovalKept, recovery_without_api_servers, SEEDS),
+    (Defect::FewTargetsProbedRarely, |seed| check_row("A load balancer refuses", 3, seed), SEEDS),
+    (Defect::FailureNotRepeated, long_interval, SEEDS),
+    (Defect::ShortOutageDecides, |seed| check_row("A load balancer fails for one", 3, seed), SEEDS),
+    (Defect::VotesDoNotHurry, long_interval, SEEDS),
+    (Defect::TimeoutIgnoresRoundTrip, |seed| check_row("A load balancer stops", 3, seed), SEEDS),
+    (Defect::SlowStaysDown, rising_latency, SEEDS),
+    (Defect::LostPacketFailsProbe, a_day_with_packet_loss, 1),
+];
+
+#[test]
+fn each_scenario_passes_and_finds_its_defect() {
+    let mut failures = Vec::new();
+    for (defect, scenario, seeds) in SCENARIOS {
+        let first_failure = || (1..=seeds).find_map(|seed| Some((seed, scenario(seed).err()?)));
+        failures.extend(first_failure().map(|(seed, why)| format!("scenario for {defect:?}, seed {seed}: {why}")));
+        failures.extend(with_defect(defect, first_failure).is_none().then(|| format!("{defect:?} was not found")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
