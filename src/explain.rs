@@ -224,6 +224,9 @@ pub struct EndpointHealth {
     pub probe: String,
     /// `up`, `unknown`, `suspect` or `down`.
     pub health: String,
+    /// Place of a failing endpoint in answers, and the reason why it is not removed. `None`: it works or is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effect: Option<String>,
     /// Votes in the configured order of the voters.
     pub votes: Vec<VoteStatus>,
 }

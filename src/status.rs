@@ -70,6 +70,9 @@ pub struct ClusterStatus {
     pub longitude: Option<f64>,
     /// A directive drains the whole cluster.
     pub drained: bool,
+    /// No external address of the cluster works. `problems` says whether they are removed, and why not.
+    #[serde(default)]
+    pub failed: bool,
     /// The cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.
     #[serde(default)]
     pub absent: bool,
@@ -194,6 +197,7 @@ impl ClusterStatus {
             (SyncState::NotSynced, _) => "not synced".to_owned(),
         };
         for (_, flag) in [
+            (self.failed, ", failed"),
             (self.absent, ", its names are NXDOMAIN"),
             (self.unresponsive, ", unresponsive"),
             (self.drained, ", drained"),
@@ -226,7 +230,7 @@ impl fmt::Display for HealthSummary {
         let HealthSummary { quorum, up, unknown, suspect, down, .. } = self;
         write!(f, "{up} up, {suspect} suspect, {down} down, {unknown} unknown (quorum: {quorum})")?;
         let notes = [
-            (self.isolated, "this instance is isolated and removes nothing"),
+            (self.isolated, "probes fail in too many clusters at once, so this instance does not vote"),
             (self.frozen, "the circuit breaker has paused removals"),
             (self.own_report_counted == Some(false), "other clusters ignore the reports of this instance"),
         ];
@@ -252,6 +256,7 @@ mod tests {
             latitude: Some(38.9),
             longitude: Some(-77.4),
             drained: state == SyncState::FromSnapshot,
+            failed: state == SyncState::Synced,
             absent: false,
             unresponsive: false,
             services: 3,
@@ -306,7 +311,7 @@ problem    a load balancer's host name cannot be resolved
 problem    bb: cannot read Services: refused
 
 CLUSTER  STATE                                           LAST CONTACT  LOCATION  SERVICES  SLICES  VOTERS
-a        synced                                          2 s ago       us-east   3         40      2 (1 ignored)
+a        synced, failed                                  2 s ago       us-east   3         40      2 (1 ignored)
 bb       from snapshot of 2026-01-01T00:00:00Z, drained  never         us-east   3         40      -
 c        not synced, its names are NXDOMAIN              never         us-east   3         40      -
 

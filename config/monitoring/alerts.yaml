@@ -61,6 +61,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} returns addresses that are down, because no others exist."
           runbook: docs/operations.md#signpostfailingopen
+      - alert: SignpostAddressesSuspect
+        expr: signpost_health_endpoints{health="suspect"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has addresses that fail their probes but are not removed."
+          runbook: docs/operations.md#signpostaddressessuspect
       - alert: SignpostIsolated
         expr: signpost_health_isolated == 1
         for: 5m

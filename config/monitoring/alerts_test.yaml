@@ -16,6 +16,8 @@ tests:
         values: '0x30'
       - series: 'signpost_cluster_from_snapshot{instance="a",cluster="berlin"}'
         values: '1x30'
+      - series: 'signpost_health_endpoints{instance="a",health="suspect"}'
+        values: '0x9 1x20'
       - series: 'signpost_health_frozen{instance="a"}'
         values: '0x9 1x20'
       - series: 'signpost_cluster_secrets_rejected{instance="a",job="signpost",reason="forbidden"}'
@@ -37,6 +39,14 @@ tests:
             exp_annotations:
               summary: More than 1 % of the answers of a are SERVFAIL.
               runbook: docs/operations.md#signpostserverfailures
+      - {eval_time: 12m, alertname: SignpostAddressesSuspect, exp_alerts: []}
+      - eval_time: 20m
+        alertname: SignpostAddressesSuspect
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, health: suspect}
+            exp_annotations:
+              summary: a has addresses that fail their probes but are not removed.
+              runbook: docs/operations.md#signpostaddressessuspect
       - {eval_time: 9m, alertname: SignpostClusterUnresponsive, exp_alerts: []}
       - eval_time: 20m
         alertname: SignpostClusterUnresponsive

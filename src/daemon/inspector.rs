@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster_directives;
+mod failures;
 mod hosts;
 mod obstacles;
 mod problems;

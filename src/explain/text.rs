@@ -129,9 +129,10 @@ impl fmt::Display for ExplainedService {
         for directive in directives {
             writeln!(f, "directive  {directive}")?;
         }
-        for EndpointHealth { cluster, endpoint, probe, health, votes } in health {
+        for EndpointHealth { cluster, endpoint, probe, health, effect, votes } in health {
             let votes: Vec<String> = votes.iter().map(ToString::to_string).collect();
             writeln!(f, "health     {cluster} {endpoint}: {health} (probe {probe}; votes: {})", votes.join(", "))?;
+            effect.iter().try_for_each(|effect| writeln!(f, "           {effect}"))?;
         }
         writeln!(f)
     }

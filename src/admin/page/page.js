@@ -32,6 +32,7 @@ const STATES = {
     notExported: ['not exported', 'The cluster has the service but does not export it, or the host name is in no zone.'],
     fromSnapshot: ['from snapshot', 'Restored from disk at the start, and not yet confirmed by the API server.'],
     unresponsive: ['unresponsive', 'The API server has sent nothing for 60 s. The last known addresses stay in the answers, last in their bands.'],
+    failed: ['failed', 'No external address of the cluster works.'],
     notSynced: ['not synced', 'No data yet. Names that only this cluster could have are answered with SERVFAIL, and with NXDOMAIN if this takes longer.'],
     synced: ['synced', 'All objects were read, and changes are watched.'],
 };
@@ -64,7 +65,7 @@ function svg(tag, attributes, ...children) {
 
 /** States with a symbol of their own in body.html. */
 const SYMBOLS = ['healthy', 'down', 'notReady', 'suspect', 'overloaded', 'drained', 'shedding', 'notExported', 'fromSnapshot', 'client'];
-const SHARED_SYMBOLS = { withheld: 'notExported', rejected: 'notExported', notSynced: 'down', synced: 'healthy', unresponsive: 'fromSnapshot' };
+const SHARED_SYMBOLS = { withheld: 'notExported', rejected: 'notExported', notSynced: 'down', failed: 'down', synced: 'healthy', unresponsive: 'fromSnapshot' };
 const symbolOf = state => SHARED_SYMBOLS[state] ?? (SYMBOLS.includes(state) ? state : 'unknown');
 const mark = state => svg('svg', { class: 'mark', 'aria-hidden': 'true' }, svg('use', { href: `#m-${symbolOf(state)}` }));
 const stateName = state => STATES[state]?.[0] ?? String(state);
@@ -347,6 +348,7 @@ statusPoller.rejected = message => patchChildren($('notices'), [el('li.s-down', 
 /** Returns the most important state of a cluster. */
 function clusterState(cluster) {
     if (cluster.state === 'notSynced') return 'notSynced';
+    if (cluster.failed) return 'failed';
     if (cluster.drained) return 'drained';
     if (cluster.state === 'fromSnapshot') return 'fromSnapshot';
     if (cluster.unresponsive) return 'unresponsive';
@@ -361,7 +363,8 @@ const clusterDirectives = name =>
 const CLUSTER_COLUMNS = ['Cluster', 'State', 'Last contact', 'Location', 'Services', 'Voters', 'Problems'];
 
 function clusterCells(cluster) {
-    const states = [badge(cluster.state)];
+    // The objects of a failed cluster may still be synced, but it must not look healthy.
+    const states = cluster.failed ? [badge('failed'), el('small', {}, stateName(cluster.state))] : [badge(cluster.state)];
     if (cluster.snapshotTime && cluster.state !== 'synced') states.push(el('small', {}, 'of ', time(cluster.snapshotTime)));
     if (cluster.unresponsive) states.push(badge('unresponsive'));
     if (cluster.drained) states.push(badge('drained'));
@@ -397,11 +400,14 @@ function showStatus() {
     const hasData = clusters.length === 0 || clusters.some(cluster => cluster.state !== 'notSynced');
     const isReady = status.notReady.length === 0 && hasData;
     const synced = clusters.filter(cluster => cluster.state === 'synced').length;
+    const failed = clusters.filter(cluster => cluster.failed);
     const facts = [
         ['Server', badge(isReady ? 'healthy' : 'down', isReady ? 'ready' : hasData ? 'not ready' : 'no data'), `up ${age(status.uptimeSeconds)}`],
         [
             'Clusters',
-            badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', `${synced} of ${clusters.length} synced`),
+            failed.length
+                ? badge('failed', `${failed.length} of ${clusters.length} failed`)
+                : badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', `${synced} of ${clusters.length} synced`),
             drainedClusters(clusters),
         ],
         ['Names', count(status.names), `${hostZones().length ? 'hosts, ' : ''}services and namespaces`],
@@ -417,10 +423,10 @@ function showStatus() {
 
     const notices = status.notReady.map(reason => ['down', `Not ready: ${reason}`]);
     if (health?.frozen) notices.push(['suspect', 'The circuit breaker has paused removals: too many endpoints failed at once.']);
-    if (health?.isolated) notices.push(['suspect', 'This instance is isolated and removes nothing: too many of its own probes fail.']);
+    if (health?.isolated) notices.push(['suspect', 'Probes fail in too many clusters at once, so this instance does not vote.']);
     if (health?.ownReportCounted === false) notices.push(['suspect', 'Other clusters ignore the reports of this instance.']);
     for (const cluster of clusters) {
-        for (const state of [cluster.state, ...(cluster.unresponsive ? ['unresponsive'] : [])]) {
+        for (const state of [...(cluster.failed ? ['failed'] : []), cluster.state, ...(cluster.unresponsive ? ['unresponsive'] : [])]) {
             if (state !== 'synced') notices.push([state, `${cluster.name}: ${stateName(state)}. ${STATES[state]?.[1] ?? ''}`]);
         }
         for (const problem of cluster.problems) notices.push(['suspect', `${cluster.name}: ${problem}`]);
@@ -983,10 +989,10 @@ function explanationNodes(explanation, summary) {
             table(
                 'Probed external endpoints',
                 ['Endpoint', 'Cluster', 'Verdict', 'Probe', 'Votes'],
-                service.health.map(({ endpoint, cluster, health, probe, votes }) => [
+                service.health.map(({ endpoint, cluster, health, effect, probe, votes }) => [
                     endpoint,
                     cluster,
-                    badge(health === 'up' ? 'healthy' : health, health),
+                    [badge(health === 'up' ? 'healthy' : health, health), effect ? el('small', {}, effect) : null],
                     probe,
                     votes.length
                         ? el(

@@ -7,6 +7,7 @@ use signpost_core::model::ClusterId;
 use signpost_core::settings::{Listener, Schema, ZoneConfig};
 
 use super::Inspector;
+use super::failures::ClusterFailures;
 use crate::daemon::describe_view;
 use crate::status::{self, ServerStatus};
 
@@ -62,6 +63,8 @@ impl Inspector<'_> {
         let (services, slices) = self.control.index().counts(id);
         let from_snapshot = self.control.cluster(id).snapshot_time();
         let coordinates = cluster.region.as_ref().and_then(|region| config.location.coordinates(region));
+        let failures = self.control.health().map(|health| ClusterFailures::new(health.tracker(), &cluster.name));
+        let ClusterFailures { has_failed, problems, note } = failures.unwrap_or_default();
         status::ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, self.control.index().is_synced(id)) {
@@ -71,6 +74,7 @@ impl Inspector<'_> {
             },
             snapshot_time: from_snapshot.map(|written| written.to_string()),
             contact_age_seconds: self.contact_age_seconds(id, now),
+            failed: has_failed,
             absent: self.control.is_absent(id),
             unresponsive: self.control.cluster(id).is_unresponsive,
             region: cluster.region.as_ref().map(|region| region.0.to_string()),
@@ -81,8 +85,8 @@ impl Inspector<'_> {
             services: services as u64,
             endpoint_slices: slices as u64,
             routes: cluster.hosts.then(|| self.route_count(id) as u64),
-            problems: self.cluster_problems(id, cluster).into_iter().chain(claim_problem).collect(),
-            notes: self.missing_crds_note(id).into_iter().collect(),
+            problems: problems.into_iter().chain(self.cluster_problems(id, cluster)).chain(claim_problem).collect(),
+            notes: self.missing_crds_note(id).into_iter().chain(note).collect(),
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| status::VoterReplicas {
                 counted: voter.counted as u64,
                 ignored: voter.ignored.iter().sum::<usize>() as u64,

@@ -9,6 +9,7 @@ use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Moment};
 use signpost_core::settings::Schema;
 
 use super::Inspector;
+use super::failures::describe_kept;
 use crate::explain::{ClusterContact, DetailsRequest, PublishedLoad, ServiceDetails};
 use crate::explain::{EndpointHealth, VoteStatus};
 
@@ -123,6 +124,7 @@ fn endpoint_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) 
             endpoint: endpoint.host_port().to_string(),
             probe: health.tracker().probe_description(endpoint),
             health: health.tracker().status(endpoint)?.label().to_owned(),
+            effect: health.tracker().kept_reason(endpoint).map(describe_kept),
             votes,
         })
     };
