@@ -203,8 +203,11 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
     }
 
     fn wait_until_healthy(&self, own: usize, options: VotingOptions<'_>) {
-        let addresses = options.clusters as f64 * f64::from(1 + options.other_services);
-        self.wait_for_metric(own, "signpost_health_endpoints{health=\"up\"}", addresses);
+        let addresses = |clusters: usize| clusters as f64 * f64::from(1 + options.other_services);
+        self.wait_for_metric(own, "signpost_health_endpoints{health=\"up\"}", addresses(options.clusters));
+        // A voter does not vote Up on its own cluster.
+        let judged = options.clusters - usize::from(!options.decides_alone);
+        self.wait_for_metric(own, "signpost_health_own_votes{vote=\"up\"}", addresses(judged));
         if !options.decides_alone {
             (1..=options.clusters).for_each(|cluster| self.wait_for_metric(own, &voter_metric(cluster), 1.0));
             self.wait_for_metric(own, "signpost_health_own_report_counted", 1.0);
