@@ -94,7 +94,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
 fn measure(clusters: &Vec<Cluster>, program: &str, fail: Failure, pause: Duration) -> f64 {
     let configure = |setup: &mut Setup| program.clone_into(&mut setup.program);
     let mut clusters =
-        VotingClusters::start(clusters, VotingOptions { configure: &configure, ..VotingOptions::new("n") });
+        VotingClusters::start(clusters, VotingOptions { configure: &configure, ..VotingOptions::new("shop") });
     // All probes have succeeded at least twice after one period.
     thread::sleep(PERIOD + pause);
     let start = Instant::now();
@@ -103,7 +103,7 @@ fn measure(clusters: &Vec<Cluster>, program: &str, fail: Failure, pause: Duratio
     // Answers also omit a suspect address, so only the verdict proves the removal.
     for instance in 1..=clusters.instances.len() {
         wait_for("the verdict Down", TIMEOUT, || {
-            let explained = clusters.get(instance, &format!("/explain?name=web.n.{ZONE}"))?;
+            let explained = clusters.get(instance, &format!("/explain?name=web.shop.{ZONE}"))?;
             if explained.contains(r#""health": "down""#) { Ok(()) } else { Err(explained) }
         });
     }
