@@ -5,6 +5,7 @@
 
 mod driver;
 mod inspector;
+mod limit_reports;
 mod loaded_config;
 mod location_files;
 mod offline;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
+use limit_reports::LimitReports;
 pub use loaded_config::LoadedConfig;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
 pub use offline::Offline;
@@ -151,6 +153,7 @@ struct Daemon {
     /// Zone files in the order of `config.zones`.
     zones: Arc<Vec<ZoneData>>,
     admin_state: AdminState,
+    limit_reports: Arc<LimitReports>,
     query_log: Arc<QueryLog>,
     /// Started when the query log is first enabled. It keeps running if a reload disables the log.
     query_log_writer: Option<QueryLogWriter>,
@@ -176,6 +179,7 @@ struct Daemon {
 impl Daemon {
     /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
+        let mut limit_checks = tokio::time::interval(limit_reports::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
@@ -214,6 +218,7 @@ impl Daemon {
                     self.reload(prepared).await?;
                 }
                 () = wait_until(sync_deadline) => {}
+                _ = limit_checks.tick() => self.limit_reports.check(Instant::now()),
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }

@@ -118,6 +118,8 @@ struct TransportCounters {
     dropped: CounterArray<DROP_REASON_COUNT>,
     datagrams_dropped: CounterArray<DATAGRAM_DROP_COUNT>,
     limited: CounterArray<LIMIT_ACTION_COUNT>,
+    /// Number of the last client network above the limit; 0 after [`Metrics::limited_responses`] has returned it.
+    limited_network: AtomicU64,
     limit_evictions: AtomicU64,
     send_errors: AtomicU64,
     receive_errors: AtomicU64,
@@ -185,6 +187,11 @@ impl UdpCounters {
     /// Counts a response that exceeds the response rate limit.
     pub fn count_limited(&mut self, action: LimitAction) {
         increment_unshared(self.own.limited.counter(action));
+    }
+
+    /// Records the client network of a response that exceeds the response rate limit. No network has the number 0.
+    pub fn set_limited_network(&mut self, number: u64) {
+        self.own.limited_network.store(number, Relaxed);
     }
 
     /// Counts a client network whose use of the response rate limit was forgotten for lack of space.
@@ -282,6 +289,15 @@ impl Metrics {
         let own = Arc::new(TransportCounters::default());
         lock(&self.udp).workers.push(Arc::clone(&own));
         UdpCounters { metrics: Arc::clone(self), own }
+    }
+
+    /// Returns the number of all responses above the response rate limit, and the number of a client network that
+    /// has exceeded it since the last call.
+    pub fn limited_responses(&self) -> (u64, Option<u64>) {
+        let totals = lock(&self.udp);
+        let all = || totals.workers.iter().map(|worker| &**worker).chain([&totals.ended]);
+        let count = all().flat_map(|counters| &counters.limited.0).map(|count| count.load(Relaxed)).sum();
+        (count, all().map(|counters| counters.limited_network.swap(0, Relaxed)).max().filter(|number| *number != 0))
     }
 
     pub fn tcp(&self) -> &TcpCounters {

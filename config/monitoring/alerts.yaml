@@ -131,3 +131,10 @@ groups:
         annotations:
           summary: "The kernel of {{ $labels.instance }} drops queries or answers."
           runbook: docs/operations.md#signpostqueriesdropped
+      - alert: SignpostResponsesLimited
+        expr: sum by (instance) (rate(signpost_responses_limited_total{action!="sent"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops or shortens responses above the rate limit. The log names a client network."
+          runbook: docs/operations.md#signpostresponseslimited

@@ -28,6 +28,13 @@ tests:
         values: '0x9 1x20'
       - series: 'signpost_snapshot_writes_total{instance="a",result="failed"}'
         values: '0+1x30'
+      - series: 'signpost_responses_limited_total{instance="a",action="dropped"}'
+        values: '0+60x30'
+      # A single burst, and the mode logOnly.
+      - series: 'signpost_responses_limited_total{instance="b",action="dropped"}'
+        values: '0x9 500x20'
+      - series: 'signpost_responses_limited_total{instance="b",action="sent"}'
+        values: '0+60x30'
       - series: 'up{instance="a",job="signpost"}'
         values: '1x9 0x5 1x20'
     alert_rule_test:
@@ -100,6 +107,14 @@ tests:
             exp_annotations:
               summary: a cannot write snapshots to disk.
               runbook: docs/operations.md#signpostsnapshotsfail
+      - {eval_time: 9m, alertname: SignpostResponsesLimited, exp_alerts: []}
+      - eval_time: 13m
+        alertname: SignpostResponsesLimited
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a drops or shortens responses above the rate limit. The log names a client network.
+              runbook: docs/operations.md#signpostresponseslimited
       - {eval_time: 10m, alertname: SignpostDown, exp_alerts: []}
       - eval_time: 13m
         alertname: SignpostDown

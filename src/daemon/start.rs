@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::inspector::InspectorClient;
+use super::limit_reports::LimitReports;
 use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::restore_registrations;
@@ -41,6 +42,7 @@ use crate::net::{self, BindError};
 use crate::query_log::QueryLog;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
+use crate::status::StatusLookup;
 
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
@@ -75,7 +77,8 @@ impl Daemon {
         let (mut driver, inspector) = Driver::new(started, publisher, seed);
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
-        let admin_state = admin_state(&config, &zones, &reader, &inspector, metrics, &driver_status);
+        let limit_reports = Arc::new(LimitReports::new(metrics.clone()));
+        let admin_state = admin_state(&config, &zones, &reader, &inspector, metrics, &driver_status, &limit_reports);
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
         let mut snapshot_task = SnapshotTask::new(inspector, driver_status.dirty_clusters.clone());
@@ -104,6 +107,7 @@ impl Daemon {
             secrets_watcher,
             zones,
             admin_state,
+            limit_reports,
             query_log,
             query_log_writer,
             connections,
@@ -218,7 +222,17 @@ fn admin_state(
     inspector: &InspectorClient,
     metrics: Arc<Metrics>,
     status: &DriverStatus,
+    limit_reports: &Arc<LimitReports>,
 ) -> AdminState {
+    let (driver_lookup, limit_reports) = (inspector.clone().status_lookup(), limit_reports.clone());
+    let status_lookup: StatusLookup = Box::new(move || {
+        let (status, problem) = (driver_lookup(), limit_reports.problem(Instant::now()));
+        Box::pin(async move {
+            let mut status = status.await;
+            status.problems.extend(problem);
+            status
+        })
+    });
     let state = AdminState {
         hosts: Arc::new(AllowedHosts::new(config.admin_hosts.clone())),
         metrics,
@@ -230,7 +244,7 @@ fn admin_state(
             location_lookup(),
         ),
         dumper: Dumper::new(config.clone(), zones.clone(), reader.clone(), inspector.clone().service_catalog()),
-        status: Arc::new(inspector.clone().status_lookup()),
+        status: Arc::new(status_lookup),
         control_plane: Arc::default(),
         directives: Arc::new(inspector.clone().directives_lookup()),
         overview: Arc::new(inspector.clone().overview()),

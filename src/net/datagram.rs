@@ -114,7 +114,7 @@ pub struct AnswerHandler {
 impl AnswerHandler {
     pub fn new(policy: ListenerPolicy, reader: TableReader, seed: u64, counters: UdpCounters) -> AnswerHandler {
         let responder = Responder::with_slots(seed, BATCH);
-        let limiter = (!policy.view.is_internal()).then(|| RateLimiter::new(seed));
+        let limiter = (!policy.view.is_internal()).then(|| RateLimiter::for_process(seed));
         AnswerHandler { policy, reader, responder, limiter, counters, sampler: None, proxies: None }
     }
 
@@ -126,15 +126,6 @@ impl AnswerHandler {
     /// Expects PROXY headers in the datagrams of these peers.
     pub fn set_proxies(&mut self, proxies: Proxies) {
         self.proxies = Some(DatagramProxies::new(proxies));
-        // A proxy can use few sockets, so that all queries of a client reach the same worker.
-        self.share_limit_among(1);
-    }
-
-    /// Divides the response rate limit among this number of workers instead of `limits.udpWorkers`.
-    pub fn share_limit_among(&mut self, workers: u16) {
-        if let Some(limiter) = &mut self.limiter {
-            limiter.share_among(workers);
-        }
     }
 
     /// Writes each answer over its query and queues it. Does not allocate, lock or make system calls.

@@ -4,7 +4,9 @@
 //! limit, most responses are dropped. The others are short and make genuine clients repeat their query with a cookie or
 //! over TCP, which have no limit.
 //!
-//! Each worker counts for itself, in a table of token buckets of fixed size, and in two steps:
+//! All workers count in one table of token buckets of fixed size, because the source port of a query selects its worker.
+//! The table has no lock. A flood hardly writes to it, so its cache lines stay in the caches of all cores. There are
+//! two steps:
 //!
 //! 1. One bucket per network decides whether the network could exceed a limit at all. While no network does, one response
 //!    in [`SAMPLING`] is counted for all, so that this step costs only a few instructions per response.
@@ -13,10 +15,13 @@
 
 use std::hash::BuildHasher;
 use std::hint::cold_path;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use ipnet::IpNet;
 use signpost_core::answer::{
     AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass,
 };
@@ -25,9 +30,9 @@ use signpost_core::table::{LimitExemption, PinnedTable, ResponseLimit, ResponseR
 
 use crate::metrics::{LimitAction, UdpCounters};
 
-/// Number of cache lines in the table, a power of two. The table has space for 32,768 buckets, more than the number of
-/// networks that can exceed the default limit at the same time with all queries that one core can receive.
-const LINES: usize = 4096;
+/// Number of cache lines in the table, a power of two. The table has space for 131,072 buckets. A limited network
+/// needs three, so it takes more than 8 million queries per second to fill the table at the default limit.
+const LINES: usize = 16_384;
 /// Number of buckets in a cache line. A bucket can only be in the line that its key selects.
 const BUCKETS_PER_LINE: usize = 8;
 /// On average, one response in this many is counted while no network is above the limit.
@@ -40,7 +45,8 @@ const OCTETS_PER_TOKEN_LOG2: u32 = 10;
 
 /// Response rate limit of one UDP worker.
 pub struct RateLimiter {
-    lines: Box<[BucketLine; LINES]>,
+    /// Table of all workers.
+    lines: Arc<[BucketLine; LINES]>,
     /// Random key of the hash for networks, so that attackers cannot choose networks with the same bucket.
     seed: u64,
     hasher: FixedState,
@@ -51,10 +57,11 @@ pub struct RateLimiter {
     until_counted: u32,
     /// Generator for `until_counted`.
     random: Random,
-    /// Number of workers among which the limit is divided; `None`: `limits.udpWorkers`.
-    workers: Option<u16>,
     /// Limit for the current batch.
     rate: ResponseRate,
+    /// Longest time in ticks until a bucket is full. It exceeds the capacity, because other workers may have read the clock
+    /// later.
+    horizon: u32,
     /// Number of responses that each counted one represents: [`SAMPLING`], or 1 while a network is busy.
     sampling: u32,
     /// Last time in ticks at which a network was busy.
@@ -64,17 +71,17 @@ pub struct RateLimiter {
 }
 
 /// One cache line.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 #[repr(align(64))]
 struct BucketLine([Bucket; BUCKETS_PER_LINE]);
 
 /// Token bucket that stores only when it will be full again (generic cell rate algorithm).
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct Bucket {
     /// Upper half of the hash of the bucket's key.
-    tag: u32,
+    tag: AtomicU32,
     /// Time in ticks at which the bucket is full again, with overflow.
-    full_at: u32,
+    full_at: AtomicU32,
 }
 
 /// Responses that a bucket counts in a busy network.
@@ -85,27 +92,37 @@ enum Scope<'a> {
 }
 
 impl RateLimiter {
-    /// Creates an empty table. `seed` must be random.
+    /// Creates a limiter with an empty table of its own. `seed` must be random.
     pub fn new(seed: u64) -> RateLimiter {
-        let lines = vec![BucketLine::default(); LINES];
+        let lines: Arc<[BucketLine]> = std::iter::repeat_with(BucketLine::default).take(LINES).collect();
+        RateLimiter::with_table(lines.try_into().expect("the slice has the array's length"), seed, seed)
+    }
+
+    /// Creates a limiter that shares its table with those of all listeners of this process. `seed` must be random.
+    pub fn for_process(seed: u64) -> RateLimiter {
+        static FIRST: OnceLock<RateLimiter> = OnceLock::new();
+        FIRST.get_or_init(|| RateLimiter::new(seed)).for_other_worker(seed)
+    }
+
+    /// Creates a limiter that shares the table of this one. `seed` must be random.
+    pub fn for_other_worker(&self, seed: u64) -> RateLimiter {
+        RateLimiter::with_table(self.lines.clone(), self.seed, seed)
+    }
+
+    fn with_table(lines: Arc<[BucketLine; LINES]>, table_seed: u64, sampling_seed: u64) -> RateLimiter {
         RateLimiter {
-            lines: lines.try_into().expect("the vector has the array's length"),
-            seed,
-            hasher: FixedState::with_seed(seed),
+            lines,
+            seed: table_seed,
+            hasher: FixedState::with_seed(table_seed),
             now: 0,
             until_counted: 0,
-            random: Random::new(seed),
-            workers: None,
+            random: Random::new(sampling_seed),
             rate: ResponseRate::default(),
+            horizon: 0,
             sampling: SAMPLING,
             busy_at: 0,
             until_slip: 0,
         }
-    }
-
-    /// Divides the limit among this number of workers instead of `limits.udpWorkers`.
-    pub fn share_among(&mut self, workers: u16) {
-        self.workers = Some(workers);
     }
 
     /// Sets the time and the settings for a batch of queries.
@@ -114,10 +131,8 @@ impl RateLimiter {
         // Converts nanoseconds to ticks without a division: 2²⁰ ÷ 10⁹ = 4,503,599 ÷ 2³².
         let fraction = (u64::from(now.subsec_nanos()) * 4_503_599) >> 32;
         self.now = (now.as_secs() as u32).wrapping_mul(ResponseLimit::TICKS_PER_SECOND).wrapping_add(fraction as u32);
-        self.rate = match table.response_limit() {
-            None => ResponseRate::default(),
-            Some(limit) => self.workers.map_or(limit.per_worker, |workers| limit.among(workers)),
-        };
+        self.rate = table.response_limit().map(|limit| limit.rate).unwrap_or_default();
+        self.horizon = self.rate.capacity + ResponseLimit::TICKS_PER_SECOND;
         if self.sampling == 1 && self.now.wrapping_sub(self.busy_at) > BUSY_PERIOD {
             self.sampling = SAMPLING;
         }
@@ -162,12 +177,17 @@ impl RateLimiter {
         let network = hash_network(responder.client_address(index), self.seed);
         let (now, cost, capacity) = (self.now, self.rate.interval * self.sampling, self.rate.capacity);
         let bucket = self.bucket(network, counters);
-        if bucket.take(now, cost, capacity) {
+        let used = used(bucket.full_at.load(Relaxed), now, self.horizon);
+        if used + cost <= capacity {
+            // This can overwrite the count of another worker, which only delays the second step.
+            bucket.full_at.store(now.wrapping_add(used + cost), Relaxed);
             return action;
         }
         cold_path();
         // The bucket stays empty until the network sends more slowly than the limit.
-        bucket.full_at = now.wrapping_add(capacity);
+        if used < capacity {
+            bucket.full_at.store(now.wrapping_add(capacity), Relaxed);
+        }
         self.limit_busy_network(network, (length, outcome), responder, index, table, buffer, counters)
     }
 
@@ -186,12 +206,12 @@ impl RateLimiter {
     ) -> ResponseAction {
         let action = ResponseAction::Send { length, outcome };
         let Some(limit) = table.response_limit() else { return action };
-        let (now, interval, capacity) = (self.now, self.rate.interval, self.rate.capacity);
+        let (now, interval) = (self.now, self.rate.interval);
         match table.limit_exemption(responder.client_address(index)) {
             Some(LimitExemption::Client) => return action,
             Some(LimitExemption::Network) => {
                 // The full bucket saves this check for the next responses.
-                self.bucket(network, counters).full_at = now;
+                self.bucket(network, counters).full_at.store(now, Relaxed);
                 return action;
             }
             None => {}
@@ -202,11 +222,10 @@ impl RateLimiter {
         // Responses have at most 1,232 octets, so the product has less than 32 bits.
         let cost_of_octets = (interval * u32::from(length)) >> OCTETS_PER_TOKEN_LOG2;
         // The order matters: responses that exceed the limit of their class do not count for the others.
-        if self.bucket(class, counters).take(now, interval, capacity)
-            && self.bucket(all, counters).take(now, cost_of_octets.max(1), capacity)
-        {
+        if self.take(class, interval, counters) && self.take(all, cost_of_octets.max(1), counters) {
             return action;
         }
+        counters.set_limited_network(network_number(responder.client_address(index)));
         if limit.log_only {
             counters.count_limited(LimitAction::Sent);
             return ResponseAction::Send { length, outcome: AnswerOutcome { is_limited: true, ..outcome } };
@@ -224,66 +243,72 @@ impl RateLimiter {
         ResponseAction::Send { length, outcome }
     }
 
+    /// Takes `cost` ticks from the bucket with this key, or returns false if it does not contain so many.
+    fn take(&self, key: u64, cost: u32, counters: &mut UdpCounters) -> bool {
+        let take = |full_at| {
+            let used = used(full_at, self.now, self.horizon) + cost;
+            (used <= self.rate.capacity).then(|| self.now.wrapping_add(used))
+        };
+        self.bucket(key, counters).full_at.try_update(Relaxed, Relaxed, take).is_ok()
+    }
+
     /// Returns the bucket with this key. A new key replaces the fullest bucket of its line, which loses the least.
     #[inline(always)]
-    fn bucket(&mut self, key: u64, counters: &mut UdpCounters) -> &mut Bucket {
-        let (line, tag) = (&mut self.lines[key as usize % LINES].0, (key >> 32) as u32);
-        let index = match line.iter().position(|bucket| bucket.tag == tag) {
-            Some(index) => index,
-            None => replace_fullest(line, tag, self.now, self.rate.capacity, counters),
-        };
-        &mut line[index % BUCKETS_PER_LINE]
-    }
-}
-
-/// Replaces the fullest bucket by a new one, which is full. Returns its index.
-#[inline(never)]
-fn replace_fullest(
-    line: &mut [Bucket; BUCKETS_PER_LINE],
-    tag: u32,
-    now: u32,
-    capacity: u32,
-    counters: &mut UdpCounters,
-) -> usize {
-    let fullest = (0..BUCKETS_PER_LINE).min_by_key(|&index| line[index].used(now, capacity)).unwrap_or_default();
-    if line[fullest].used(now, capacity) > capacity / 2 {
-        counters.count_limit_eviction();
-    }
-    line[fullest] = Bucket { tag, full_at: now };
-    fullest
-}
-
-impl Bucket {
-    /// Returns the used part of the capacity in ticks.
-    #[inline(always)]
-    fn used(self, now: u32, capacity: u32) -> u32 {
-        let until_full = self.full_at.wrapping_sub(now);
-        // Larger values are times in the past. The clock overflows every 68 minutes. An old time can then look like one
-        // in the near future, so that the bucket is less full for a moment.
-        if until_full <= capacity { until_full } else { 0 }
-    }
-
-    /// Takes `cost` ticks from the bucket, or returns false if it does not contain so many.
-    #[inline(always)]
-    fn take(&mut self, now: u32, cost: u32, capacity: u32) -> bool {
-        let used = self.used(now, capacity) + cost;
-        let is_enough = used <= capacity;
-        if is_enough {
-            self.full_at = now.wrapping_add(used);
+    fn bucket(&self, key: u64, counters: &mut UdpCounters) -> &Bucket {
+        let (line, tag) = (&self.lines[key as usize % LINES], (key >> 32) as u32);
+        match line.0.iter().find(|bucket| bucket.tag.load(Relaxed) == tag) {
+            Some(bucket) => bucket,
+            None => self.replace_fullest(line, tag, counters),
         }
-        is_enough
+    }
+
+    /// Replaces the fullest bucket by a new one, which is full. If two workers do this at the same time, one key loses its
+    /// bucket until its next response.
+    #[inline(never)]
+    fn replace_fullest<'l>(&self, line: &'l BucketLine, tag: u32, counters: &mut UdpCounters) -> &'l Bucket {
+        let with_use = line.0.iter().map(|bucket| (used(bucket.full_at.load(Relaxed), self.now, self.horizon), bucket));
+        let (used, fullest) = with_use.min_by_key(|(used, _)| *used).expect("a line has buckets");
+        if used > self.rate.capacity / 2 {
+            counters.count_limit_eviction();
+        }
+        fullest.full_at.store(self.now, Relaxed);
+        fullest.tag.store(tag, Relaxed);
+        fullest
     }
 }
 
-/// Returns the hash of the address's network: IPv4 /24, or IPv6 /56. The owner of one address of such a network usually
+/// Returns the used part of a bucket's capacity in ticks.
+#[inline(always)]
+fn used(full_at: u32, now: u32, horizon: u32) -> u32 {
+    let until_full = full_at.wrapping_sub(now);
+    // Larger values are times in the past. The clock overflows every 68 minutes. An old time can then look like one
+    // in the near future, so that the bucket is less full for a moment.
+    if until_full <= horizon { until_full } else { 0 }
+}
+
+/// Returns the number of the address's network: IPv4 /24, or IPv6 /56. The owner of one address of such a network usually
 /// controls all of them.
 #[inline(always)]
-fn hash_network(address: &IpAddr, seed: u64) -> u64 {
-    let network = match address {
+fn network_number(address: &IpAddr) -> u64 {
+    match address {
         // The highest bit separates the address families.
         IpAddr::V4(address) => 1 << 63 | u64::from(address.to_bits() >> 8),
         IpAddr::V6(address) => (address.to_bits() >> 72) as u64,
-    };
+    }
+}
+
+/// Returns the network with the number that [`Metrics::limited_responses`](crate::metrics::Metrics::limited_responses) reports.
+pub fn network_with_number(number: u64) -> IpNet {
+    match number >> 63 {
+        1 => IpNet::new_assert(Ipv4Addr::from_bits((number << 8) as u32).into(), 24),
+        _ => IpNet::new_assert(Ipv6Addr::from_bits(u128::from(number) << 72).into(), 56),
+    }
+}
+
+/// Returns the hash of the address's network.
+#[inline(always)]
+fn hash_network(address: &IpAddr, seed: u64) -> u64 {
+    let network = network_number(address);
     // Folded multiplication, as in foldhash: all bits of the network affect all bits of the hash.
     let product = u128::from(network ^ seed) * u128::from(seed.rotate_left(32) ^ 0x9E37_79B9_7F4A_7C15);
     product as u64 ^ (product >> 64) as u64

@@ -16,6 +16,7 @@ mod location_files;
 mod mcs;
 mod metrics;
 mod not_ready;
+mod rate_limit;
 mod reload;
 mod resolvers;
 mod server;

@@ -22,6 +22,7 @@ const FLOOD_QUERIES: u32 = 40_000;
 
 fn test_server(rate_limit: Option<RateLimitConfig>) -> TestServer {
     let mut config = Config { rate_limit, ..three_clusters() };
+    config.limits.udp_workers = 32;
     config.clusters[1].client_cidrs = vec!["104.20.0.0/16".parse().expect("a CIDR")];
     let mut server =
         TestServer::new(config, &format!("{ZONE_FILE}www CNAME s0.ns\nsub NS ns.sub\nns.sub A 192.0.2.7\n")).synced();
@@ -311,6 +312,34 @@ fn networks_below_the_limit_get_all_answers() {
         assert!(response.is_some_and(|(_, outcome)| !outcome.truncated && !outcome.is_limited), "query {n}");
     }
     assert_eq!(["dropped", "slipped", "sent"].map(|action| server.limited(action)), [0; 3]);
+}
+
+/// The source port selects the worker, so a client can reach one worker or all of them.
+#[test]
+fn the_limit_does_not_depend_on_the_workers_that_a_client_reaches() {
+    const SECONDS: u32 = 10;
+    let query = parse_query("s1.ns A").to_vec();
+    for (workers, per_second) in [1, 2, 32].into_iter().flat_map(|workers| [(workers, 190), (workers, 2000)]) {
+        let mut server = UdpServer::new(Some(limit(200)));
+        let mut limiters: Vec<_> = (0..workers).map(|seed| server.limiter.for_other_worker(seed)).collect();
+        let (start, mut complete) = (server.now, 0);
+        for n in 0..per_second * SECONDS {
+            let worker = n as usize % limiters.len();
+            // Each worker reads the clock at the start of its batch, so their times differ.
+            server.now = start + Duration::from_secs(1) * n / per_second - Duration::from_millis(worker as u64 % 2 * 4);
+            std::mem::swap(&mut server.limiter, &mut limiters[worker]);
+            let response = server.exchange(address(VICTIM), &query);
+            std::mem::swap(&mut server.limiter, &mut limiters[worker]);
+            complete += u32::from(response.is_some_and(|(_, outcome)| !outcome.is_limited));
+        }
+        // At the start, both steps of the limit have full buckets, and each worker counts only a sample.
+        let expected =
+            if per_second < 200 { per_second * SECONDS..=u32::MAX } else { 200 * SECONDS..=200 * (SECONDS + 4) };
+        assert!(
+            expected.contains(&complete),
+            "{complete} answers of {workers} workers to {per_second} queries per second"
+        );
+    }
 }
 
 #[test]

@@ -137,7 +137,7 @@ impl Attachment {
     fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], environment: &Environment) -> io::Result<()> {
         let (queue, handle) = (self.queues.len(), socket.handle().clone());
         let cache = self.cache.as_ref().map(|(cache, _)| cache.clone());
-        let worker = Worker::new(socket, self.interface.queues, listeners, environment, self.metrics.clone(), cache)?;
+        let worker = Worker::new(socket, listeners, environment, self.metrics.clone(), cache)?;
         let core = core_for_worker(queue, self.interface.queues as usize);
         let stopping = self.stopping.clone();
         let worker = thread::Builder::new().name("xdp".into()).spawn(move || {

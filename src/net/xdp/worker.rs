@@ -72,10 +72,9 @@ struct Slot {
 }
 
 impl Worker {
-    /// Creates the worker of one of `queues` receive queues.
+    /// Creates the worker of one receive queue.
     pub fn new(
         socket: XdpSocket,
-        queues: u32,
         listeners: &[Listener],
         environment: &Environment,
         metrics: Arc<XdpMetrics>,
@@ -85,7 +84,6 @@ impl Worker {
         let queue = |listener: &Listener| {
             let counters = environment.metrics.udp_worker();
             let mut handler = AnswerHandler::new(listener.policy, reader.clone(), random_seed()?, counters);
-            handler.share_limit_among(queues as u16);
             if let Some(proxies) = Proxies::new(&listener.proxies) {
                 handler.set_proxies(proxies);
             }

@@ -11,8 +11,8 @@ use crate::settings::{Config, RateLimitConfig};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResponseLimit {
     responses_per_second: u32,
-    /// Limit of each worker, if the clients' queries are spread over all of them.
-    pub per_worker: ResponseRate,
+    /// Limit for all workers together.
+    pub rate: ResponseRate,
     /// One in this many limited responses is sent in a short form; the others are dropped.
     pub slip: u32,
     /// True if limited responses are only counted.
@@ -21,7 +21,7 @@ pub struct ResponseLimit {
     exempt: Box<[IpNet]>,
 }
 
-/// Rate of responses of one worker to a client network.
+/// Rate of responses to a client network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ResponseRate {
     /// Time between two responses at the limit, in ticks. 0: there is no limit.
@@ -31,9 +31,9 @@ pub struct ResponseRate {
 }
 
 impl ResponseRate {
-    fn share(responses_per_second: u32, workers: u16) -> ResponseRate {
+    fn share(responses_per_second: u32, queues: u16) -> ResponseRate {
         let ticks = u64::from(ResponseLimit::TICKS_PER_SECOND);
-        let interval = ticks * u64::from(workers.max(1)) / u64::from(responses_per_second.max(1));
+        let interval = ticks * u64::from(queues.max(1)) / u64::from(responses_per_second.max(1));
         let interval = interval.clamp(1, ticks) as u32;
         ResponseRate { interval, capacity: ResponseLimit::TICKS_PER_SECOND.max(interval * ResponseLimit::MIN_BURST) }
     }
@@ -52,26 +52,26 @@ pub enum LimitExemption {
 impl ResponseLimit {
     /// Number of ticks per second: about one microsecond each.
     pub const TICKS_PER_SECOND: u32 = 1 << 20;
-    /// Minimum number of responses that a client network can use at once. With fewer, the random distribution of queries
-    /// over many workers would limit networks below the configured rate.
+    /// Minimum number of responses that a client network can use at once. With fewer, a low limit would affect
+    /// networks whose queries arrive in small groups, although their average rate is below it.
     const MIN_BURST: u32 = 20;
 
-    /// Returns the settings for the UDP workers. Queries with different source ports are spread evenly over the workers, so
-    /// each worker gets an equal share of the configured rate, but at least one response per second.
+    /// Returns `None` if the configuration has no limit.
     pub(super) fn new(config: &Config) -> Option<ResponseLimit> {
         let RateLimitConfig { responses_per_second, slip, log_only, exempt } = config.rate_limit.as_ref()?;
         Some(ResponseLimit {
             responses_per_second: *responses_per_second,
-            per_worker: ResponseRate::share(*responses_per_second, config.limits.udp_workers),
+            rate: ResponseRate::share(*responses_per_second, 1),
             slip: (*slip).max(1),
             log_only: *log_only,
             exempt: exempt.as_slice().into(),
         })
     }
 
-    /// Returns each worker's share if this number of workers divides the limit.
-    pub fn among(&self, workers: u16) -> ResponseRate {
-        ResponseRate::share(self.responses_per_second, workers)
+    /// Returns the share of each receive queue, for the XDP cache, but at least one response per second. The cache passes
+    /// further queries to the workers.
+    pub fn among(&self, queues: u16) -> ResponseRate {
+        ResponseRate::share(self.responses_per_second, queues)
     }
 
     /// Reports why a client has no limit. `is_cluster_client` states whether it is inside a cluster.
