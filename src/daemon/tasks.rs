@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use signpost_core::settings::{Listener, QueryLogConfig};
 use tokio::sync::mpsc;
@@ -12,11 +13,15 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::sources::Sources;
-use super::{DaemonError, Driver, STOP_TIMEOUT};
+use super::{DaemonError, Driver};
 use crate::admin::ServerEnd;
 use crate::net::{RunningListener, TaskExit};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::source::SourceMessage;
+
+/// Maximum time for a listener to stop. After a handover, a TCP connection can take 5 s for its query, and a second for the
+/// answer.
+pub(super) const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Listener that answers queries.
 pub(super) struct ActiveListener {
@@ -27,7 +32,7 @@ pub(super) struct ActiveListener {
 impl ActiveListener {
     pub(super) async fn stop(self) {
         self.stop.cancel();
-        match tokio::time::timeout(STOP_TIMEOUT, self.running.join()).await {
+        match tokio::time::timeout(LISTENER_STOP_TIMEOUT, self.running.join()).await {
             Ok(failed) => failed.iter().for_each(|exit| warn!(task = describe_exit(exit), "listener task failed")),
             Err(_) => warn!("listener not stopped in time"),
         }

@@ -217,7 +217,15 @@ impl BoundListener {
         let name = format!("tcp {address}");
         let service = random_seed().map(|seed| {
             let responders = ResponderPool::new(reader, seed, query_log);
-            tcp::TcpService { policy, proxies, timing, connections, metrics, responders }
+            tcp::TcpService {
+                policy,
+                proxies,
+                timing,
+                connections,
+                metrics,
+                responders,
+                handed_over: handed_over.clone(),
+            }
         });
         tasks.spawn(async move {
             let error = serve_tcp(tcp, service, stop).await.err();
@@ -343,7 +351,8 @@ impl RunningListener {
         Some(udp.chain([(SocketRole::Tcp, self.address, tcp.as_fd())]))
     }
 
-    /// Marks the sockets as handed over to another process. They remain open when this listener stops.
+    /// Marks the sockets as handed over to another process. They remain open when this listener stops, and
+    /// accepted TCP connections get time for their first query, or for the rest of a query.
     pub fn hand_over(&self) {
         self.handed_over.store(true, Ordering::Relaxed);
     }

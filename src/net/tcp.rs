@@ -7,6 +7,7 @@ mod responders;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use signpost_core::model::{ListenerPolicy, ViewRule};
@@ -68,6 +69,14 @@ pub struct TcpService {
     pub connections: Connections,
     pub metrics: Arc<Metrics>,
     pub responders: ResponderPool,
+    /// True if a successor process has the listening socket. Connections then finish their queries after the stop.
+    pub handed_over: Arc<AtomicBool>,
+}
+
+impl TcpService {
+    fn is_handed_over(&self) -> bool {
+        self.handed_over.load(Ordering::Relaxed)
+    }
 }
 
 /// Pause after an error of accept(2), usually because of the limit of file descriptors. Connections that
@@ -100,7 +109,9 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
         }
     }
     let deadline = Instant::now() + FINAL_READ_TIMEOUT;
-    for _ in 0..MAX_ACCEPTS_AT_STOP {
+    // A successor accepts the remaining connections itself.
+    let max_accepts = if service.is_handed_over() { 0 } else { MAX_ACCEPTS_AT_STOP };
+    for _ in 0..max_accepts {
         tokio::select! {
             biased;
             accepted = listener.accept() => match accepted {

@@ -288,6 +288,40 @@ async fn the_stop_ends_idle_workers_and_connections() {
 }
 
 #[tokio::test]
+async fn first_and_partly_received_queries_are_answered_after_a_handover() {
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let connect = || async { TcpStream::connect(server.address).await.unwrap() };
+    let (mut new, mut partial, mut idle) = (connect().await, connect().await, connect().await);
+    let second = frame(&query(2));
+    partial.write_all(&[&frame(&query(1)), &second[..5]].concat()).await.unwrap();
+    assert_answers(&read_answer(&mut partial).await, 1);
+    exchange_tcp(&mut idle, 3).await;
+    server.serving.hand_over();
+    server.stop.cancel();
+    assert_closed(&mut idle).await;
+    // The server waits 250 ms for the end of this connection. Without a handover, it closes the others in this time.
+    server.wait_until("the end of the idle connection", |s| s.metrics.tcp().open_connections() <= 2).await;
+    exchange_tcp(&mut new, 4).await;
+    partial.write_all(&second[5..]).await.unwrap();
+    assert_answers(&read_answer(&mut partial).await, 2);
+    assert_closed(&mut new).await;
+    assert_closed(&mut partial).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn an_unfinished_query_delays_a_handover_for_a_limited_time() {
+    let timing = StreamTiming { first_message: Duration::from_secs(2), ..NO_TIMEOUTS };
+    let server = start_streams(timing, Connections::new(10, 10));
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(&[&frame(&query(1))[..], &[0]].concat()).await.unwrap();
+    assert_answers(&read_answer(&mut stream).await, 1);
+    server.serving.hand_over();
+    server.stop().await;
+    assert_closed(&mut stream).await;
+}
+
+#[tokio::test]
 async fn dropping_a_listener_ends_its_threads() {
     let server = start("127.0.0.1:0");
     exchange_udp(&connect_udp(server.address), 1);

@@ -1,7 +1,5 @@
 //! Tests of the supervision of tasks.
 
-use std::time::Duration;
-
 use super::*;
 use crate::metrics::Metrics;
 

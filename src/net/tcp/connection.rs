@@ -47,6 +47,8 @@ pub(super) struct TcpConnection {
     answered: u64,
     /// Time at which the first of these answers was started.
     answering_since: Instant,
+    /// See [`query_deadline`]; `None` until the connection has noticed the stop.
+    stop_deadline: Option<Instant>,
 }
 
 /// Data that a connection waits for, which determines the time-out.
@@ -87,6 +89,7 @@ impl TcpConnection {
             peer,
             answered: 0,
             answering_since: Instant::now(),
+            stop_deadline: None,
         }
     }
 
@@ -117,7 +120,9 @@ impl TcpConnection {
                     continue;
                 }
             }
-            if stopping {
+            if stopping
+                && (self.input.is_empty() || query_deadline(&mut self.stop_deadline, &self.service) <= Instant::now())
+            {
                 return self.finish(CloseReason::Shutdown).await;
             }
             phase = match phase {
@@ -266,11 +271,18 @@ impl TcpConnection {
             };
             let deadline = start + self.permit.timeout(normal, crowded);
             let (evicted, timeout_changed) = self.permit.signals();
+            let stopped = async {
+                self.stop.cancelled().await;
+                let query_deadline = query_deadline(&mut self.stop_deadline, &self.service);
+                if !matches!(phase, ReadPhase::Idle) && Instant::now() < query_deadline {
+                    sleep_until(query_deadline).await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = evicted => return WaitResult::Close(CloseReason::Evicted),
                 // Precedes the read, so that a peer that sends without pause cannot delay the stop.
-                () = self.stop.cancelled() => return WaitResult::Stop,
+                () = stopped => return WaitResult::Stop,
                 read = self.stream.read_buf(&mut self.input) => return match read {
                     Ok(0) if self.input.is_empty() => WaitResult::Close(CloseReason::PeerClosed),
                     Ok(0) | Err(_) => WaitResult::Close(CloseReason::ConnectionLost),
@@ -324,6 +336,14 @@ enum AnswerResult {
     Answered,
     /// The peer sent a message that is not a query, so it does not speak DNS.
     NotAQuery,
+}
+
+/// Returns the time until which a stopped connection waits for its first query, or for the rest of a query. Clients do not
+/// repeat these queries on a new connection, so an upgrade would lose them. Other stops do not wait, because they
+/// close the listener anyway. The first call sets `deadline`.
+fn query_deadline(deadline: &mut Option<Instant>, service: &TcpService) -> Instant {
+    let wait = if service.is_handed_over() { service.timing.first_message } else { Duration::ZERO };
+    *deadline.get_or_insert_with(|| Instant::now() + wait)
 }
 
 /// Returns the first message if it is complete.
