@@ -15,6 +15,7 @@ mod compilation;
 mod directive_effects;
 mod directives;
 mod event;
+mod handover;
 mod health_monitor;
 mod hostnames;
 mod load_reports;
@@ -40,6 +41,7 @@ pub use self::directives::{DirectiveTracker, TrackedDirective};
 pub use self::event::{
     Action, Change, ChangeKind, Event, NewSettings, ProbeUpdate, ProberCommand, RestoredCluster, VoteUpdate,
 };
+pub use self::handover::ControlMemory;
 pub use self::health_monitor::HealthMonitor;
 pub use self::hostnames::{
     FamilyResult, HostnameTracker, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
@@ -121,6 +123,7 @@ impl Control {
                 self.overrides.directives.set_namespace(cluster, namespace)
             }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
+            Event::HandedOver(memory) => self.take_over(*memory),
             Event::ProbeResults(updates) => self.update_health(|health| {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()

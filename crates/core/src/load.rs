@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
+use serde::{Deserialize, Serialize};
 
 use crate::model::{ClusterId, FederatedKey, Load, Moment};
 use crate::pacing::yield_if_due;
@@ -84,6 +85,21 @@ pub enum LoadSubject {
     Cluster(ClusterId),
     /// Load of one service's backend in a cluster.
     Service(ClusterId, FederatedKey),
+}
+
+impl LoadSubject {
+    /// Returns the backend of `service` in a cluster, or the whole cluster.
+    pub fn new(cluster: ClusterId, service: Option<FederatedKey>) -> LoadSubject {
+        service.map_or(LoadSubject::Cluster(cluster), |key| LoadSubject::Service(cluster, key))
+    }
+
+    /// Returns the arguments of [`new`](LoadSubject::new).
+    pub fn into_parts(self) -> (ClusterId, Option<FederatedKey>) {
+        match self {
+            LoadSubject::Cluster(cluster) => (cluster, None),
+            LoadSubject::Service(cluster, key) => (cluster, Some(key)),
+        }
+    }
 }
 
 /// Origin of a published load.
@@ -160,6 +176,19 @@ struct LoadState {
     fixed_until: Moment,
     /// Entry of this state in [`LoadTracker::due`].
     due: Option<Moment>,
+}
+
+/// Published load and shedding of one cluster or backend with remaining times, for the next process.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LoadMemory {
+    /// Service with this load; `None`: the whole cluster.
+    service: Option<FederatedKey>,
+    annotation: Option<Load>,
+    object: Option<(Load, Duration)>,
+    fraction: u16,
+    at_capacity: bool,
+    fixed_for: Duration,
 }
 
 /// Load states by cluster and by service. Most services publish no load, and for them one lookup covers all
@@ -263,6 +292,30 @@ impl LoadTracker {
             *loads.states.entry(&subject) = state;
         }
         loads
+    }
+
+    /// Returns all loads and shed fractions with their clusters, for the next process.
+    pub fn memory(&self, now: Moment) -> impl Iterator<Item = (ClusterId, LoadMemory)> {
+        self.states.subjects().filter_map(move |subject| {
+            let &LoadState { annotation, object, fraction, at_capacity, fixed_until, due: _ } =
+                self.states.get(&subject)?;
+            let (cluster, service) = subject.into_parts();
+            let (object, fixed_for) = (object.map(|(load, until)| (load, until - now)), fixed_until - now);
+            Some((cluster, LoadMemory { service, annotation, object, fraction, at_capacity, fixed_for }))
+        })
+    }
+
+    /// Replaces a load and its shed fraction with those of an earlier process. Returns their owner.
+    pub fn restore(&mut self, cluster: ClusterId, memory: LoadMemory, now: Moment) -> LoadSubject {
+        let LoadMemory { service, annotation, object, fraction, at_capacity, fixed_for } = memory;
+        let subject = LoadSubject::new(cluster, service);
+        let state = self.states.entry(&subject);
+        self.counts.remove(state.shedding());
+        let (object, fixed_until) = (object.map(|(load, remaining)| (load, now + remaining)), now + fixed_for);
+        *state = LoadState { annotation, object, fraction, at_capacity, fixed_until, due: state.due };
+        self.counts.add(state.shedding());
+        self.advance(&subject, now);
+        subject
     }
 
     /// Reports whether no cluster has a published load or remaining shedding for the service.

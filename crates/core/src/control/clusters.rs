@@ -35,7 +35,10 @@ pub struct ClusterState {
     pub(super) is_late_registration: bool,
     /// Kinds whose objects still come from a snapshot.
     pub(super) restored_kinds: Vec<ObjectKind>,
-    snapshot_written: Timestamp,
+    pub(super) snapshot_written: Timestamp,
+    /// Time at which the cluster becomes unresponsive without a contact of this process; `None`:
+    /// [`UNRESPONSIVE_AFTER`] from the start.
+    pub(super) contact_deadline: Option<Moment>,
     /// Times of the last requested lists that may confirm held deletions.
     pub(super) last_relists: BTreeMap<ObjectKind, Moment>,
 }
@@ -44,6 +47,12 @@ impl ClusterState {
     /// Returns the time of the snapshot, as long as any of its objects are in use.
     pub fn snapshot_time(&self) -> Option<Timestamp> {
         (!self.restored_kinds.is_empty()).then_some(self.snapshot_written)
+    }
+
+    /// Returns the time from which the cluster is unresponsive, unless there is another contact.
+    pub(super) fn unresponsive_from(&self, last_contact: Option<Moment>) -> Moment {
+        let deadline = last_contact.map(|at| at + UNRESPONSIVE_AFTER).or(self.contact_deadline);
+        deadline.unwrap_or(Moment(UNRESPONSIVE_AFTER))
     }
 
     /// Writes the state that affects the rank of the cluster to the table.
@@ -113,7 +122,7 @@ impl Control {
     /// Updates the rank of a cluster according to its last contact. Before the first one, the time counts from the start.
     pub(super) fn check_responsiveness(&mut self, cluster: ClusterId, last_contact: Option<Moment>) {
         // An unsynced cluster has no state to distrust.
-        let is_unresponsive = self.now - last_contact.unwrap_or_default() >= UNRESPONSIVE_AFTER
+        let is_unresponsive = self.now >= self.cluster(cluster).unresponsive_from(last_contact)
             && self.index.is_synced(cluster)
             && self.config().cluster(cluster).is_watched();
         if std::mem::replace(&mut self.clusters[cluster.index()].is_unresponsive, is_unresponsive) == is_unresponsive {

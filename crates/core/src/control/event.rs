@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
+use super::{ControlMemory, Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
 use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, ObjectKey, Update};
 use crate::model::directive::DirectiveNamespace;
@@ -28,6 +28,9 @@ pub enum Event {
     DirectiveNamespace(ClusterId, DirectiveNamespace),
     /// Snapshot of an earlier process. Its services are compiled at once.
     Restored(ClusterId, RestoredCluster),
+    /// State of the process that this one replaces. It follows the [`Event::Restored`] of all clusters of that process,
+    /// and is compiled at once.
+    HandedOver(Box<ControlMemory>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
     /// Result of an [`Action::Resolve`].

@@ -10,7 +10,7 @@
 mod cluster;
 mod lookup;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,6 +167,23 @@ impl HostnameTracker {
             self.resolved(cluster, hostname).any(|resolved| resolved.addresses.binary_search(&address).is_ok())
         };
         backend.hostnames.iter().find(resolves_to_address).cloned()
+    }
+
+    /// Returns the IPv4 and IPv6 addresses of each hostname, for the next process.
+    pub fn memory(&self) -> BTreeMap<String, [ResolvedAddresses; 2]> {
+        let addresses = |state: &HostnameState| state.families.each_ref().map(|family| family.resolved.clone());
+        self.hostnames.iter().map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
+    }
+
+    /// Gives the addresses of an earlier process to the hostnames that have none yet. Returns the services
+    /// that may need new answers.
+    pub fn restore(&mut self, memory: BTreeMap<String, [ResolvedAddresses; 2]>) -> Vec<FederatedKey> {
+        for (hostname, resolved) in memory {
+            let state = self.hostnames.get_mut(hostname.as_str()).filter(|state| state.resolved().next().is_none());
+            let families = state.into_iter().flat_map(|state| &mut state.families);
+            families.zip(resolved).for_each(|(family, resolved)| family.resolved = resolved);
+        }
+        self.services().cloned().collect()
     }
 
     /// Returns the services that have hostnames.

@@ -7,10 +7,11 @@
 use std::collections::{HashMap, HashSet};
 
 use foldhash::quality::FixedState;
+use serde::{Deserialize, Serialize};
 
 use crate::index::{Object, ObjectKey, ObjectKind, Update};
 use crate::load::{LoadSource, LoadSubject, LoadTracker};
-use crate::model::{ClusterId, LoadReport, Moment};
+use crate::model::{ClusterId, FederatedKey, LoadReport, Moment};
 use crate::pacing::yield_if_due;
 
 /// Current reports of each cluster by object. Only ServiceLoads have a namespace, so keys of the two kinds
@@ -22,6 +23,15 @@ pub struct LoadReports(HashMap<ClusterId, HashMap<ObjectKey, StoredReport, Fixed
 #[derive(Debug)]
 struct StoredReport {
     subject: LoadSubject,
+    stamp: u64,
+}
+
+/// Report that an earlier process has received. Its validity does not start again with the next list.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReceivedReport {
+    key: ObjectKey,
+    /// Service that the report describes; `None`: the whole cluster.
+    service: Option<FederatedKey>,
     stamp: u64,
 }
 
@@ -110,6 +120,23 @@ impl LoadReports {
             }
         }
         LoadReportChanges { changed_subjects: changed, exceeded_limit }
+    }
+
+    /// Returns the reports of a cluster, for the next process.
+    pub fn received(&self, cluster: ClusterId) -> Vec<ReceivedReport> {
+        let received = |(key, stored): (&ObjectKey, &StoredReport)| {
+            let (_, service) = stored.subject.clone().into_parts();
+            ReceivedReport { key: key.clone(), service, stamp: stored.stamp }
+        };
+        self.0.get(&cluster).into_iter().flatten().map(received).collect()
+    }
+
+    /// Adds the reports that an earlier process has received from a cluster.
+    pub fn restore(&mut self, cluster: ClusterId, reports: Vec<ReceivedReport>) {
+        let stored = |ReceivedReport { key, service, stamp }| {
+            (key, StoredReport { subject: LoadSubject::new(cluster, service), stamp })
+        };
+        self.0.entry(cluster).or_default().extend(reports.into_iter().map(stored));
     }
 
     /// Replaces the numbers of the clusters. `new_id` returns `None` for a removed cluster.

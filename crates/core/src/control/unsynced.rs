@@ -75,6 +75,16 @@ impl UnsyncedSources {
         }
     }
 
+    /// Returns the end of a cluster's time limit. It has no meaning once the cluster is synced.
+    pub fn limit_end(&self, cluster: &Label) -> Option<Moment> {
+        self.0.get(&UnsyncedSource::Cluster(cluster.clone())).map(|limit| limit.ends)
+    }
+
+    /// Moves the end of a cluster's time limit.
+    pub fn set_limit_end(&mut self, cluster: &Label, ends: Moment) {
+        self.0.entry(UnsyncedSource::Cluster(cluster.clone())).and_modify(|limit| limit.ends = ends);
+    }
+
     /// Returns the end of the next time limit.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use foldhash::quality::FixedState;
 pub use large_entries::MAX_SLICES;
 
+pub use self::grace::GraceMemory;
 use self::grace::GraceTimer;
 pub(super) use self::grace::INGRESS_GRACE;
 use super::backend::{DecodedEntry, Readiness, ReadinessRules, SliceWait, build_backend};

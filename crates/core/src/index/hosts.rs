@@ -13,8 +13,10 @@ mod owners;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::time::Duration;
 
 use foldhash::quality::FixedState;
+use serde::{Deserialize, Serialize};
 
 use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
@@ -44,8 +46,9 @@ pub(super) struct HostObjects {
     changed: Vec<HostName>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum StoredKey {
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum StoredKey {
     Route(RouteKey),
     Gateway(GatewayKey),
 }
@@ -164,6 +167,23 @@ impl HostObjects {
                 }
             }
         }
+    }
+
+    /// Returns the objects that have lost their addresses, with the rest of their grace periods.
+    pub fn grace_periods(&self, now: Moment) -> Vec<(StoredKey, Duration)> {
+        self.lost_addresses.iter().map(|(key, end)| (key.clone(), *end - now)).collect()
+    }
+
+    /// Continues a grace period of an earlier process. The stored object has its last addresses.
+    pub fn restore_grace_period(&mut self, key: StoredKey, end: Moment) {
+        // Storing the object again marks its host names as changed.
+        match &key {
+            StoredKey::Route(key) => self.set_route(key, self.routes.get(key)),
+            StoredKey::Gateway(key) => self.set_gateway(key, self.gateways.get(key).cloned()),
+        }
+        self.end_grace(&key);
+        self.lost_addresses.insert(key.clone(), end);
+        self.deadlines.insert((end, key));
     }
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.

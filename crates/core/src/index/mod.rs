@@ -30,7 +30,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::MAX_SLICES;
+pub use cluster::{GraceMemory, MAX_SLICES};
 pub use losses::LossGuard;
 pub use services::AllServices;
 
@@ -250,6 +250,17 @@ impl Index {
         let changes = lists.into_iter().map(apply).collect();
         self.clusters[cluster.index()].end_slice_waits(slices_overdue);
         changes
+    }
+
+    /// Returns the state of a cluster that its objects do not contain, for the next process.
+    pub fn grace_memory(&self, cluster: ClusterId, now: Moment) -> GraceMemory {
+        self.clusters[cluster.index()].grace_memory(now)
+    }
+
+    /// Applies the [`grace_memory`](Index::grace_memory) of the process whose objects were [restored](Index::restore).
+    /// Returns the services that change.
+    pub fn restore_grace(&mut self, cluster: ClusterId, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
+        self.clusters[cluster.index()].restore_grace(memory, now)
     }
 
     /// Returns the number of stored Services and EndpointSlices of a cluster, whether it is synced or not.

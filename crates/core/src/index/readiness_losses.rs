@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::packed::PackedEndpoints;
 use crate::model::{Moment, ServiceKey};
 
@@ -66,6 +68,15 @@ pub(super) struct ReadinessLosses {
     earlier: LostServices,
     /// Services that count as ready although they are lost; empty if there is no mass loss.
     held: LostServices,
+}
+
+/// Lost services for the next process, each with the time until [`MAX_HOLD`] after its loss.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ReadinessMemory {
+    recent: Vec<(ServiceKey, Duration)>,
+    earlier: Vec<(ServiceKey, Duration)>,
+    held: Vec<(ServiceKey, Duration)>,
 }
 
 /// Services whose effective readiness changes, because a mass loss begins, ends or has lasted for too long.
@@ -139,11 +150,26 @@ impl ReadinessLosses {
 
     /// Returns the time at which the next held service is released.
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.held.by_time.first().map(|(lost_at, _)| *lost_at + MAX_HOLD)
+        self.held.by_time.first().map(|(hold_end, _)| *hold_end)
+    }
+
+    pub fn memory(&self, now: Moment) -> ReadinessMemory {
+        let list = |lost: &LostServices| lost.times.iter().map(|(key, end)| (key.clone(), *end - now)).collect();
+        ReadinessMemory { recent: list(&self.recent), earlier: list(&self.earlier), held: list(&self.held) }
+    }
+
+    /// Adds the lost services of an earlier process. Returns those that are held.
+    pub fn restore(&mut self, memory: ReadinessMemory, now: Moment) -> Vec<ServiceKey> {
+        let ReadinessMemory { recent, earlier, held } = memory;
+        for (lost, list) in [(&mut self.recent, recent), (&mut self.earlier, earlier), (&mut self.held, held)] {
+            list.iter().for_each(|(key, remaining)| lost.insert_until(key, now + *remaining));
+        }
+        self.held.times.keys().cloned().collect()
     }
 }
 
-/// Lost services with the times of their loss.
+/// Lost services, each with the time of its loss plus [`MAX_HOLD`]. The loss itself can precede the start of this
+/// process, which a [`Moment`] cannot express.
 #[derive(Debug, Default)]
 struct LostServices {
     times: BTreeMap<ServiceKey, Moment>,
@@ -160,21 +186,25 @@ impl LostServices {
     }
 
     fn insert(&mut self, key: &ServiceKey, now: Moment) {
+        self.insert_until(key, now + MAX_HOLD);
+    }
+
+    fn insert_until(&mut self, key: &ServiceKey, hold_end: Moment) {
         self.remove(key);
-        self.times.insert(key.clone(), now);
-        self.by_time.insert((now, key.clone()));
+        self.times.insert(key.clone(), hold_end);
+        self.by_time.insert((hold_end, key.clone()));
     }
 
     fn remove(&mut self, key: &ServiceKey) {
-        if let Some((key, lost_at)) = self.times.remove_entry(key) {
-            self.by_time.remove(&(lost_at, key));
+        if let Some((key, hold_end)) = self.times.remove_entry(key) {
+            self.by_time.remove(&(hold_end, key));
         }
     }
 
     /// Removes and returns the services that were lost at least `age` ago.
     fn remove_older_than(&mut self, age: Duration, now: Moment) -> Vec<ServiceKey> {
         let mut removed = Vec::new();
-        while self.by_time.first().is_some_and(|(lost_at, _)| *lost_at + age <= now) {
+        while self.by_time.first().is_some_and(|(hold_end, _)| *hold_end + age <= now + MAX_HOLD) {
             let (_, key) = self.by_time.pop_first().expect("the loop condition found a service");
             self.times.remove(&key);
             removed.push(key);

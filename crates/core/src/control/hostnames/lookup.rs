@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::model::Label;
 
 /// Running lookup.
@@ -14,7 +16,7 @@ pub struct Lookup {
 }
 
 /// Addresses of one family.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ResolvedAddresses {
     /// Sorted and without duplicates.
     pub addresses: Vec<IpAddr>,

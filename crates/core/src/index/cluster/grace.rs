@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::ClusterObjects;
 use crate::index::backend::{DecodedEntry, SliceWait, StoredService};
+use crate::index::hosts::StoredKey;
 use crate::index::packed::{EntryKey, PackedAddresses, PackedEntry, PackedHostnames};
-use crate::index::readiness_losses::HoldChanges;
+use crate::index::readiness_losses::{HoldChanges, ReadinessMemory};
 use crate::index::sorted_unique;
 use crate::model::{Exposure, FederatedKey, Moment, ServiceKey};
 use crate::pacing::yield_if_due;
@@ -19,13 +22,58 @@ const SLICE_GRACE: Duration = Duration::from_secs(30);
 pub(in crate::index) const INGRESS_GRACE: Duration = Duration::from_secs(300);
 
 /// Grace period that a deadline ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) enum GraceTimer {
     Slices,
     Ingress,
 }
 
+/// Grace periods and held readiness of one cluster with their remaining times, for the next process.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GraceMemory {
+    services: Vec<(ServiceKey, GraceTimer, Duration)>,
+    hosts: Vec<(StoredKey, Duration)>,
+    readiness: ReadinessMemory,
+}
+
 impl ClusterObjects {
+    pub fn grace_memory(&self, now: Moment) -> GraceMemory {
+        GraceMemory {
+            services: self.deadlines.iter().map(|(end, key, timer)| (key.clone(), *timer, *end - now)).collect(),
+            hosts: self.hosts.grace_periods(now),
+            readiness: self.readiness_losses.memory(now),
+        }
+    }
+
+    /// Continues the grace periods of the process whose objects were restored. Returns the services that change.
+    pub fn restore_grace(&mut self, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
+        let GraceMemory { services, hosts, readiness } = memory;
+        for (key, timer, remaining) in services {
+            let (entry_key, end) = (EntryKey::new(&key), now + remaining);
+            let mut decoded = self.entries.read(&entry_key);
+            let Some(service) = &mut decoded.service else { continue };
+            let previous_end = match (timer, service.slice_wait) {
+                (GraceTimer::Ingress, _) => service.ingress_until.replace(end),
+                (GraceTimer::Slices, SliceWait::Until(previous_end)) => {
+                    service.slice_wait = SliceWait::Until(end);
+                    Some(previous_end)
+                }
+                (GraceTimer::Slices, SliceWait::NotNeeded | SliceWait::Over) => continue,
+            };
+            if let Some(previous_end) = previous_end {
+                self.deadlines.remove(&(previous_end, key.clone(), timer));
+            }
+            self.deadlines.insert((end, key, timer));
+            let entry = PackedEntry::write(&entry_key, &decoded, &mut self.buffer);
+            self.entries.put(&entry_key, entry);
+        }
+        hosts.into_iter().for_each(|(key, remaining)| self.hosts.restore_grace_period(key, now + remaining));
+        let held = self.readiness_losses.restore(readiness, now);
+        self.with_changed_hosts(held, &[])
+    }
+
     pub fn tick(&mut self, now: Moment) -> Vec<FederatedKey> {
         let mut pending = self.begin_update(now);
         while self.deadlines.first().is_some_and(|(at, _, _)| *at <= now) {
