@@ -4,6 +4,7 @@
 //! its name.
 
 mod driver;
+mod handover;
 mod inspector;
 mod limit_reports;
 mod loaded_config;
@@ -29,6 +30,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
+use futures::future::OptionFuture;
+use inspector::InspectorClient;
 use limit_reports::LimitReports;
 pub use loaded_config::LoadedConfig;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
@@ -42,8 +45,9 @@ use signpost_core::table::TableReader;
 use signpost_core::zonefile::{ZoneData, ZoneFileError};
 use snapshot_writer::SnapshotTask;
 use sources::Sources;
-use successor::{Predecessor, Program, Successor};
+use successor::{Predecessor, Program, Progress, Successor};
 use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, first_ended_task};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -96,6 +100,8 @@ pub enum DaemonError {
     Signals(std::io::Error),
     #[error("cannot receive the sockets of the previous process from the standard input: {0}")]
     TakeOver(std::io::Error),
+    #[error("cannot receive the state of the previous process: {0}; if this repeats, restart instead of upgrading")]
+    State(std::io::Error),
     #[error("{task} ended unexpectedly; the process stops so that its supervisor can restart it")]
     TaskEnded { task: String },
 }
@@ -136,6 +142,7 @@ struct Daemon {
     config: Arc<Config>,
     reader: TableReader,
     driver_status: Arc<DriverStatus>,
+    inspector: InspectorClient,
     sources: Sources,
     driver_task: DriverTask,
     snapshot_task: SnapshotTask,
@@ -167,6 +174,8 @@ struct Daemon {
     /// Sockets of the predecessor for listeners that are not served yet.
     inherited: InheritedSockets,
     predecessor: Option<Predecessor>,
+    /// Task that waits for the last answer of the predecessor. The driver is paused until then.
+    predecessor_end: Option<JoinHandle<()>>,
     /// Command line for a successor; `None` if it is unknown and no successor can be started.
     program: Option<Program>,
     successor: Option<Successor>,
@@ -184,33 +193,36 @@ impl Daemon {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
             let synced = status.synced.notified();
-            self.start_if_synced()?;
+            self.start_if_synced().await?;
             let sync_deadline = self.sync_deadline;
-            let is_replacing = self.successor.is_some();
+            // Changes of the configuration wait during an upgrade, because both processes must give the same answers.
+            let is_taking_over = self.predecessor_end.is_some();
+            let is_upgrading = is_taking_over || self.successor.is_some();
             let successor = async {
                 match &mut self.successor {
-                    Some(successor) => successor.wait_until_ready().await,
+                    Some(successor) => successor.progress().await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 () = signals.shutdown.recv() => return Ok(()),
-                _ = signals.replace.recv() => self.start_successor(),
+                _ = signals.replace.recv(), if !is_taking_over => self.start_successor(),
                 result = successor => match result {
-                    Ok(()) => {
-                        self.replaced_by = self.successor.take().and_then(|successor| successor.id());
+                    Ok(Progress::NeedsState) => self.hand_over_state().await?,
+                    Ok(Progress::Ready) => {
+                        self.replaced_by = self.successor.as_ref().and_then(Successor::id);
                         return Ok(());
                     }
                     Err(reason) => {
                         error!(reason, "the new process failed to start, this process continues");
-                        if let Some(mut successor) = self.successor.take() {
-                            successor.stop();
-                        }
+                        self.cancel_upgrade();
                     }
                 },
-                // A reload waits while a successor starts, which has the same sockets and reads the
-                // configuration itself.
-                _ = signals.hangup.recv(), if !is_replacing => {
+                Some(_) = OptionFuture::from(self.predecessor_end.as_mut()) => {
+                    self.predecessor_end = None;
+                    self.driver_task.resume();
+                }
+                _ = signals.hangup.recv(), if !is_upgrading => {
                     let prepared = tokio::select! {
                         prepared = self.prepare_reload() => prepared,
                         () = signals.shutdown.recv() => return Ok(()),
@@ -222,13 +234,8 @@ impl Daemon {
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
-                () = self.registrations.changed.notified() => {
-                    // Before the first answer, there are no queries that a change could delay.
-                    let delay = if sync_deadline.is_some() { Duration::ZERO } else { DISCOVERY_DELAY };
-                    let at = Instant::now() + delay;
-                    self.apply_discovered_at = Some(self.apply_discovered_at.map_or(at, |earlier| earlier.min(at)));
-                }
-                () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))) => {
+                () = self.registrations.changed.notified() => self.schedule_registrations(),
+                () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))), if !is_upgrading => {
                     self.apply_discovered_at = None;
                     let start = Instant::now();
                     self.apply_discovered().await?;
@@ -252,6 +259,14 @@ impl Daemon {
         }
     }
 
+    /// Sets the time at which changed registrations are applied.
+    fn schedule_registrations(&mut self) {
+        // Before the first answer, there are no queries that a change could delay.
+        let delay = if self.sync_deadline.is_some() { Duration::ZERO } else { DISCOVERY_DELAY };
+        let at = Instant::now() + delay;
+        self.apply_discovered_at = Some(self.apply_discovered_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
     fn serve(&mut self, listener: Listener, bound: BoundListener) {
         info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), "serving");
         let stop = CancellationToken::new();
@@ -261,11 +276,12 @@ impl Daemon {
         self.listeners.insert(listener.without_xdp(), ActiveListener { stop, running });
     }
 
-    /// Returns the names of the unsynced clusters, and `clusterSecrets` until the Secrets are listed.
+    /// Returns the names of the unsynced clusters, and `clusterSecrets` until the Secrets are listed. Clusters
+    /// without a source are omitted: their state comes from the predecessor.
     fn unsynced(&self) -> Vec<String> {
         let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
-        let clusters = self.driver_status.unsynced_clusters().into_iter();
-        clusters.chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
+        let clusters = self.driver_status.unsynced_clusters().into_iter().filter(|name| self.sources.is_running(name));
+        clusters.map(|name| name.to_string()).chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
     }
 }
 

@@ -247,9 +247,9 @@ pub fn path(directory: &Path, cluster: &Label) -> PathBuf {
     directory.join(format!("{cluster}.snapshot"))
 }
 
-/// Snapshot that is being written. Readers do not see it before [`SnapshotDraft::finish`]. Dropping it earlier deletes it.
-pub struct SnapshotDraft {
-    file: BufWriter<FileReplacement>,
+/// Snapshot that is being written. Readers do not see a file before [`SnapshotDraft::finish`]. Dropping it earlier deletes it.
+pub struct SnapshotDraft<W: Write = FileReplacement> {
+    out: BufWriter<W>,
     digest: Context,
     lines: u64,
 }
@@ -260,7 +260,19 @@ impl SnapshotDraft {
         // The process ID separates the drafts of simultaneous processes, for example during an upgrade.
         let temporary = directory.join(format!(".{}.{}.draft", header.cluster, std::process::id()));
         let file = FileReplacement::begin(temporary, path(directory, &header.cluster), atomic_file::PRIVATE)?;
-        let mut draft = SnapshotDraft { file: BufWriter::new(file), digest: Context::new(&SHA256), lines: 0 };
+        SnapshotDraft::new(file, header)
+    }
+
+    /// Replaces the cluster's snapshot with this one. It survives a power failure from now on.
+    pub fn finish(self) -> io::Result<()> {
+        self.end()?.finish()
+    }
+}
+
+impl<W: Write> SnapshotDraft<W> {
+    /// Starts a snapshot in any stream.
+    pub fn new(out: W, header: &SnapshotHeader) -> io::Result<SnapshotDraft<W>> {
+        let mut draft = SnapshotDraft { out: BufWriter::new(out), digest: Context::new(&SHA256), lines: 0 };
         let mut first = Vec::new();
         push_line(&mut first, &SnapshotLine { header: Some(header.clone()), ..SnapshotLine::default() });
         draft.append(&first)?;
@@ -271,16 +283,16 @@ impl SnapshotDraft {
     pub fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         self.digest.update(lines);
         self.lines += lines.iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.file.write_all(lines)
+        self.out.write_all(lines)
     }
 
-    /// Replaces the cluster's snapshot with this one. It survives a power failure from now on.
-    pub fn finish(mut self) -> io::Result<()> {
+    /// Writes the last line and returns the stream.
+    pub fn end(mut self) -> io::Result<W> {
         let mut last = Vec::new();
         let end = SnapshotTrailer { lines: self.lines, sha256: hex(&self.digest) };
         push_line(&mut last, &SnapshotLine { end: Some(end), ..SnapshotLine::default() });
-        self.file.write_all(&last)?;
-        self.file.into_inner().map_err(IntoInnerError::into_error)?.finish()
+        self.out.write_all(&last)?;
+        self.out.into_inner().map_err(IntoInnerError::into_error)
     }
 }
 
@@ -298,7 +310,8 @@ pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>
     read_from(BufReader::new(file), cluster).map(Some)
 }
 
-fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
+/// Reads a snapshot up to its last line, and nothing beyond it.
+pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
     let mut bytes = Vec::new();
     let mut read_line = |bytes: &mut Vec<u8>| {
         bytes.clear();

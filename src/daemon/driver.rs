@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use signpost_core::control::{
-    Action, Change, Control, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
+    Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
 };
-use signpost_core::index::ObjectKind;
+use signpost_core::index::{ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::model::{ClusterId, Moment};
-use signpost_core::settings::{ClusterConfig, ClusterScope, Config};
+use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use signpost_core::zonefile::ZoneData;
 use tokio::sync::{Notify, mpsc};
@@ -55,6 +55,8 @@ pub struct Driver {
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
+    /// Delayed actions for the vote reporter; `None`: they are performed at once.
+    held_reports: Option<Vec<Action>>,
 }
 
 /// State that a cluster's source and the driver share.
@@ -93,6 +95,7 @@ impl Driver {
             lookups: FuturesUnordered::new(),
             requests,
             status: Arc::default(),
+            held_reports: None,
         };
         driver.publish_clusters();
         driver.publish_metrics();
@@ -133,11 +136,7 @@ impl Driver {
                 // The first three have limited rates. They come before the updates, so that busy clusters do not delay them.
                 result = self.health_tasks.next_result() => self.apply_probe_results(result),
                 _ = contact_checks.tick(), if has_watches => self.report_contacts(),
-                () = self.status.metrics_requested(scrape_pause_end) => {
-                    let start = Instant::now();
-                    self.publish_metrics();
-                    scrape_pause_end = start + start.elapsed() * SCRAPE_PAUSE_FACTOR;
-                }
+                () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
                 Some(message) = updates.recv() => {
                     let received_at = Instant::now();
                     batch = Some((self.apply_updates(message, &mut updates), received_at));
@@ -174,6 +173,37 @@ impl Driver {
         // Scrapes get these values until the driver runs again.
         self.publish_metrics();
         (self, updates)
+    }
+
+    /// Answers requests without changing any state until `resume` is cancelled, and then continues with [`run`](Self::run).
+    /// Updates and results wait in their queues.
+    pub async fn run_paused(
+        mut self,
+        updates: mpsc::Receiver<SourceMessage>,
+        resume: CancellationToken,
+        stop: CancellationToken,
+    ) -> (Driver, mpsc::Receiver<SourceMessage>) {
+        let mut scrape_pause_end = self.started;
+        loop {
+            tokio::select! {
+                biased;
+                () = resume.cancelled() => break,
+                () = stop.cancelled() => return (self, updates),
+                () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
+                Some(request) = self.requests.recv() => request(&Inspector::new(&self.control, &self.handles, self.now())),
+            }
+        }
+        // Evaluates restored probe results, so that the first vote report of a successor is not empty.
+        self.handle(Event::Timeout);
+        self.held_reports.take().into_iter().flatten().for_each(|action| self.perform(action));
+        self.run(updates, stop).await
+    }
+
+    /// Publishes the metrics. Returns the earliest time for the next scrape.
+    fn answer_scrape(&self) -> Instant {
+        let start = Instant::now();
+        self.publish_metrics();
+        start + start.elapsed() * SCRAPE_PAUSE_FACTOR
     }
 
     /// Compiles the services that the last events have changed, and a part of the backlog.
@@ -236,20 +266,37 @@ impl Driver {
         self.control.publisher().geo_map_publisher()
     }
 
-    /// Restores a cluster from the snapshot of an earlier process. Returns false without using the snapshot
-    /// if the current configuration does not allow all of its content.
-    pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) -> bool {
+    /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
+    pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let ClusterSnapshot { header, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
-        if !header.scope.is_within(&ClusterScope::new(self.control.config().cluster(cluster))) {
-            return false;
-        }
         self.source(cluster).restore_sync_point(header.sync_point());
-        self.status.dirty_clusters.set_last_written(&header);
         let restored =
             RestoredCluster { written: header.written, objects, overdue, directive_namespaces, reached_endpoints };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
-        true
+    }
+
+    /// Restores only the directives of a snapshot, if the cluster's source has yet to list its own.
+    pub fn restore_directives(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
+        let (config, kind) = (self.control.config().cluster(cluster), ObjectKind::Directive);
+        if config.is_watched() && kind.is_read_from(config) && self.source(cluster).directive_namespace().is_none() {
+            let objects = snapshot.objects.into_iter().filter(|object| object.kind() == kind).collect();
+            self.handle(Event::WallClock(Timestamp::now()));
+            self.handle(Event::ClusterUpdate(cluster, Update::Reset { kind, objects, keep: Vec::new() }));
+        }
+    }
+
+    /// Applies the state of the predecessor, after all its clusters were restored.
+    pub fn take_over(&mut self, memory: ControlMemory) {
+        self.handle(Event::HandedOver(Box::new(memory)));
+        // The predecessor does not write its last changes to disk.
+        self.status.dirty_clusters.add(self.control.config().clusters_with_ids().map(|(id, _)| id));
+    }
+
+    /// Delays the vote reports until the end of [`run_paused`](Self::run_paused). Until then, a predecessor writes
+    /// the same Kubernetes objects.
+    pub fn hold_reports(&mut self) {
+        self.held_reports = Some(Vec::new());
     }
 
     fn handle(&mut self, event: Event) {
@@ -259,6 +306,11 @@ impl Driver {
     }
 
     fn perform(&mut self, action: Action) {
+        if let Some(held) = &mut self.held_reports
+            && matches!(action, Action::StartReporter(..) | Action::WriteReport(_) | Action::StopReporter)
+        {
+            return held.push(action);
+        }
         match action {
             Action::Relist(cluster) => self.handles[cluster.index()].relist.notify_one(),
             Action::RelistReports(cluster) => self.source(cluster).reports().request(),

@@ -10,7 +10,7 @@ mod server_status;
 mod service_details;
 mod summaries;
 
-use signpost_core::control::{Control, TrackedDirective};
+use signpost_core::control::{Control, ControlMemory, TrackedDirective};
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment};
 
 pub use self::client::{InspectorClient, InspectorRequest};
@@ -27,6 +27,11 @@ pub struct Inspector<'a> {
 impl<'a> Inspector<'a> {
     pub fn new(control: &'a Control, handles: &'a [ClusterHandle], now: Moment) -> Inspector<'a> {
         Inspector { control, handles, now }
+    }
+
+    /// Returns the state that a successor needs in addition to the snapshots.
+    pub(super) fn control_memory(&self) -> ControlMemory {
+        self.control.memory(|cluster| self.handles[cluster.index()].status.last_contact(), self.now)
     }
 
     fn services(&self, keys: &[FederatedKey]) -> Vec<FederatedService> {

@@ -70,7 +70,7 @@ impl Daemon {
         if config == *self.config {
             return Ok(());
         }
-        let sources = match prepare_sources(&config, |name| !self.keeps_source(&config, name)).await {
+        let sources = match prepare_sources(&config, |cluster| !self.keeps_source(&config, &cluster.name)).await {
             Ok(sources) => sources,
             Err(error) => {
                 warn!(error = error.to_string(), "registered clusters not applied, retrying");
@@ -106,7 +106,8 @@ impl Daemon {
         if let Some(error) = loaded.location_files.take_unusable_file() {
             return Err(DaemonError::LocationFile(error));
         }
-        let sources = prepare_sources(&loaded.config, |name| !self.keeps_source(&loaded.config, name)).await?;
+        let sources =
+            prepare_sources(&loaded.config, |cluster| !self.keeps_source(&loaded.config, &cluster.name)).await?;
         let secrets = prepare_secrets(&loaded.config, Some(&self.config)).await?;
         // Ports of the current listeners become free when these stop. For all others, only binding shows
         // whether they are free.

@@ -3,7 +3,7 @@
 //! The task fetches a snapshot in small parts, so that it never delays updates of the table for long.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use signpost_core::index::{ObjectKey, ObjectKind, Requirement};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
-use signpost_core::settings::{ClusterConfig, Config, ExportRule};
+use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ impl DirtyClusters {
     }
 
     /// Records the time of a snapshot that an earlier process wrote.
-    pub fn set_last_written(&self, head: &SnapshotHeader) {
+    fn set_last_written(&self, head: &SnapshotHeader) {
         lock(&self.last_written).insert(head.cluster.clone(), head.written.as_second());
     }
 }
@@ -92,7 +92,7 @@ pub struct SnapshotStart {
 
 impl Inspector<'_> {
     /// Returns the first part of a cluster's snapshot, or `None` if the cluster is unknown or not synced.
-    fn snapshot_start(&self, cluster: ClusterId) -> Option<SnapshotStart> {
+    pub(super) fn snapshot_start(&self, cluster: ClusterId) -> Option<SnapshotStart> {
         let config = self.control.config();
         if !config.has_cluster(cluster) || !self.control.index().is_synced(cluster) {
             return None;
@@ -220,38 +220,48 @@ impl SnapshotWriter {
     }
 
     async fn write(&self, cluster: ClusterId, start: SnapshotStart) -> io::Result<()> {
-        let SnapshotStart { head, lines, services, host_kinds } = start;
         let directory = self.directory.clone();
-        let mut draft = run_blocking(move || {
-            let mut draft = SnapshotDraft::begin(&directory, &head)?;
-            draft.append(&lines)?;
-            Ok(draft)
-        })
-        .await?;
-        for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-            let lines = self.inspector.inspect(move |state| state.snapshot_lines(cluster, &keys)).await;
-            draft = append(draft, lines).await?;
-        }
-        for kind in host_kinds {
-            let keys = self.inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
-            for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-                let lines = self.inspector.inspect(move |state| state.snapshot_host_lines(cluster, kind, &keys)).await;
-                draft = append(draft, lines).await?;
-            }
-        }
+        let begin = move |head: &SnapshotHeader| SnapshotDraft::begin(&directory, head);
+        let draft = write_objects(&self.inspector, cluster, start, begin).await?;
         run_blocking(move || draft.finish()).await
     }
 }
 
+/// Writes all objects of a cluster to the draft that `begin` creates.
+pub async fn write_objects<W: Write + Send + 'static>(
+    inspector: &InspectorClient,
+    cluster: ClusterId,
+    start: SnapshotStart,
+    begin: impl FnOnce(&SnapshotHeader) -> io::Result<SnapshotDraft<W>> + Send + 'static,
+) -> io::Result<SnapshotDraft<W>> {
+    let SnapshotStart { head, lines, services, host_kinds } = start;
+    let mut draft = append(run_blocking(move || begin(&head)).await?, Some(lines)).await?;
+    for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
+        let lines = inspector.inspect(move |state| state.snapshot_lines(cluster, &keys)).await;
+        draft = append(draft, lines).await?;
+    }
+    for kind in host_kinds {
+        let keys = inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
+        for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
+            let lines = inspector.inspect(move |state| state.snapshot_host_lines(cluster, kind, &keys)).await;
+            draft = append(draft, lines).await?;
+        }
+    }
+    Ok(draft)
+}
+
 /// Appends the lines with which the driver has replied.
-async fn append(mut draft: SnapshotDraft, lines: Option<Vec<u8>>) -> io::Result<SnapshotDraft> {
+async fn append<W: Write + Send + 'static>(
+    mut draft: SnapshotDraft<W>,
+    lines: Option<Vec<u8>>,
+) -> io::Result<SnapshotDraft<W>> {
     // Without a reply, the driver has ended and this task is about to be stopped.
     let lines = lines.ok_or(io::ErrorKind::Interrupted)?;
     run_blocking(move || draft.append(&lines).map(|()| draft)).await
 }
 
-/// Runs disk access on a blocking thread, because the disk may be slow.
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+/// Runs access to a disk or to another process on a blocking thread, because both may be slow.
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
 }
 
@@ -267,10 +277,12 @@ pub async fn restore_snapshots(config: &Config, driver: &mut Driver, wanted: imp
         let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
         let error = match read {
             Ok(Ok(None)) => continue,
-            Ok(Ok(Some(snapshot))) => match driver.restore(id, snapshot) {
-                true => continue,
-                false => "contains objects that the cluster's export, namespaces or source exclude".to_owned(),
-            },
+            Ok(Ok(Some(snapshot))) if snapshot.header.scope.is_within(&ClusterScope::new(cluster)) => {
+                driver.status().dirty_clusters.set_last_written(&snapshot.header);
+                driver.restore(id, snapshot);
+                continue;
+            }
+            Ok(Ok(Some(_))) => "contains objects that the cluster's export, namespaces or source exclude".to_owned(),
             Ok(Err(unusable)) => unusable.to_string(),
             Err(panic) => panic.to_string(),
         };

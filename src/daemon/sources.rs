@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use signpost_core::model::{ClusterId, Label};
-use signpost_core::settings::Config;
+use signpost_core::settings::{ClusterConfig, Config};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::source_threads::SourceThreads;
 use super::{ClusterHandle, DaemonError};
 use crate::source::dispatch::{PreparedSource, RetainedState};
+use crate::source::manifests::LastGoodObjects;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::{Feed, SourceMessage};
 
@@ -41,6 +42,14 @@ impl Sources {
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Label> {
         self.stops.keys()
+    }
+
+    pub(super) fn is_running(&self, cluster: &Label) -> bool {
+        self.stops.contains_key(cluster)
+    }
+
+    pub(super) fn last_good_objects(&mut self, cluster: &ClusterConfig) -> LastGoodObjects {
+        self.retained.last_good_objects(cluster)
     }
 
     pub(super) fn start(
@@ -100,10 +109,10 @@ impl Sources {
 /// Prepares the sources of the clusters that `is_selected` selects.
 pub(super) async fn prepare_sources(
     config: &Config,
-    is_selected: impl Fn(&Label) -> bool,
+    is_selected: impl Fn(&ClusterConfig) -> bool,
 ) -> Result<Vec<(ClusterId, PreparedSource)>, DaemonError> {
     let mut prepared = Vec::new();
-    for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| is_selected(&cluster.name)) {
+    for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| is_selected(cluster)) {
         let source = PreparedSource::new(cluster).await.map_err(DaemonError::Source)?;
         prepared.push((id, source));
     }

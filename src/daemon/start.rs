@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use sd_notify::NotifyState;
 use signpost_core::answer::Transport;
-use signpost_core::settings::Config;
+use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::Publisher;
 use signpost_core::table::TableReader;
 use signpost_core::zonefile::ZoneData;
@@ -55,10 +55,19 @@ impl Daemon {
             predecessor.map(|(predecessor, sockets)| (Some(predecessor), sockets)).unwrap_or_default();
         let started = Instant::now();
         let registrations = Arc::new(Registrations::new(started));
-        let loaded = LoadedConfig::load_with(&path, |config| restore_registrations(config, &registrations))?;
+        let discovered = Arc::<DiscoveredPlaces>::default();
+        let offer = predecessor.as_ref().and_then(|predecessor| predecessor.state.as_ref()).map(|state| &state.offer);
+        let loaded = LoadedConfig::load_with(&path, |config| {
+            restore_registrations(config, &registrations);
+            if let Some(offer) = offer {
+                offer.add_discovered(config, &discovered, &registrations);
+            }
+        })?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files } = loaded;
-        let prepared = prepare_sources(&config, |_| true).await?;
+        // The sources of the other clusters start after the state of the predecessor, so that their lists are newer.
+        let is_read_now = |cluster: &ClusterConfig| offer.is_none_or(|offer| !offer.covers(cluster));
+        let prepared = prepare_sources(&config, is_read_now).await?;
         let secrets = prepare_secrets(&config, None).await?;
         check_listeners(&config, &inherited)?;
         let metrics = Metrics::new();
@@ -75,16 +84,18 @@ impl Daemon {
         let location_watcher =
             LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
         let (mut driver, inspector) = Driver::new(started, publisher, seed);
+        if offer.is_some() {
+            driver.hold_reports();
+        }
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let limit_reports = Arc::new(LimitReports::new(metrics.clone()));
         let admin_state = admin_state(&config, &zones, &reader, &inspector, metrics, &driver_status, &limit_reports);
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
-        let mut snapshot_task = SnapshotTask::new(inspector, driver_status.dirty_clusters.clone());
-        restore_snapshots(&config, &mut driver, |_| true).await;
+        let mut snapshot_task = SnapshotTask::new(inspector.clone(), driver_status.dirty_clusters.clone());
+        restore_snapshots(&config, &mut driver, is_read_now).await;
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
-        let discovered = Arc::<DiscoveredPlaces>::default();
         let mut sources = Sources::new(updates, discovered.clone());
         sources.start(prepared, &config, driver.handles());
         snapshot_task.start(&config);
@@ -96,6 +107,7 @@ impl Daemon {
             config,
             reader,
             driver_status,
+            inspector,
             sources,
             driver_task: DriverTask::start(driver, queue),
             snapshot_task,
@@ -117,6 +129,7 @@ impl Daemon {
             pending_admin_socket: inherited_admin.map(Into::into),
             inherited,
             predecessor,
+            predecessor_end: None,
             program,
             successor: None,
             replaced_by: None,
@@ -138,10 +151,17 @@ impl Daemon {
     }
 
     /// Starts the listeners if the wait for the clusters is over. Otherwise, updates the reasons that `/readyz` shows.
-    pub(super) fn start_if_synced(&mut self) -> Result<(), DaemonError> {
+    pub(super) async fn start_if_synced(&mut self) -> Result<(), DaemonError> {
         if self.sync_deadline.is_some() {
             let unsynced = self.unsynced();
             if unsynced.is_empty() || self.sync_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                if !unsynced.is_empty() {
+                    warn!(
+                        clusters = unsynced.join(", "),
+                        "clusters not synced in time, answering SERVFAIL for names that only they may have, for up to 60 s"
+                    );
+                }
+                self.take_over_state().await?;
                 self.start_listeners()?;
             } else {
                 let reasons = unsynced.iter().map(|name| format!("{name}: not synced")).collect();
@@ -153,13 +173,6 @@ impl Daemon {
 
     /// Starts to answer queries: all clusters are synced or the wait for them is over.
     fn start_listeners(&mut self) -> Result<(), DaemonError> {
-        let unsynced = self.unsynced();
-        if !unsynced.is_empty() {
-            warn!(
-                clusters = unsynced.join(", "),
-                "clusters not synced in time, answering SERVFAIL for names that only they may have, for up to 60 s"
-            );
-        }
         // Everything that can fail comes first: stopping a worker would also shut down its inherited socket
         // for the predecessor.
         let mut bound_listeners = Vec::with_capacity(self.config.listeners.len());

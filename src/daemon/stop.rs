@@ -15,12 +15,13 @@ use crate::net::hand_over::SocketRole;
 impl Daemon {
     /// Starts a process that takes over. If the program was replaced on disk, the new one is started.
     pub(super) fn start_successor(&mut self) {
-        let started = match &self.program {
+        let started = match self.program.clone() {
             _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
             _ if self.sync_deadline.is_some() => Err("this process does not answer queries yet".to_owned()),
             _ if std::process::id() == 1 => Err("a container ends with its first process".to_owned()),
             None => Err("the path of the program is unknown".to_owned()),
             Some(program) => {
+                let offer = self.offer();
                 let links = block_in_place(|| self.xdp.links());
                 let listeners = self.listeners.values().filter_map(|listener| listener.running.sockets()).flatten();
                 let admin = self
@@ -29,7 +30,8 @@ impl Daemon {
                     .filter_map(|admin| Some((SocketRole::Admin, admin.address, admin.socket.as_ref()?.as_fd())));
                 let links = links.iter().map(|(address, link)| (SocketRole::XdpLink, *address, link.as_fd()));
                 let wait = self.config.limits.sync_wait;
-                Successor::start(program, wait, listeners.chain(admin).chain(links)).map_err(|error| error.to_string())
+                Successor::start(&program, wait, offer, listeners.chain(admin).chain(links))
+                    .map_err(|error| error.to_string())
             }
         };
         match started {
@@ -41,14 +43,23 @@ impl Daemon {
         }
     }
 
-    /// Keeps answering queries for `limits.lameDuck` while `/readyz` fails, so that clients stop sending
-    /// queries before the process ends. A second signal ends this period early.
-    pub(super) async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
+    /// Ends the successor, if there is one, and applies changes again.
+    pub(super) fn cancel_upgrade(&mut self) {
         if let Some(mut successor) = self.successor.take() {
             successor.stop();
         }
+        self.driver_task.resume();
+    }
+
+    /// Keeps answering queries for `limits.lameDuck` while `/readyz` fails, so that clients stop sending
+    /// queries before the process ends. A second signal ends this period early.
+    pub(super) async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
+        if self.replaced_by.is_some() {
+            return;
+        }
+        self.cancel_upgrade();
         let period = self.config.limits.lame_duck;
-        if self.replaced_by.is_some() || self.sync_deadline.is_some() || period.is_zero() {
+        if self.sync_deadline.is_some() || period.is_zero() {
             return;
         }
         self.admin_state.readiness.stop();
@@ -79,6 +90,8 @@ impl Daemon {
         // XDP stops first, because the sockets get its queries.
         block_in_place(|| self.xdp.stop());
         futures::future::join_all(self.listeners.drain().map(|(_, listener)| listener.stop())).await;
+        // The successor may change its answers from now on.
+        self.successor = None;
         // The writer stops after the listeners, so that it logs all queries that they have queued for the
         // log.
         if let Some(writer) = self.query_log_writer.take()

@@ -1,10 +1,11 @@
-//! Replacement of this process without a lost query: it starts its successor, hands over its sockets and
-//! stops once the successor answers. If anything fails before that, this process continues.
+//! Replacement of this process without a lost query: it starts its successor, hands over its sockets and its
+//! [state](super::handover), and stops once the successor answers. If anything fails before that, this process continues.
 
 use std::ffi::OsString;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,6 +15,8 @@ use tokio::process::{Child, Command};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
+use super::handover::{self, Offer, StateReceiver};
+use super::inspector::InspectorClient;
 use crate::net::hand_over::{HandoverChannel, InheritedSockets, SocketRole};
 
 /// Argument for a successor. Its standard input is the connection to its predecessor.
@@ -43,9 +46,24 @@ impl Program {
     }
 }
 
-/// Process that was started to take over from this one and does not answer queries yet.
+/// Step that a successor has reached.
+pub enum Progress {
+    /// It waits for [`Successor::send_state`].
+    NeedsState,
+    /// It answers queries.
+    Ready,
+}
+
+/// Process that was started to take over from this one. Dropping this value tells it that this process does not answer with
+/// the transferred state any more.
 pub struct Successor {
     child: Child,
+    /// Connection for the state.
+    state: UnixStream,
+    /// Task that sends the offer and waits for the request of the state; `None` once it has ended.
+    request: Option<JoinHandle<io::Result<()>>>,
+    /// Task that sends the state.
+    transfer: Option<JoinHandle<io::Result<()>>>,
     /// Task that hands over the sockets and waits for readiness; `None` once it has ended.
     ready: Option<JoinHandle<io::Result<()>>>,
     deadline: Instant,
@@ -57,38 +75,63 @@ impl Successor {
     pub fn start<'s>(
         program: &Program,
         wait: Duration,
+        offer: Offer,
         sockets: impl Iterator<Item = (SocketRole, SocketAddr, BorrowedFd<'s>)>,
     ) -> io::Result<Successor> {
         let (ours, theirs) = HandoverChannel::pair()?;
+        let (state, their_state) = UnixStream::pair()?;
+        let offer_stream = state.try_clone()?;
+        let mut sockets: Vec<(SocketRole, SocketAddr, OwnedFd)> = sockets
+            .map(|(role, address, socket)| Ok((role, address, socket.try_clone_to_owned()?)))
+            .collect::<io::Result<_>>()?;
+        sockets.push((SocketRole::State, (Ipv4Addr::UNSPECIFIED, 0).into(), their_state.into()));
         let child = Command::new(&program.path)
             .args(&program.arguments)
             .arg(TAKE_OVER)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .spawn()?;
-        // Sending can block until the successor reads, so it runs on a blocking thread.
-        let sockets: Vec<(SocketRole, SocketAddr, OwnedFd)> = sockets
-            .map(|(role, address, socket)| Ok((role, address, socket.try_clone_to_owned()?)))
-            .collect::<io::Result<_>>()?;
+        // Sending can block until the successor reads, so it runs on blocking threads.
+        let request = Some(spawn_blocking(move || handover::send_offer(offer_stream, &offer)));
         let ready = spawn_blocking(move || {
             ours.hand_over(sockets.iter().map(|(role, address, socket)| (*role, *address, socket.as_fd())))?;
             drop(sockets);
             ours.await_ready()
         });
-        Ok(Successor { child, ready: Some(ready), deadline: Instant::now() + wait + START_TIMEOUT })
+        let deadline = Instant::now() + wait + START_TIMEOUT;
+        Ok(Successor { child, state, request, transfer: None, ready: Some(ready), deadline })
+    }
+
+    /// Starts to send the state that `inspector` reads.
+    pub fn send_state(&mut self, inspector: InspectorClient) {
+        let stream = self.state.try_clone();
+        self.transfer = Some(tokio::spawn(async move { handover::send_state(stream?, inspector).await }));
     }
 
     pub fn id(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// Waits until the successor answers queries. Returns the reason if it does not. The function is cancel
-    /// safe.
-    pub async fn wait_until_ready(&mut self) -> Result<(), String> {
+    /// Waits for the next step of the successor. Returns the reason if it fails. The function is cancel safe.
+    pub async fn progress(&mut self) -> Result<Progress, String> {
+        if let Some(request) = &mut self.request {
+            let result = timeout_at(self.deadline, request).await;
+            self.request = None;
+            // After an error, the following steps find out why the successor has failed.
+            if matches!(result, Ok(Ok(Ok(())))) {
+                return Ok(Progress::NeedsState);
+            }
+        }
+        if let Some(transfer) = &mut self.transfer {
+            // The time for the transfer depends on the number of objects, so only each write has a time limit.
+            let result = transfer.await.unwrap_or_else(|panic| Err(panic.into()));
+            (self.transfer, self.deadline) = (None, Instant::now() + START_TIMEOUT);
+            result.map_err(|error| format!("did not receive the state: {error}"))?;
+        }
         if let Some(ready) = &mut self.ready {
             let result = timeout_at(self.deadline, ready).await;
             self.ready = None;
             match result {
-                Ok(Ok(Ok(()))) => return Ok(()),
+                Ok(Ok(Ok(()))) => return Ok(Progress::Ready),
                 Ok(Ok(Err(_))) => {}
                 Ok(Err(panic)) => return Err(panic.to_string()),
                 Err(_) => return Err("not ready in time".to_owned()),
@@ -109,17 +152,28 @@ impl Successor {
     }
 }
 
+impl Drop for Successor {
+    fn drop(&mut self) {
+        // This also ends the tasks, which have copies of the connection.
+        let _ = self.state.shutdown(Shutdown::Both);
+    }
+}
+
 /// Connection to the process that started this one.
 pub struct Predecessor {
     channel: HandoverChannel,
+    /// `None` once the state is received, or if the version of the predecessor sends none.
+    pub state: Option<StateReceiver>,
 }
 
 impl Predecessor {
-    /// Receives the sockets of the predecessor from the standard input.
+    /// Receives the sockets and the offer of the predecessor from the standard input.
     pub fn take_over() -> io::Result<(Predecessor, InheritedSockets)> {
         let channel = HandoverChannel::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let inherited = channel.take_over()?;
-        Ok((Predecessor { channel }, inherited))
+        let mut inherited = channel.take_over()?;
+        let state = inherited.remove_all(SocketRole::State).pop();
+        let state = state.map(|stream| StateReceiver::new(stream.into())).transpose()?;
+        Ok((Predecessor { channel, state }, inherited))
     }
 
     /// Notifies the predecessor that this process answers queries. Fails if the predecessor has already

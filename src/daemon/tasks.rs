@@ -72,6 +72,8 @@ impl BackgroundTask {
 /// Task that applies cluster updates to the index and the table.
 pub(super) struct DriverTask {
     pub stop: CancellationToken,
+    /// Ends the pause of a task that has started with one.
+    resume: CancellationToken,
     pub task: JoinHandle<(Driver, mpsc::Receiver<SourceMessage>)>,
 }
 
@@ -79,7 +81,19 @@ impl DriverTask {
     pub(super) fn start(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
         let stop = CancellationToken::new();
         let task = tokio::spawn(driver.run(queue, stop.clone()));
-        DriverTask { stop, task }
+        DriverTask { stop, resume: CancellationToken::new(), task }
+    }
+
+    /// Starts a task that changes no answer until [`resume`](Self::resume).
+    pub(super) fn start_paused(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
+        let (resume, stop) = (CancellationToken::new(), CancellationToken::new());
+        let task = tokio::spawn(driver.run_paused(queue, resume.clone(), stop.clone()));
+        DriverTask { stop, resume, task }
+    }
+
+    /// Ends the pause, if there is one.
+    pub(super) fn resume(&self) {
+        self.resume.cancel();
     }
 
     /// Stops the task. Returns its state, which contains all updates received so far, and the queue of

@@ -26,6 +26,8 @@ pub enum SocketRole {
     Admin,
     /// Attachment of an XDP program, with the address of one of its listeners.
     XdpLink,
+    /// Connection over which the next process receives the state of this one. Its address has no meaning.
+    State,
 }
 
 /// Message between the two processes. A `Socket` message carries the socket itself.

@@ -57,8 +57,8 @@ impl PreparedSource {
     pub fn run(self, feed: Feed, retained: &mut RetainedState) -> BoxFuture<'static, ()> {
         match self {
             PreparedSource::Manifests(directory) => {
-                let key = (feed.config.name.clone(), feed.config.source.clone());
-                Box::pin(manifests::run(directory, feed, retained.last_good_objects.entry(key).or_default().clone()))
+                let last_good = retained.last_good_objects(&feed.config);
+                Box::pin(manifests::run(directory, feed, last_good))
             }
             PreparedSource::Kube(source) => Box::pin(kube::run(*source, feed, retained.identities.clone())),
             PreparedSource::Pending => Box::pin(feed.stop.cancelled_owned()),
@@ -75,6 +75,11 @@ pub struct RetainedState {
 }
 
 impl RetainedState {
+    /// Returns the last valid objects of a cluster's manifests. There are none for other sources.
+    pub fn last_good_objects(&mut self, cluster: &ClusterConfig) -> manifests::LastGoodObjects {
+        self.last_good_objects.entry((cluster.name.clone(), cluster.source.clone())).or_default().clone()
+    }
+
     /// Drops the state of sources that none of these clusters has.
     pub fn retain(&mut self, clusters: &[ClusterConfig]) {
         self.last_good_objects.retain(|(name, source), _| {

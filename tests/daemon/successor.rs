@@ -1,9 +1,11 @@
 //! Replacement of the running process: it starts its successor, hands over its sockets and loses no query.
 
+mod state;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::UdpSocket;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -45,6 +47,18 @@ fn read_log(signpost: &Signpost) -> String {
 fn signal(pid: u32, signal: &str) {
     let status = Command::new("kill").args([&format!("-{signal}"), &pid.to_string()]).status().expect("kill");
     assert!(status.success(), "kill -{signal} {pid}");
+}
+
+fn edit_config(signpost: &Signpost, from: &str, to: &str) {
+    let config = fs::read_to_string(signpost.config()).expect("the configuration exists");
+    assert!(config.contains(from), "{from} is not in {config}");
+    fs::write(signpost.config(), config.replace(from, to)).expect("a writable directory");
+}
+
+/// Adds a cluster to the configuration file.
+fn add_cluster(signpost: &Signpost, kubeconfig: &Path) {
+    let cluster = format!("- {{name: new, region: us-east, kubeconfig: {{file: '{}'}}}}", kubeconfig.display());
+    edit_config(signpost, "clusters:\n", &format!("clusters:\n{cluster}\n"));
 }
 
 fn is_running(pid: u32) -> bool {
@@ -243,13 +257,9 @@ fn stopping_ends_a_starting_successor() {
     let text = "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{name: k, cluster: {server: 'http://127.0.0.1:1'}}]\n\
                 users: [{name: u, user: {token: t}}]\ncontexts: [{name: c, context: {cluster: k, user: u}}]\n";
     fs::write(&kubeconfig, text).expect("a writable directory");
-    let mut setup = setup(directory.path(), "");
+    let signpost = Signpost::start(&setup(directory.path(), ""));
     // The API server does not exist, so the successor waits for this cluster.
-    setup.clusters.extend(
-        Setup::new(vec![MemberSource::Manifests(PathBuf::new()), MemberSource::Kubeconfig(kubeconfig)]).clusters.pop(),
-    );
-    setup.sync_wait = Duration::from_secs(5);
-    let signpost = Signpost::start(&setup);
+    add_cluster(&signpost, &kubeconfig);
     signal(signpost.id(), "USR2");
     let successor =
         wait_for("the successor", DEADLINE, || newest_pid(&read_log(&signpost)).ok_or_else(|| signpost.log()));

@@ -50,13 +50,8 @@ struct PublishedCluster {
 
 impl DriverStatus {
     /// Returns the names of the clusters that have not synced.
-    pub fn unsynced_clusters(&self) -> Vec<String> {
-        self.lock()
-            .clusters
-            .iter()
-            .filter(|cluster| !cluster.is_synced)
-            .map(|cluster| cluster.name.to_string())
-            .collect()
+    pub fn unsynced_clusters(&self) -> Vec<Label> {
+        self.lock().clusters.iter().filter(|cluster| !cluster.is_synced).map(|cluster| cluster.name.clone()).collect()
     }
 
     /// Returns the metrics of the driver and the sources. This blocks the thread. If the driver does not respond within
