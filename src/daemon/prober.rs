@@ -310,7 +310,8 @@ impl Prober {
             return None;
         }
         let result = ProbeResult { success: result.is_ok(), connection };
-        let changed = state.history.record(result, Moment(start - self.started), thresholds);
+        let start = Moment(start - self.started);
+        let changed = state.history.record(result, start..start + duration, thresholds);
         let update = changed.map(|state| ProbeUpdate { probe: probe.clone(), state });
         self.schedule_probe(probe);
         update

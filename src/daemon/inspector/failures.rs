@@ -52,11 +52,11 @@ pub(super) fn describe_kept(reason: KeptReason) -> String {
             return "served as usual, because no probe has ever succeeded: a firewall may block the probes".to_owned();
         }
         KeptReason::Reached => {
-            return "only last among equally near addresses, because probes from other places succeed".to_owned();
+            return "still served, after equally near addresses, because probes from other places succeed".to_owned();
         }
         KeptReason::CircuitBreaker => "too many addresses failed at once (circuit breaker)".to_owned(),
         KeptReason::Isolation => "probes fail in too many clusters at once".to_owned(),
-        KeptReason::TooFewVotes { down, needed } => format!("that needs {needed} votes, and the count is {down}"),
+        KeptReason::TooFewVotes { down, needed } => format!("only {down} of the {needed} required votes are for down"),
     };
     format!("behind all working addresses; not removed, because {because}")
 }

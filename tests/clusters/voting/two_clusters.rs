@@ -107,7 +107,7 @@ fn fail_over(decides_alone: bool, reason: &str) {
 
 #[test]
 fn clients_get_the_working_cluster_by_majority() {
-    fail_over(false, "behind all working addresses; not removed, because that needs 2 votes, and the count is 1");
+    fail_over(false, "behind all working addresses; not removed, because only 1 of the 2 required votes are for down");
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl HealthMonitor {
             let help = "Probed external endpoints by health.";
             scrape.gauge("signpost_health_endpoints", help, &[("health", health)], count);
         }
-        for (to, count) in ["fine", "disputed", "suspect", "down"].into_iter().zip(tracker.transitions()) {
+        for (to, count) in ["fine", "unreached", "disputed", "suspect", "down"].into_iter().zip(tracker.transitions()) {
             let help = "Health changes of external endpoints, by new health.";
             scrape.counter("signpost_health_transitions_total", help, &[("to", to)], count);
         }

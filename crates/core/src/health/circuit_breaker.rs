@@ -33,8 +33,8 @@ impl EndpointLosses {
 
     /// Returns the number of clusters that may be lost at the same time.
     ///
-    /// Clusters without endpoints cannot be lost, so they make no further loss plausible. They only allow the
-    /// first one.
+    /// Clusters without endpoints cannot be lost, so they make no further loss plausible. A witness only raises the
+    /// limit from zero to one, if a single cluster has endpoints.
     pub fn tolerated_losses(&self) -> usize {
         let with_endpoints = self.0.iter().filter(|(all, _)| *all > 0 || defect!(WitnessesRaiseTolerance)).count();
         max_tolerated_losses(with_endpoints).max(max_tolerated_losses(self.0.len()).min(1))

@@ -1,6 +1,7 @@
 //! Turns the probe results of one target into this instance's vote, and decides when and for how long it is probed.
 
 use std::num::NonZeroU8;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::Vote;
@@ -13,9 +14,9 @@ pub const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub const MAX_DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a whole probe unless one is configured.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of probes per second up to which the default interval is shorter than [`MAX_DEFAULT_INTERVAL`].
+/// Rate of probes that the default interval aims for. More targets lengthen the interval, up to [`MAX_DEFAULT_INTERVAL`].
 const FAST_PROBES_PER_SECOND: u32 = 250;
-/// Minimum time from the first failure to the probe that makes the vote Down. An outage of one second is shorter.
+/// Minimum time from the first failure to the probe whose failure makes the vote Down. An outage of one second is shorter.
 const MIN_OUTAGE: Duration = Duration::from_millis(1400);
 /// Shortest time for which a connection attempt waits, however short the round-trip time is.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -114,7 +115,7 @@ pub struct ProbeHistory {
     failures: u64,
     /// Start of the last probe.
     last_start: Moment,
-    /// Start of the first probe of the current run.
+    /// Time at which the first probe of the current run has got its result from the target.
     run_start: Moment,
     /// Round-trip time. It follows a longer sample at once, and shorter ones slowly.
     round_trip: Option<Duration>,
@@ -127,8 +128,8 @@ pub struct ProbeHistory {
 impl ProbeHistory {
     /// Returns the time limits of the next probe.
     ///
-    /// The wait for a connection doubles with each failure, like the retransmission timeout of TCP (RFC 6298 section
-    /// 5.5). A target that is Down gets the whole timeout, so that it returns if it has only become slow.
+    /// The wait for a connection grows with each failure, so that a sudden rise of the round-trip time is no outage.
+    /// A target that is Down gets the whole timeout, so that it returns if it has only become slow.
     pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
         let total = rules.timeout;
         let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
@@ -137,18 +138,18 @@ impl ProbeHistory {
         let first = round_trip.map(|time| (2 * time).max(MIN_ATTEMPT_TIMEOUT)).filter(|first| 2 * *first <= total);
         let Some(first) = first else { return ProbeTimeouts { first_attempt: None, last_attempt: total, total } };
         let failures = if self.state.failing { self.run } else { 0 };
-        let factor = match rules.thresholds.fall.get().saturating_sub(failures) {
-            0 | 1 => 8,
-            2 => 4,
-            3.. => 2,
-        };
+        let margin = Duration::from_millis(match rules.thresholds.fall.get().saturating_sub(failures) {
+            0 | 1 => 700,
+            2 => 300,
+            3.. => 100,
+        });
         let first_attempt = Some(first).filter(|_| !defect!(LostPacketFailsProbe));
-        ProbeTimeouts { first_attempt, last_attempt: (factor * first).min(total - first), total }
+        ProbeTimeouts { first_attempt, last_attempt: (first + margin).min(total - first), total }
     }
 
     /// Returns the start of the next probe, which may be in the past.
     ///
-    /// A first failure is repeated at once. The probe that decides follows one interval after the first failure. By
+    /// A first failure is repeated at once. The next probe follows one interval after the first failure. By
     /// then, all targets have been probed, so the tracker knows whether this instance is cut off.
     pub fn schedule(&mut self, rules: ProbeRules, random: &mut Random) -> Moment {
         let interval = if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval };
@@ -170,16 +171,23 @@ impl ProbeHistory {
         self.is_urgent = self.state.vote != Vote::Down;
     }
 
-    /// Records the result of the probe that began at `start`. Returns the state if it changed.
-    pub fn record(&mut self, result: ProbeResult, start: Moment, thresholds: ProbeThresholds) -> Option<ProbeState> {
+    /// Records the result of a probe that ran during `time`. Returns the state if it changed.
+    pub fn record(
+        &mut self,
+        result: ProbeResult,
+        time: Range<Moment>,
+        thresholds: ProbeThresholds,
+    ) -> Option<ProbeState> {
         let (ProbeResult { success, connection }, before) = (result, self.state);
         if let Connection::Established(sample) = connection {
             self.round_trip = Some(self.round_trip.map_or(sample, |known| sample.max((7 * known + sample) / 8)));
         }
         if before.failing == success || self.run == 0 {
-            (self.run, self.run_start) = (0, start);
+            // An outage can begin while a probe waits for a slow response.
+            let was_connected = matches!(connection, Connection::Established(_));
+            (self.run, self.run_start) = (0, if was_connected { time.end } else { time.start });
         }
-        (self.run, self.last_start) = (self.run.saturating_add(1), start);
+        (self.run, self.last_start) = (self.run.saturating_add(1), time.start);
         let fall = u32::from(thresholds.fall.get());
         if !std::mem::take(&mut self.is_repetition) {
             let window = u64::MAX >> (u64::BITS - (RATE_WINDOW * fall).min(u64::BITS));
@@ -237,7 +245,7 @@ mod tests {
         let mut history = ProbeHistory::default();
         let record = |probe| {
             let before = history.state.vote;
-            history.record(ProbeResult::accepted_if(probe == '+'), Moment::default(), thresholds);
+            history.record(ProbeResult::accepted_if(probe == '+'), Range::default(), thresholds);
             match history.state.vote {
                 vote if vote == before => '.',
                 Vote::Up => 'u',
@@ -269,7 +277,7 @@ mod tests {
         for success in [true, false] {
             let (mut history, mut random, mut start) = (ProbeHistory::default(), Random::new(1), Moment::default());
             for n in 0..1000 {
-                history.record(ProbeResult::accepted_if(success), start, THRESHOLDS);
+                history.record(ProbeResult::accepted_if(success), start..start, THRESHOLDS);
                 // Not even the votes of other clusters raise the rate.
                 history.hurry();
                 let next = history.schedule(RULES, &mut random);
@@ -280,21 +288,35 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_during_a_slow_response_counts_from_the_end_of_the_probe() {
+        let at = |millis| Moment(Duration::from_millis(millis));
+        for (connection, third_probe) in
+            [(Connection::Established(Duration::ZERO), 2000), (Connection::NoResponse, 1400)]
+        {
+            let (mut history, mut random) = (ProbeHistory::default(), Random::new(1));
+            history.record(ProbeResult { success: false, connection }, at(0)..at(600), THRESHOLDS);
+            assert!(history.schedule(RULES, &mut random) <= at(600), "the first failure is repeated at once");
+            history.record(ProbeResult::accepted_if(false), at(600)..at(600), THRESHOLDS);
+            assert_eq!(history.schedule(RULES, &mut random), at(third_probe));
+        }
+    }
+
+    #[test]
     fn timeouts_follow_the_round_trip_time_and_grow_with_each_failure() {
         let timeouts = |round_trip: u64, rules: ProbeRules| {
             let mut history = ProbeHistory::default();
             assert_eq!(history.timeouts(rules).first_attempt, None, "the round-trip time is unknown");
             let connection = Connection::Established(Duration::from_millis(round_trip));
-            history.record(ProbeResult { success: true, connection }, Moment::default(), THRESHOLDS);
+            history.record(ProbeResult { success: true, connection }, Range::default(), THRESHOLDS);
             [(); 4].map(|()| {
                 let ProbeTimeouts { first_attempt, last_attempt, .. } = history.timeouts(rules);
                 let silence = ProbeResult { success: false, connection: Connection::NoResponse };
-                history.record(silence, Moment::default(), THRESHOLDS);
+                history.record(silence, Range::default(), THRESHOLDS);
                 (first_attempt.unwrap_or_default().as_millis(), last_attempt.as_millis())
             })
         };
         assert_eq!(timeouts(1, RULES), [(100, 200), (100, 400), (100, 800), (0, 2000)]);
-        assert_eq!(timeouts(150, RULES), [(300, 600), (300, 1200), (300, 1700), (0, 2000)]);
+        assert_eq!(timeouts(150, RULES), [(300, 400), (300, 600), (300, 1000), (0, 2000)]);
         assert_eq!(timeouts(600, RULES), [(0, 2000); 4]);
         assert_eq!(timeouts(1, ProbeRules { adapts_timeout: false, ..RULES }), [(0, 2000); 4]);
     }

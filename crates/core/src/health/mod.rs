@@ -66,6 +66,9 @@ pub enum Health {
     /// Up, or without a verdict.
     #[default]
     Fine,
+    /// Failing, but never reached, which a firewall or missing IPv6 can explain. It is served like a working address,
+    /// unless all other addresses of the service in its cluster are suspect or down.
+    Unreached,
     /// Failing for this instance or for two clusters, but reached by another one: listed last in its band.
     Disputed,
     /// Failing and reached by nobody, but not removed: listed behind the working addresses of all bands. The modes

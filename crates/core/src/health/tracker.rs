@@ -133,7 +133,7 @@ pub struct HealthTracker {
     /// Number of endpoints by the published [`Vote`] of this instance.
     own_vote_counts: [usize; 3],
     /// Number of changes so far by new [`Health`].
-    transitions: [u64; 4],
+    transitions: [u64; 5],
     /// Number of received votes on endpoints that are unknown to this instance.
     unknown_endpoint_votes: u64,
 }
@@ -168,7 +168,7 @@ impl HealthTracker {
             frozen: false,
             status_counts: [0; 4],
             own_vote_counts: [0; 3],
-            transitions: [0; 4],
+            transitions: [0; 5],
             unknown_endpoint_votes: 0,
         }
     }
@@ -478,7 +478,7 @@ impl HealthTracker {
     }
 
     /// Returns the number of changes so far, by new [`Health`].
-    pub fn transitions(&self) -> [u64; 4] {
+    pub fn transitions(&self) -> [u64; 5] {
         self.transitions
     }
 

@@ -127,7 +127,7 @@ impl EndpointState {
             _ if has_majority && tally.up > 0 => true,
             _ if defect!(ReturnNeedsUpVote) => false,
             OwnResult::Reached => true,
-            // One of two voters is the owner, which never votes Up. The end of its vote for Down must suffice.
+            // With two voters, nobody may vote Up: the owner abstains, and a firewall may block the other one.
             OwnResult::Inconclusive => quorum.voters == 2,
             OwnResult::Failed => false,
         };

@@ -22,6 +22,9 @@ use crate::model::{Label, Moment};
 
 /// Maximum time between two changes of a replica's heartbeat. After that, the replica's report is ignored.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time without a heartbeat after which a voter may have disappeared. Its votes still count for verdicts, but its votes
+/// for Up no longer keep a failing address in its band. Heartbeats are written every 5 s.
+const OVERDUE_AFTER: Duration = Duration::from_secs(7);
 /// Maximum number of replicas that are stored per cluster. Objects of removed replicas may still exist.
 pub const MAX_KNOWN_REPLICAS: usize = 32;
 /// Minimum time between two requests for the report of one replica.
@@ -87,6 +90,8 @@ pub struct VoteCounter {
 struct VotingCluster {
     cluster: Label,
     replicas: BTreeMap<Arc<str>, ReplicaState>,
+    /// Time at which the next heartbeat is overdue. `None`: it is overdue already, or there was none.
+    overdue_at: Option<Moment>,
     /// Time of the last request for reports.
     requested_at: Option<Moment>,
 }
@@ -117,7 +122,7 @@ impl ReplicaVotes {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VoteChanges {
     pub endpoints: BTreeSet<ProbedEndpoint>,
-    /// True if a voter was gained or lost, which affects all endpoints.
+    /// True if a voter was gained or lost, or its heartbeat became overdue or arrived late. This affects all endpoints.
     pub all: bool,
     /// True if the object was ignored, because its cluster is not a voter or has too many replicas.
     pub rejected: bool,
@@ -154,7 +159,12 @@ impl VoteCounter {
             limits: ReportLimits::DEFAULT,
             voters: names
                 .into_iter()
-                .map(|cluster| VotingCluster { cluster, replicas: BTreeMap::new(), requested_at: None })
+                .map(|cluster| VotingCluster {
+                    cluster,
+                    replicas: BTreeMap::new(),
+                    overdue_at: None,
+                    requested_at: None,
+                })
                 .collect(),
             votes: HashMap::new(),
         }
@@ -300,10 +310,16 @@ impl VoteCounter {
         tally
     }
 
-    /// Returns the counted vote of one cluster on an endpoint.
-    pub fn vote(&self, cluster: &Label, endpoint: &ProbedEndpoint) -> Vote {
-        let voter = self.position(cluster).filter(|voter| self.voters[*voter].is_counted());
-        voter.zip(self.votes.get(endpoint)).map_or(Vote::Abstain, |(voter, counts)| counts[voter].vote())
+    /// Returns the number of clusters except `own` that vote Down on an endpoint, and whether one of them votes Up
+    /// and has a heartbeat within [`OVERDUE_AFTER`].
+    pub fn votes_of_others(&self, endpoint: &ProbedEndpoint, own: Option<&Label>) -> (usize, bool) {
+        let all = self.voters.iter().zip(self.votes.get(endpoint).into_iter().flatten());
+        let others = all.filter(|(voter, _)| Some(&voter.cluster) != own && voter.is_counted());
+        others.fold((0, false), |(down, is_reached), (voter, count)| match count.vote() {
+            Vote::Down => (down + 1, is_reached),
+            Vote::Up => (down, is_reached || voter.overdue_at.is_some() || defect!(OverdueVotesProtect)),
+            Vote::Abstain => (down, is_reached),
+        })
     }
 
     /// Returns each voter with its vote on an endpoint and the time of its last heartbeat.
@@ -424,7 +440,10 @@ impl VoteCounter {
         if votes.len() < votes.capacity() / 8 {
             votes.shrink_to(2 * votes.len());
         }
-        changes.all |= was_counted != voters[voter].is_counted();
+        let voter = &mut voters[voter];
+        let overdue_at = voter.last_heartbeat().map(|at| at + OVERDUE_AFTER).filter(|at| now < *at);
+        let was_overdue = std::mem::replace(&mut voter.overdue_at, overdue_at).is_none();
+        changes.all |= was_counted != voter.is_counted() || was_counted && was_overdue != overdue_at.is_none();
     }
 }
 
@@ -466,6 +485,6 @@ impl VotingCluster {
     }
 
     fn next_deadline(&self) -> Option<Moment> {
-        self.replicas.values().filter_map(ReplicaState::next_deadline).min()
+        self.replicas.values().filter_map(ReplicaState::next_deadline).chain(self.overdue_at).min()
     }
 }

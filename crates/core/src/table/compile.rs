@@ -288,7 +288,13 @@ fn order_by_health(
     if addresses.iter().all(|&address| health(address) == health::Health::Fine) {
         return (Cow::Borrowed(addresses), IngressHealth::default());
     }
-    let verdicts: Vec<health::Health> = addresses.iter().map(|&address| health(address)).collect();
+    let mut verdicts: Vec<health::Health> = addresses.iter().map(|&address| health(address)).collect();
+    // An address that cannot be probed from here, for example over IPv6, probably fails together with the others.
+    let best_known = verdicts.iter().filter(|verdict| **verdict != health::Health::Unreached).min();
+    let has_failed = best_known.is_some_and(|best| *best >= health::Health::Suspect);
+    for verdict in verdicts.iter_mut().filter(|verdict| **verdict == health::Health::Unreached) {
+        *verdict = if has_failed { health::Health::Suspect } else { health::Health::Fine };
+    }
     let (mut ordered, mut summary) = (Vec::with_capacity(addresses.len()), IngressHealth::default());
     for v4 in [true, false] {
         let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
@@ -299,7 +305,8 @@ fn order_by_health(
         };
         let [fine, disputed, suspect] =
             [health::Health::Fine, health::Health::Disputed, health::Health::Suspect].map(&mut append);
-        // An entry has one kind of failing addresses per family. Beside suspect ones, disputed ones count as working.
+        // An entry stores one count of failing addresses per family. If a family has both kinds, only the suspect
+        // addresses are counted.
         let (working, failing) = if suspect > 0 { (fine + disputed, suspect) } else { (fine, disputed) };
         summary.failing[usize::from(!v4)] = failing.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(working)) as u8;
         *(if v4 { &mut summary.suspect.ipv4 } else { &mut summary.suspect.ipv6 }) = suspect > 0;

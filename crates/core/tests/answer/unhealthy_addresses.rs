@@ -157,6 +157,23 @@ proptest! {
     }
 }
 
+/// The instance has no IPv6, so it has never reached the IPv6 addresses.
+#[test]
+fn an_address_that_was_never_reached_fails_together_with_the_others_of_its_cluster() {
+    for (ipv4, clusters) in
+        [(Health::Fine, 0..2), (Health::Disputed, 0..2), (Health::Suspect, 1..2), (Health::Down, 1..2)]
+    {
+        let unreached = [0, 1].map(|cluster| (address(cluster, 0, false), Health::Unreached));
+        let verdicts = unreached.into_iter().chain([(address(0, 0, true), ipv4)]).collect();
+        let mut server = start_server(AnswerMode::Nearest { spare: 0 }, &[1, 1, 0, 0], &verdicts);
+        let expected: BTreeSet<IpAddr> = clusters.clone().map(|cluster| address(cluster, 0, false)).collect();
+        assert_eq!(query_addresses(&mut server, View::External, false).set(), expected, "{ipv4:?}");
+        let targets = server.query(View::External, &format!("_client._tcp.svc.ns.{ZONE}"), RecordType::SRV).answers;
+        let best = targets.iter().filter(|record| matches!(&record.data, RData::SRV(srv) if srv.priority == 0));
+        assert_eq!((targets.len(), best.count()), (2, clusters.len()), "{ipv4:?}");
+    }
+}
+
 /// Uses a service with a CNAME, so that each answer contains only one cluster.
 #[test]
 fn an_answer_with_one_cluster_fails_open() {

@@ -77,6 +77,10 @@ pub enum Defect {
     SuspectStaysInBand,
     /// An address leaves its band although another cluster reaches it.
     UpVotesDoNotProtect,
+    /// The votes of a cluster that has disappeared keep an address in its band until they expire.
+    OverdueVotesProtect,
+    /// The last surviving instance does not notice that its own load balancer works again.
+    OwnRecoveryIgnored,
     /// The failed probes of an instance's own cluster do not count.
     OwnFailuresIgnored,
     /// The successful probes of an instance's own cluster count.

@@ -41,14 +41,14 @@ pub fn add_regions(config: &mut Config) {
 
 /// Returns the Services of a cluster with these targets. `web` has all targets with [`SERVICE_PORT`], and every
 /// other target has its own Service.
-pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>) -> Vec<Object> {
+pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>, is_proxied: bool) -> Vec<Object> {
     let (web, others): (Vec<_>, Vec<_>) = targets.partition(|probe| probe.port == SERVICE_PORT);
-    let others = others.into_iter().enumerate().map(|(n, probe)| service(&format!("other-{n}"), &[probe]));
-    others.chain([service("web", &web)]).collect()
+    let others = others.into_iter().enumerate().map(|(n, probe)| service(&format!("other-{n}"), &[probe], is_proxied));
+    others.chain([service("web", &web, is_proxied)]).collect()
 }
 
 /// Returns a Service without a selector, which is always ready.
-fn service(name: &str, targets: &[&Probe]) -> Object {
+fn service(name: &str, targets: &[&Probe], ip_mode_proxy: bool) -> Object {
     Object::Service(Service {
         key: format!("n/{name}").parse().expect("the name is valid"),
         exposure: Exposure::LoadBalancer,
@@ -59,7 +59,7 @@ fn service(name: &str, targets: &[&Probe]) -> Object {
         has_selector: false,
         exported: true,
         sticky: false,
-        ip_mode_proxy: false,
+        ip_mode_proxy,
         bindings: Vec::new(),
         route: None,
         overrides: AnnotationOverrides::default(),

@@ -26,7 +26,8 @@ const STEP: Millis = 100;
 /// freeze of the circuit breaker.
 const OBSERVATION: Millis = 12 * MINUTE;
 
-const MAJORITY: InstanceSettings = InstanceSettings { decides_alone: false, interval: None, has_regions: true };
+const MAJORITY: InstanceSettings =
+    InstanceSettings { decides_alone: false, interval: None, has_regions: true, is_proxied: false };
 const LOCAL: InstanceSettings = InstanceSettings { decides_alone: true, ..MAJORITY };
 
 /// Description of a wrong answer or of a violated invariant.
@@ -209,6 +210,7 @@ impl Federation {
 fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> Result<Federation, String> {
     let firewall = NoConnection { from: 0, to: 1 };
     let permanent = if row.starts_with("A firewall") { std::slice::from_ref(&firewall) } else { &[] };
+    let settings = InstanceSettings { is_proxied: row.contains("ipMode"), ..settings };
     let mut federation = Federation::start(seed, clusters, settings, permanent)?;
     let lose_third_cluster = |federation: &mut Federation, pause: Millis| {
         federation.fail(ClusterDown { cluster: 2 })?;
@@ -218,7 +220,9 @@ fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> R
     match row {
         "A load balancer refuses connections" => federation.fail(refusal),
         "A load balancer stops responding" => federation.fail(EndpointSilent { target: 1 }),
-        "A cluster disappears with its instance and API server" => federation.fail(loss),
+        "A cluster disappears with its instance and API server" | "The same, with `ipMode: Proxy`" => {
+            federation.fail(loss)
+        }
         "The same, and a surviving instance restarts" => {
             federation.fail(loss)?;
             federation.run(MINUTE).map(|()| federation.restart(0))
@@ -230,7 +234,7 @@ fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> R
             lose_third_cluster(&mut federation, 75 * SECOND).and(federation.fail(loss))
         }
         "Two clusters disappear at once" => lose_third_cluster(&mut federation, 0).and(federation.fail(loss)),
-        "A cluster is gone, and a load balancer of another one fails" => {
+        "A cluster has been gone for minutes, and another load balancer fails" => {
             lose_third_cluster(&mut federation, 15 * MINUTE).and(federation.fail(refusal))
         }
         "One voter reports working addresses as down" => federation.lie(),
@@ -262,7 +266,11 @@ fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
         _ => panic!("docs/voting.md has an unknown result: {cell}"),
     };
     federation.run(seconds.parse::<Millis>().expect("a number of seconds") * SECOND)?;
-    federation.expect_health(1, health)?;
+    // An address that was never reached is served like any other.
+    let found: Vec<Health> = federation.health(1).into_iter().filter(|found| *found != Health::Unreached).collect();
+    if found.iter().any(|found| *found != health) || found.is_empty() && health != Health::Fine {
+        return Err(format!("the address is {found:?}"));
+    }
     federation.expect_right_answers(OBSERVATION)
 }
 
@@ -270,7 +278,7 @@ fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
 fn each_row_of_the_documented_table_holds() {
     let mut failures = Vec::new();
     let rows = documented_rows();
-    assert_eq!(rows.len(), 12);
+    assert_eq!(rows.len(), 13);
     for (row, cells) in rows {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
             let failure = (1..=SEEDS).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
@@ -381,9 +389,21 @@ fn recovery_without_the_other_voter(seed: u64) -> Outcome {
     federation.expect_failover(25 * SECOND)
 }
 
+/// A removed load balancer recovers after both other clusters have disappeared.
+fn recovery_of_the_last_cluster(seed: u64) -> Outcome {
+    let mut federation = cause("A load balancer refuses connections", seed, 3, MAJORITY)?;
+    for cluster in [0, 2] {
+        federation.run(2 * MINUTE)?;
+        federation.fail(ClusterDown { cluster })?;
+    }
+    federation.repair(EndpointDown { target: 1 })?;
+    federation.expect_failover(35 * SECOND)
+}
+
 /// A removed load balancer recovers while no votes can be exchanged, and the probes of its own cluster prove nothing.
 fn recovery_without_api_servers(seed: u64) -> Outcome {
-    let mut federation = cause("A load balancer refuses connections", seed, 3, MAJORITY)?;
+    let mut federation = Federation::start(seed, 3, MAJORITY, &[Bypass { cluster: 1 }])?;
+    federation.fail(EndpointDown { target: 1 })?;
     federation.run(MINUTE)?;
     (0..3).try_for_each(|cluster| federation.fail(ApiDown { cluster }))?;
     federation.repair(EndpointDown { target: 1 })?;
@@ -435,10 +455,11 @@ fn a_day_with_packet_loss(seed: u64) -> Outcome {
         let (mut history, mut start) = (ProbeHistory::default(), Moment::default());
         while start < DAY {
             let (result, duration) = path.probe(history.timeouts(rules), &mut random);
-            if history.record(result, start, THRESHOLDS).is_some_and(|state| state.vote == Vote::Down) {
+            let end = start + Duration::from_millis(duration);
+            if history.record(result, start..end, THRESHOLDS).is_some_and(|state| state.vote == Vote::Down) {
                 return Err(format!("endpoint {endpoint} gets a vote for Down after {:?}", start.0));
             }
-            start = history.schedule(rules, &mut random).max(start + Duration::from_millis(duration));
+            start = history.schedule(rules, &mut random).max(end);
         }
     }
     Ok(())
@@ -447,10 +468,12 @@ fn a_day_with_packet_loss(seed: u64) -> Outcome {
 type Scenario = fn(u64) -> Outcome;
 
 /// Scenarios by the defect that they find, with their numbers of seeds.
-const SCENARIOS: [(Defect, Scenario, u64); 21] = [
+const SCENARIOS: [(Defect, Scenario, u64); 23] = [
+    (Defect::OverdueVotesProtect, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
+    (Defect::OwnRecoveryIgnored, recovery_of_the_last_cluster, SEEDS),
     (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
     (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
-    (Defect::OwnFailuresIgnored, |seed| check_row("A cluster is gone", 3, seed), SEEDS),
+    (Defect::OwnFailuresIgnored, |seed| check_row("A cluster has been", 3, seed), SEEDS),
     (Defect::OwnSuccessCounts, bypassed_load_balancer, SEEDS),
     (Defect::OneOfTwoIsolates, |seed| check_row("A load balancer refuses", 2, seed), SEEDS),
     (Defect::FirewallMovesClients, |seed| check_row("A firewall", 2, seed), SEEDS),

@@ -28,6 +28,8 @@ pub struct InstanceSettings {
     pub interval: Option<Duration>,
     /// True if each cluster has a region with clients, and there is a zone for each answer mode.
     pub has_regions: bool,
+    /// True if all load balancers have `ipMode: Proxy`.
+    pub is_proxied: bool,
 }
 
 /// Signpost instance with its own clock.
@@ -151,7 +153,7 @@ impl Simulation {
         memories.into_iter().for_each(|memory| self.instances[instance].control.restore_health(memory, now));
         for cluster in 0..self.names.len() {
             let targets = self.targets.iter().filter(|(owner, ..)| *owner == cluster);
-            let services = dns::services(targets.map(|(.., probe)| probe));
+            let services = dns::services(targets.map(|(.., probe)| probe), self.plan.settings.is_proxied);
             for (kind, objects) in [(ObjectKind::EndpointSlice, Vec::new()), (ObjectKind::Service, services)] {
                 let list = Update::Reset { kind, objects, keep: Vec::new() };
                 self.drive(instance, Event::ClusterUpdate(ClusterId(cluster as u16), list));

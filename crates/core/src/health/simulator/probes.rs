@@ -168,10 +168,10 @@ impl Simulation {
         result: ProbeResult,
         start: Millis,
     ) -> Result<(), Violation> {
-        let cluster = self.instances[instance].cluster;
+        let (cluster, moment) = (self.instances[instance].cluster, |millis| Moment(Duration::from_millis(millis)));
         let SimulatedProbe { history, is_running, .. } = &mut self.instances[instance].probes[target];
         *is_running = false;
-        let changed = history.record(result, Moment(Duration::from_millis(start)), THRESHOLDS);
+        let changed = history.record(result, moment(start)..moment(self.now), THRESHOLDS);
         if let Some(state) = changed {
             self.invariants.record_probe(instance, cluster, target, state.vote, self.now);
         }

@@ -38,6 +38,8 @@ pub struct TrackedEndpoint {
     pub reachability: Option<Reachability>,
     /// Published vote of this instance.
     pub own_vote: Vote,
+    /// True if the endpoint is Down, and the own probes have failed since its removal.
+    pub has_failed_while_down: bool,
     /// Number of other clusters that voted Down at the last evaluation.
     pub others_down: usize,
     /// Votes that the previous process had counted, and the end of their use. A new process counts a voter only after
@@ -62,6 +64,7 @@ impl TrackedEndpoint {
             is_known_loss: false,
             reachability: None,
             own_vote: Vote::Abstain,
+            has_failed_while_down: false,
             others_down: 0,
             inherited_votes: None,
         }
@@ -79,8 +82,8 @@ impl TrackedEndpoint {
 
     pub fn status(&self) -> EndpointStatus {
         match (self.health, self.state.verdict()) {
-            (Health::Fine, HealthVerdict::Up | HealthVerdict::Down) => EndpointStatus::Up,
-            (Health::Fine, HealthVerdict::Unknown) => EndpointStatus::Unknown,
+            (Health::Fine | Health::Unreached, HealthVerdict::Up | HealthVerdict::Down) => EndpointStatus::Up,
+            (Health::Fine | Health::Unreached, HealthVerdict::Unknown) => EndpointStatus::Unknown,
             (Health::Disputed | Health::Suspect, _) => EndpointStatus::Suspect,
             (Health::Down, _) => EndpointStatus::Down,
         }

@@ -30,7 +30,7 @@ impl HealthTracker {
         let tracked = self.endpoints.get(endpoint)?;
         match tracked.health {
             Health::Down => None,
-            Health::Fine => {
+            Health::Fine | Health::Unreached => {
                 let has_failed = |probe| self.probes.get(probe).is_some_and(|status| status.vote == Vote::Down);
                 tracked.targets.probes.iter().all(has_failed).then_some(KeptReason::NeverReached)
             }
@@ -85,7 +85,7 @@ impl HealthTracker {
         if probed == Vote::Up && !std::mem::replace(&mut tracked.was_ever_reached, true) {
             effects.reached_clusters.insert(endpoint.cluster.clone());
         }
-        let has_new_down_vote = std::mem::replace(&mut tracked.others_down, votes.others_down()) < votes.others_down();
+        let has_new_down_vote = std::mem::replace(&mut tracked.others_down, votes.others_down) < votes.others_down;
         if has_new_down_vote && probed != Vote::Down && !defect!(VotesDoNotHurry) {
             effects.urgent_probes.extend(tracked.targets.probes.iter().cloned());
         }
@@ -99,10 +99,24 @@ impl HealthTracker {
         let cluster = tracked.cluster;
         self.status_counts[tracked.status() as usize] -= 1;
         self.up[cluster] -= usize::from(tracked.is_up());
-        tracked.state.update(tally, own_result, quorum, is_postponed, now);
+        // Successful probes of the own cluster prove nothing. Without other voters, the end of their failures must suffice.
+        let is_alone = tally.counted < quorum.majority() && tally.down == 0 && !defect!(OwnRecoveryIgnored);
+        let has_recovered = is_alone && tracked.has_failed_while_down && probed == Vote::Up;
+        tracked.state.update(
+            tally,
+            if has_recovered { OwnResult::Reached } else { own_result },
+            quorum,
+            is_postponed,
+            now,
+        );
         self.up[cluster] += usize::from(tracked.is_up());
         tracked.was_up |= tracked.is_up() || own_result == OwnResult::Reached;
-        let health = tracked.state.health(tally, own_result, votes.is_reached_by_others(), quorum);
+        let health = match tracked.state.health(tally, own_result, votes.is_reached_by_others, quorum) {
+            Health::Fine if probed == Vote::Down && !votes.is_reached_by_others => Health::Unreached,
+            health => health,
+        };
+        tracked.has_failed_while_down =
+            health == Health::Down && (tracked.has_failed_while_down || own_result == OwnResult::Failed);
         let before = std::mem::replace(&mut tracked.health, health);
         self.status_counts[tracked.status() as usize] += 1;
         if let Some(at) = tracked.removed_at.take_if(|_| health != Health::Down) {

@@ -97,7 +97,7 @@ impl HealthTracker {
             if status.vote == Vote::Abstain && memory.probed != Vote::Abstain {
                 (status.vote, status.failing) = (memory.probed, status.failing || memory.probed == Vote::Down);
                 // The failures were credible if they have changed the answers.
-                status.is_rejected |= memory.health != Health::Fine;
+                status.is_rejected |= memory.health > Health::Unreached;
             }
         }
         tracked.was_ever_reached |= memory.was_ever_reached;

@@ -10,18 +10,10 @@ use crate::model::votes::ProbedEndpoint;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReceivedVotes {
     pub tally: VoteTally,
-    /// Part of the tally that is the vote of this instance's cluster.
-    own_cluster: Vote,
-}
-
-impl ReceivedVotes {
-    pub fn others_down(self) -> usize {
-        self.tally.down - usize::from(self.own_cluster == Vote::Down)
-    }
-
-    pub fn is_reached_by_others(self) -> bool {
-        self.tally.up > usize::from(self.own_cluster == Vote::Up)
-    }
+    /// Number of votes for Down without that of this instance's cluster.
+    pub others_down: usize,
+    /// True if another cluster votes Up, and its heartbeat is not overdue.
+    pub is_reached_by_others: bool,
 }
 
 /// Everything that this instance knows about one endpoint.
@@ -58,12 +50,12 @@ impl HealthTracker {
         let is_own = self.own_voter.as_ref().is_some_and(|own_voter| own_voter.cluster == endpoint.cluster);
         // Connections from inside the cluster may bypass the load balancer, or may have no route to it.
         let may_bypass = is_own && !tracked.targets.is_proxied;
-        // Silence from an address that was never reached may be a firewall. A refusal is rarely one, but with voters it
-        // counts only if another cluster agrees.
+        // Silence from an address that was never reached may be a firewall. Firewalls rarely refuse connections, so a
+        // refusal counts. With `quorum: majority`, another cluster must also vote Down.
         let is_rejected = || probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.is_rejected));
         let is_failure_credible = || {
             tracked.was_ever_reached
-                || is_rejected() && received.is_none_or(|votes| votes.others_down() > 0) && !defect!(RefusalIgnored)
+                || is_rejected() && received.is_none_or(|votes| votes.others_down > 0) && !defect!(RefusalIgnored)
                 || defect!(FirewallMovesClients)
         };
         let own_result = match probed {
@@ -80,7 +72,7 @@ impl HealthTracker {
             OwnResult::Inconclusive if received.is_some() && !may_bypass => probed,
             OwnResult::Inconclusive => Vote::Abstain,
         };
-        let alone = || ReceivedVotes { tally: VoteTally::single(own_vote, !is_cut_off), own_cluster: own_vote };
+        let alone = || ReceivedVotes { tally: VoteTally::single(own_vote, !is_cut_off), ..ReceivedVotes::default() };
         Evidence { votes: received.unwrap_or_else(alone), probed, own_result, own_vote }
     }
 
@@ -93,8 +85,9 @@ impl HealthTracker {
         {
             return Some(*inherited);
         }
-        let own_cluster = self.own_voter.as_ref().map(|own_voter| vote_counter.vote(&own_voter.cluster, endpoint));
-        Some(ReceivedVotes { tally, own_cluster: own_cluster.unwrap_or_default() })
+        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
+        let (others_down, is_reached_by_others) = vote_counter.votes_of_others(endpoint, own_cluster);
+        Some(ReceivedVotes { tally, others_down, is_reached_by_others })
     }
 
     /// Combines the results of an endpoint's targets: Up if one of them is Up, Down if all are Down.

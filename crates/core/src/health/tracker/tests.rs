@@ -65,7 +65,7 @@ impl LocalInstance {
             let targets = self.targets.iter_mut().skip(self.second % self.interval).step_by(self.interval);
             for ProbedTarget { cluster, number, probe, history } in targets {
                 if let Some(state) =
-                    history.record(ProbeResult::accepted_if(!fails(*cluster, *number)), now, THRESHOLDS)
+                    history.record(ProbeResult::accepted_if(!fails(*cluster, *number)), now..now, THRESHOLDS)
                 {
                     reconnected.extend(self.tracker.apply_probe_update(probe, state, now).reconnected);
                 }

@@ -74,7 +74,7 @@ fn a_cluster_votes_down_on_an_own_address_that_it_has_reached_but_never_up() {
     voting.published_votes();
     let own = endpoint(0, "104.16.0.1:80");
     for (second, result, votes, health) in [
-        (1, Vote::Down, vec![], Health::Fine),
+        (1, Vote::Down, vec![], Health::Unreached),
         (2, Vote::Up, vec![], Health::Fine),
         (3, Vote::Down, vec![(own.clone(), Some(false))], Health::Suspect),
         (4, Vote::Up, vec![(own, None)], Health::Fine),
@@ -93,7 +93,7 @@ fn a_cluster_votes_on_own_addresses_that_it_has_never_reached_only_with_ip_mode_
     }
     let down = |cluster| (endpoint(cluster, &format!("104.16.{cluster}.1:80")), Some(false));
     assert_eq!(voting.published_votes(), [down(1)]);
-    assert_eq!((voting.web_health(0), voting.web_health(1)), (Health::Fine, Health::Fine));
+    assert_eq!((voting.web_health(0), voting.web_health(1)), (Health::Unreached, Health::Unreached));
     let own = ClusterBackend { ip_mode_proxy: true, ..backend(0, &["104.16.0.1"]) };
     voting.monitor.update_service("web", &[own, backend(1, &["104.16.1.1"]), backend(2, &["104.16.2.1"])]);
     voting.monitor.set_probe_result("104.16.0.1", Vote::Down, 2);
