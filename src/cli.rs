@@ -6,6 +6,7 @@ mod directive;
 mod dump;
 mod explain;
 mod federate;
+mod known_uids;
 mod signals;
 mod status;
 

@@ -310,6 +310,13 @@ pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>
     read_from(BufReader::new(file), cluster).map(Some)
 }
 
+/// Reads only the UID that identifies the cluster. Returns `None` if there is no readable snapshot with a UID.
+pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
+    let file = atomic_file::open(&path(directory, cluster)).ok()?;
+    let first: SnapshotLine = serde_json::from_str(&BufReader::new(file).lines().next()?.ok()?).ok()?;
+    first.header.filter(|header| header.cluster == *cluster)?.uid
+}
+
 /// Reads a snapshot up to its last line, and nothing beyond it.
 pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
     let mut bytes = Vec::new();

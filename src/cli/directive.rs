@@ -4,27 +4,27 @@
 //! running server before and after they write it, so that a directive without effect is an error.
 
 mod confirmation;
+mod identity;
+mod store;
 mod target;
 
-use std::fs;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use confirmation::Confirmation;
+use identity::ClusterAccess;
 use jiff::{SignedDuration, Timestamp};
 use signpost_core::model::directive::DirectiveAction;
 use signpost_core::model::{FederatedKey, HostName, Label, ServiceKey, parse_duration};
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config, ExportRule, Registration};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
+use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
-use crate::atomic_file::FileReplacement;
+use super::known_uids::KnownUids;
 use crate::explain::DirectiveStatus;
 use crate::source::directive::{self, DirectiveData};
-use crate::source::kube::client::ApiError;
-use crate::source::kube::directive::{delete_directive, write_directive};
-use crate::status::NamedDirective;
+use crate::status::{ClusterDirectives, NamedDirective};
 
 #[derive(Debug, Args)]
 pub struct DirectiveTarget {
@@ -34,17 +34,13 @@ pub struct DirectiveTarget {
     /// Configuration file.
     #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
     config: PathBuf,
-    /// Kubeconfig with the right to write directives. Default: the cluster's credentials in the
-    /// configuration.
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
-    /// Context in the kubeconfig. Default: its current context.
-    #[arg(long, value_name = "NAME", requires = "kubeconfig")]
-    context: Option<String>,
+    #[command(flatten)]
+    access: ClusterAccess,
     /// Time to wait until the running server has changed its answers.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
     timeout: Duration,
-    /// Do not ask the running server: neither whether the target exists, nor whether the answers have changed.
+    /// Do not require a running server: check neither whether the target exists, nor whether the answers have changed.
+    /// The identity of the cluster is still verified.
     #[arg(long)]
     no_wait: bool,
 }
@@ -85,22 +81,11 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 /// Executes the command. Returns one line for the user.
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
     let config = crate::config::load(&target.config).map_err(|errors| errors.to_string())?;
-    let source = target.kubeconfig.map(|file| ClusterSource::Kubeconfig { file, context: target.context });
-    let (cluster, service) = find(&config, &target.target, source)?;
+    let (cluster, service) = find(&config, &target.target, target.access.kubeconfig.is_some())?;
     let name = object_name(&command, service.as_ref());
     let data = data(&command, service.as_ref(), Timestamp::now())?;
-    let (cluster, service) = (&cluster, service.as_ref());
-    let confirmation = (!target.no_wait).then_some(Confirmation { config: &config, cluster, service });
-    let written = match &data {
-        Some(data) => {
-            create(&name, data, &config, cluster, service, confirmation.as_ref()).map(|()| Some(data.clone()))
-        }
-        None => delete(&name, cluster, confirmation.as_ref()),
-    };
-    let state = written.and_then(|written| match &confirmation {
-        Some(confirmation) => confirmation.wait(&name, written.as_ref(), target.timeout),
-        None => Ok("not confirmed".to_owned()),
-    });
+    let confirmation = Confirmation { config: &config, cluster: &cluster, service: service.as_ref() };
+    let state = execute(&target, &confirmation, &name, data.as_ref());
     let (state, target) = (state.map_err(|error| format!("{}: {error}", target.target))?, target.target);
     let Some(data) = data else { return Ok(format!("{target}: directive deleted ({state})")) };
     let mut text = format!("{target}: {} from {}", data["action"], data["from"]);
@@ -115,19 +100,49 @@ pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String,
     Ok(text + &format!(" ({state}); to undo: signpost undrain {target}{option}"))
 }
 
-/// Writes a directive. With `confirmation`, a directive that would have no effect is an error.
-fn create(
+/// Writes the directive `name`, or deletes it if `data` is `None`. Returns its state for the user.
+fn execute(
+    target: &DirectiveTarget,
+    confirmation: &Confirmation<'_>,
     name: &str,
-    data: &DirectiveData,
-    config: &Config,
-    cluster: &ClusterConfig,
-    service: Option<&FederatedKey>,
-    confirmation: Option<&Confirmation<'_>>,
-) -> Result<(), String> {
+    data: Option<&DirectiveData>,
+) -> Result<String, String> {
+    let Confirmation { config, cluster, service } = *confirmation;
     // Validate the directive with the parser of the instances that will read it.
-    let directive = directive::read(data).map_err(|problem| problem.to_string())?;
-    let Some(confirmation) = confirmation else { return write(cluster, name, data) };
-    match directive.action {
+    let directive = data.map(directive::read).transpose().map_err(|problem| problem.to_string())?;
+    let (known, uids) = if target.no_wait {
+        // A server that happens to run is still the best source for the identity of the cluster.
+        (None, confirmation.ask().map(|known| known.uids).unwrap_or_default())
+    } else {
+        directive.map_or(Ok(()), |directive| check_effect(directive.action, config, cluster))?;
+        let known = confirmation.ask()?;
+        confirmation.check_cluster(&known)?;
+        let uids = known.uids.clone();
+        (Some(known), uids)
+    };
+    let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
+    let store = DirectiveStore::open(config, cluster, &target.access, &KnownUids::collect(config, names, uids))?;
+    let written = match data {
+        Some(data) => {
+            match service.zip(known.and_then(|known| known.service)) {
+                Some((FederatedKey::Service(key), found)) => check_service(config, cluster, &store, key, &found)?,
+                Some((FederatedKey::Host(host), found)) => check_host(config, cluster, host, &found)?,
+                None => {}
+            }
+            store.write(name, data)?;
+            Some(data.clone())
+        }
+        None => delete(name, cluster, &store, known)?,
+    };
+    if target.no_wait {
+        return Ok("not confirmed".to_owned());
+    }
+    confirmation.wait(name, written.as_ref(), target.timeout)
+}
+
+/// Checks that the configuration lets a directive with this action have an effect.
+fn check_effect(action: DirectiveAction, config: &Config, cluster: &ClusterConfig) -> Result<(), String> {
+    match action {
         DirectiveAction::Release if config.health.is_none() => {
             return Err("there are no probes (key `health`), so there is nothing to release".to_owned());
         }
@@ -139,16 +154,9 @@ fn create(
         _ => {}
     }
     if cluster.source.is_api_server() {
-        namespace(cluster)?;
+        store::namespace(cluster)?;
     }
-    let known = confirmation.ask()?;
-    confirmation.check_cluster(&known)?;
-    match service.zip(known.service) {
-        Some((FederatedKey::Service(service), found)) => check_service(config, cluster, service, &found)?,
-        Some((FederatedKey::Host(host), found)) => check_host(config, cluster, host, &found)?,
-        None => {}
-    }
-    write(cluster, name, data)
+    Ok(())
 }
 
 /// Deletes a directive. Its service may have been deleted before.
@@ -158,20 +166,17 @@ fn create(
 fn delete(
     name: &str,
     cluster: &ClusterConfig,
-    confirmation: Option<&Confirmation<'_>>,
+    store: &DirectiveStore,
+    known: Option<ClusterDirectives>,
 ) -> Result<Option<DirectiveData>, String> {
-    let known = confirmation.map(Confirmation::ask).transpose()?;
-    if let (Some(confirmation), Some(known)) = (confirmation, &known) {
-        confirmation.check_cluster(known)?;
-    }
-    if remove(cluster, name)? {
+    if store.remove(name)? {
         return Ok(None);
     }
     let is_lost = |directive: &&NamedDirective| directive.name == name && cluster.source.is_api_server();
     let lost = known.iter().flat_map(|known| &known.directives).find(is_lost);
     if let Some(NamedDirective { status, .. }) = lost {
         let revocation = revocation(status);
-        write(cluster, name, &revocation)?;
+        store.write(name, &revocation)?;
         return Ok(Some(revocation));
     }
     Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()))
@@ -187,13 +192,8 @@ fn revocation(status: &DirectiveStatus) -> DirectiveData {
     directive::revoked(fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
 }
 
-/// Resolves `CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`. `source` replaces the configured API server or
-/// manifest directory of the cluster.
-fn find(
-    config: &Config,
-    target: &str,
-    source: Option<ClusterSource>,
-) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
+/// Resolves `CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`.
+fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
     let (name, service) = match target.split_once('/') {
         None => (target, None),
         Some((name, service)) => {
@@ -205,7 +205,7 @@ fn find(
     // A registered cluster is not in the configuration, but all of them share their settings. Only the
     // credentials are missing.
     let registered = || {
-        let (secrets, _) = config.cluster_secrets.as_ref().zip(source.as_ref())?;
+        let secrets = config.cluster_secrets.as_ref().filter(|_| has_kubeconfig)?;
         Some(secrets.cluster_config(&Label::parse(name).ok()?, &Registration::default()))
     };
     let cluster = found.or_else(registered).ok_or_else(|| {
@@ -214,8 +214,7 @@ fn find(
         let known = nearest_names(name, &known);
         format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display())
     })?;
-    let source = source.unwrap_or_else(|| cluster.source.clone());
-    Ok((ClusterConfig { source, ..cluster }, service))
+    Ok((cluster, service))
 }
 
 /// Returns the object's name. Each target has one object, so a new directive replaces the previous one.
@@ -284,66 +283,6 @@ fn parse_time(option: &str, text: &str, now: Timestamp) -> Result<Timestamp, Str
     let error =
         |_| format!("{option} {text}: is neither a time such as 2026-01-31T18:00:00Z nor a duration such as 30m or 1d");
     text.parse().map_err(error)
-}
-
-fn write(cluster: &ClusterConfig, name: &str, data: &DirectiveData) -> Result<(), String> {
-    if let Some(directory) = cluster.source.manifest_directory() {
-        let file = file(directory, name);
-        let text = directive::config_map(None, name, data).to_string() + "\n";
-        return replace(&file, &text).map_err(|error| format!("{}: cannot be written: {error}", file.display()));
-    }
-    let namespace = namespace(cluster)?;
-    in_api(cluster, write_directive(cluster, namespace, name, data))
-}
-
-/// Deletes the directive. Returns whether there was one.
-fn remove(cluster: &ClusterConfig, name: &str) -> Result<bool, String> {
-    if let Some(directory) = cluster.source.manifest_directory() {
-        let file = file(directory, name);
-        return match fs::remove_file(&file) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(format!("{}: cannot be deleted: {error}", file.display())),
-        };
-    }
-    let namespace = namespace(cluster)?;
-    in_api(cluster, delete_directive(cluster, namespace, name))
-}
-
-fn file(directory: &Path, name: &str) -> PathBuf {
-    directory.join(format!("signpost.{name}.json"))
-}
-
-/// Replaces the file atomically, so that no instance reads a part of it.
-fn replace(file: &Path, text: &str) -> io::Result<()> {
-    // Instances ignore files with the extension `new`. They can run as another user, who must be able to read the file.
-    let temporary = file.with_extension(format!("json.{}.new", std::process::id()));
-    let mut replacement = FileReplacement::begin(temporary, file.to_owned(), 0o666)?;
-    replacement.write_all(text.as_bytes())?;
-    replacement.finish()
-}
-
-fn namespace(cluster: &ClusterConfig) -> Result<&Label, String> {
-    let missing = "the namespace of directives is unknown: set directives.namespace in the configuration";
-    cluster.directive_namespace.as_ref().ok_or_else(|| missing.to_owned())
-}
-
-/// Runs a request to the cluster's API server.
-fn in_api<T>(cluster: &ClusterConfig, request: impl Future<Output = Result<T, ApiError>>) -> Result<T, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    runtime.block_on(request).map_err(|failure| {
-        let hint = match &failure {
-            ApiError::Status(status) if status.code == 403 => {
-                "; use --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml"
-            }
-            ApiError::Status(status) if status.code == 404 => {
-                "; create the namespace first, for example with config/rbac/rbac.yaml"
-            }
-            _ => "",
-        };
-        format!("{}: {failure}{hint}", cluster.name)
-    })
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`client`] | credentials, HTTP client, error classes |
+//! | [`context`] | contexts of kubeconfigs, which show the cluster that they are meant for |
 //! | [`credentials`] | digests of kubeconfigs, which show whether a reload concerns a source |
 //! | [`list`] | decoder for lists in JSON, which emits one object at a time |
 //! | [`watch`] | decoder for watch events in JSON |
@@ -45,6 +46,7 @@ use super::Feed;
 
 pub mod backoff;
 pub mod client;
+pub mod context;
 pub mod credentials;
 pub mod diagnose;
 pub mod directive;

@@ -215,6 +215,11 @@ impl SourceStatus {
         restored.unwrap_or_default()
     }
 
+    /// Returns the UID that identifies the cluster, once the source has confirmed it or a snapshot has provided it.
+    pub fn cluster_uid(&self) -> Option<String> {
+        self.lock_sync_point().cluster_uid.clone()
+    }
+
     /// Sets the UID of the cluster that the source is connected to.
     pub fn set_cluster_uid(&self, uid: &str) {
         let mut sync_point = self.lock_sync_point();

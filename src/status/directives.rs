@@ -1,6 +1,7 @@
 //! Directives of one cluster, and the data that shows whether a new one would have an effect. The commands that
 //! write directives use both to check their target, and to wait until the answers have changed.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use serde::{Deserialize, Serialize};
@@ -21,8 +22,11 @@ pub struct DirectivesRequest {
 #[serde(rename_all = "camelCase")]
 pub struct ClusterDirectives {
     /// All clusters of the running server, including registered ones. If the requested one is not among them,
-    /// the other fields are empty.
+    /// the fields after `uids` are empty.
     pub clusters: Vec<String>,
+    /// UIDs of the namespaces `kube-system` that the server knows, by the name of their cluster.
+    #[serde(default)]
+    pub uids: BTreeMap<String, String>,
     /// False if the server does not read directives of this cluster.
     pub is_read: bool,
     /// Namespace in the cluster from which they are read. `None`: they are read from manifests.

@@ -5,11 +5,10 @@ use signpost_core::model::directive::DirectiveAction;
 use signpost_core::model::{HostName, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, Schema};
 
-use super::in_api;
+use super::store::DirectiveStore;
 use crate::explain::DirectiveStatus;
 use crate::overview::lists_services;
 use crate::source::dispatch;
-use crate::source::kube::directive::has_service;
 use crate::status::{ClusterDirectives, NamedDirective, ServiceTarget};
 
 /// Maximum number of existing names that an error about an unknown one lists.
@@ -19,6 +18,7 @@ const MAX_LISTED_NAMES: usize = 10;
 pub fn check_service(
     config: &Config,
     cluster: &ClusterConfig,
+    store: &DirectiveStore,
     service: &ServiceKey,
     found: &ServiceTarget,
 ) -> Result<(), String> {
@@ -34,8 +34,7 @@ pub fn check_service(
     let is_target = |object: &Object| matches!(object, Object::Service(other) if other.key == *service);
     let exists = match dispatch::read_once(&all, &config.limits) {
         Some(contents) => contents.of_kind(ObjectKind::Service).iter().any(is_target),
-        // An operator's account may have no permission to list Services.
-        None => in_api(cluster, has_service(cluster, service)).unwrap_or_default(),
+        None => store.shows_service(service),
     };
     let name = &cluster.name;
     if exists {

@@ -18,9 +18,12 @@ impl Inspector<'_> {
     pub(super) fn cluster_directives(&self, request: &DirectivesRequest) -> ClusterDirectives {
         let (config, now) = (self.control.config(), self.now);
         let clusters = config.clusters.iter().map(|cluster| cluster.name.to_string()).collect();
+        let uids = config.clusters.iter().zip(self.handles);
+        let uids = uids.filter_map(|(cluster, handle)| Some((cluster.name.to_string(), handle.status.cluster_uid()?)));
+        let uids = uids.collect();
         let name = Label::parse(&request.cluster).ok();
         let Some((id, cluster)) = name.and_then(|name| config.find_cluster(&name)) else {
-            return ClusterDirectives { clusters, ..ClusterDirectives::default() };
+            return ClusterDirectives { clusters, uids, ..ClusterDirectives::default() };
         };
         let service = request.service.as_ref().and_then(|service| service.parse().ok());
         let directives = self.control.directives().tracked(now).into_iter().filter(|tracked| tracked.cluster == id);
@@ -30,6 +33,7 @@ impl Inspector<'_> {
         });
         ClusterDirectives {
             clusters,
+            uids,
             is_read: cluster.kinds().contains(&ObjectKind::Directive),
             namespace: source::directive_namespace(cluster).map(ToString::to_string),
             is_denied: self.handles[id.index()].status.is_missing(ObjectKind::Directive),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use signpost_core::model::{Label, ServiceKey};
-use signpost_core::settings;
 
 use super::client::{ApiClient, ApiError, Verb};
 use crate::source::directive::{DirectiveData, KEYS, config_map, revoked};
@@ -13,7 +12,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates or replaces a directive.
 pub async fn write_directive(
-    cluster: &settings::ClusterConfig,
+    api: &ApiClient,
     namespace: &Label,
     name: &str,
     data: &DirectiveData,
@@ -26,7 +25,7 @@ pub async fn write_directive(
         merge["data"][*key] = Value::Null;
     }
     let [merge, new] = [merge, new].map(|value| value.to_string().into_bytes());
-    ApiClient::open(cluster).await?.create_or_patch(&collection(namespace), name, &merge, &new, REQUEST_TIMEOUT).await
+    api.create_or_patch(&collection(namespace), name, &merge, &new, REQUEST_TIMEOUT).await
 }
 
 /// Revokes a directive and deletes it. Returns false if it did not exist. An account that may only change ConfigMaps
@@ -34,15 +33,10 @@ pub async fn write_directive(
 ///
 /// The instances ignore the directive as soon as it is revoked. They would take longer to find out whether a
 /// deletion is intended, or a consequence of the deletion of the whole namespace.
-pub async fn delete_directive(
-    cluster: &settings::ClusterConfig,
-    namespace: &Label,
-    name: &str,
-) -> Result<bool, ApiError> {
+pub async fn delete_directive(api: &ApiClient, namespace: &Label, name: &str) -> Result<bool, ApiError> {
     let path = format!("{}/{name}", collection(namespace));
     let mut merge = json!({"data": revoked(DirectiveData::new())});
     merge["data"]["over"] = Value::Null;
-    let api = ApiClient::open(cluster).await?;
     match api.send(Verb::Patch, &path, merge.to_string().into_bytes(), REQUEST_TIMEOUT).await {
         Ok(()) => {}
         Err(ApiError::Status(status)) if status.code == 404 => return Ok(false),
@@ -56,9 +50,9 @@ pub async fn delete_directive(
 }
 
 /// Reports whether the cluster has this Service, exported or not.
-pub async fn has_service(cluster: &settings::ClusterConfig, service: &ServiceKey) -> Result<bool, ApiError> {
+pub async fn has_service(api: &ApiClient, service: &ServiceKey) -> Result<bool, ApiError> {
     let collection = format!("/api/v1/namespaces/{}/services", service.namespace);
-    ApiClient::open(cluster).await?.has_object(&collection, service.name.as_str()).await
+    api.has_object(&collection, service.name.as_str()).await
 }
 
 fn collection(namespace: &Label) -> String {

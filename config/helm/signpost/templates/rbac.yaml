@@ -185,6 +185,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 ---
 # Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators.
+# These commands also read the namespace kube-system to identify the cluster. The ClusterRole signpost permits this.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

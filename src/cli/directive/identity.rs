@@ -1,0 +1,121 @@
+//! Choice of the API server that receives a directive, and the check that it belongs to the directive's cluster.
+//!
+//! A directive does not name its cluster. A drain that reaches another API server would drain that cluster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
+
+use crate::cli::known_uids::{KnownUid, KnownUids};
+use crate::source::kube::client::{ApiClient, ApiError};
+use crate::source::kube::context::KubeContext;
+use crate::source::status::ErrorReason;
+
+// Options that select the API server of the cluster. clap would show a documentation comment in the help.
+#[derive(Debug, Args)]
+pub struct ClusterAccess {
+    /// Kubeconfig with the right to write directives. Default: the cluster's credentials in the
+    /// configuration.
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Context in the kubeconfig. Default: the context with the cluster's name, else the one that the configuration
+    /// names, else the current one. Nothing is written unless the context leads to the cluster.
+    #[arg(long, value_name = "NAME", requires = "kubeconfig")]
+    context: Option<String>,
+    /// UID of the cluster's namespace kube-system. Needed only if neither the running server, a snapshot, nor the
+    /// credentials in the configuration can provide it.
+    #[arg(long, value_name = "UID")]
+    cluster_uid: Option<String>,
+}
+
+impl ClusterAccess {
+    /// Returns the credentials with which the directive is written.
+    fn source(&self, cluster: &ClusterConfig) -> Result<ClusterSource, String> {
+        let Some(file) = &self.kubeconfig else { return Ok(cluster.source.clone()) };
+        let source = |context| ClusterSource::Kubeconfig { file: file.clone(), context };
+        if self.context.is_some() {
+            return Ok(source(self.context.clone()));
+        }
+        let configured =
+            if let ClusterSource::Kubeconfig { context, .. } = &cluster.source { context.clone() } else { None };
+        let candidates = [Some(cluster.name.to_string()), configured, None].map(source);
+        candidates.into_iter().find(|source| KubeContext::read(source).is_some()).ok_or_else(|| {
+            let (file, name) = (file.display(), &cluster.name);
+            format!("{file} is no kubeconfig with a context \"{name}\" or a current context: check the path, or use --context")
+        })
+    }
+}
+
+/// Returns a client for the API server that `access` selects, if this server belongs to `cluster`.
+pub async fn verify(
+    config: &Config,
+    cluster: &ClusterConfig,
+    access: &ClusterAccess,
+    known: &KnownUids,
+) -> Result<ApiClient, String> {
+    let name = &cluster.name;
+    let source = access.source(cluster)?;
+    let api = ApiClient::open(&ClusterConfig { source: source.clone(), ..cluster.clone() }).await;
+    let api = api.map_err(|error| error.to_string())?;
+    let context = KubeContext::read(&source);
+    let subject =
+        context.as_ref().map_or("the configured API server".to_owned(), |c| format!("the context {:?}", c.name));
+    let is_configured_server = source == cluster.source
+        || context.as_ref().zip(KubeContext::read(&cluster.source)).is_some_and(|(a, b)| a.has_same_server(&b));
+
+    let given = access.cluster_uid.clone().map(|uid| KnownUid { uid, origin: "--cluster-uid".to_owned() });
+    let mut expected: Vec<KnownUid> = known.get(name).cloned().into_iter().chain(given).collect();
+    if expected.is_empty() && is_configured_server {
+        // Only the configuration defines the cluster, so there is no other UID to compare with.
+        return match context.and_then(|context| context.other_namesake(name, &config.clusters)) {
+            None => Ok(api),
+            Some(other) => Err(describe_unknown_uid(cluster, &format!("{subject} is named after the cluster {other}"))),
+        };
+    }
+    let found = match api.cluster_uid().await {
+        // The role signpost-operator does not include this permission, but the configured account has it.
+        Err(error) if error.reason() == ErrorReason::Forbidden && is_configured_server => {
+            configured_uid(cluster).await.map_err(|_| error)
+        }
+        result => result,
+    };
+    let found = found.map_err(|error| describe_unreadable_uid(&subject, &error))?;
+    if expected.is_empty() {
+        let failed = |error| describe_unknown_uid(cluster, &format!("its configured credentials fail ({error})"));
+        let uid = configured_uid(cluster).await.map_err(failed)?;
+        expected.push(KnownUid { uid, origin: "its configured credentials".to_owned() });
+    }
+    let Some(expected) = expected.iter().find(|expected| expected.uid != found) else { return Ok(api) };
+    Err(format!(
+        "nothing was written: {subject} leads to {}; select {name} with --kubeconfig and --context, or run `signpost \
+         diagnose` if the context is right",
+        known.describe_mismatch(name, &found, expected)
+    ))
+}
+
+/// Reads the cluster's UID with the credentials in the configuration.
+async fn configured_uid(cluster: &ClusterConfig) -> Result<String, ApiError> {
+    ApiClient::open(cluster).await?.cluster_uid().await
+}
+
+/// Describes that the expected UID is unknown, with the remedy. `reason` says why the configuration does not help.
+fn describe_unknown_uid(cluster: &ClusterConfig, reason: &str) -> String {
+    let name = &cluster.name;
+    format!(
+        "nothing was written, because the identity of {name} cannot be verified: no running server and no snapshot has \
+         its UID, and {reason}; add --cluster-uid with the UID that `kubectl get namespace kube-system -o yaml` shows in \
+         {name}"
+    )
+}
+
+/// Describes that the API server does not show its UID, with the remedy.
+fn describe_unreadable_uid(subject: &str, error: &ApiError) -> String {
+    let remedy = if error.reason() == ErrorReason::Forbidden {
+        "use an account that may read the namespace kube-system, for example with the ClusterRole signpost of \
+         config/rbac/rbac.yaml"
+    } else {
+        "check the credentials and the network, or set `weight: 0` for the cluster and reload if its API server is down"
+    };
+    format!("nothing was written, because the cluster behind {subject} cannot be identified ({error}): {remedy}")
+}

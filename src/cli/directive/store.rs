@@ -1,0 +1,121 @@
+//! Place in which the directives of a cluster are stored: a directory of manifests, or an API server whose identity
+//! is verified.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use signpost_core::model::{Label, ServiceKey};
+use signpost_core::settings::{ClusterConfig, Config};
+use tokio::runtime::Runtime;
+
+use super::identity::{ClusterAccess, verify};
+use crate::atomic_file::FileReplacement;
+use crate::cli::known_uids::KnownUids;
+use crate::source::directive::{self, DirectiveData};
+use crate::source::kube::client::{ApiClient, ApiError};
+use crate::source::kube::directive::{delete_directive, has_service, write_directive};
+
+/// Directives of one cluster.
+pub enum DirectiveStore {
+    Manifests(PathBuf),
+    ApiServer { runtime: Runtime, api: Box<ApiClient>, namespace: Label },
+}
+
+impl DirectiveStore {
+    /// Opens the store of `cluster`. Fails unless the API server that `access` selects belongs to this cluster.
+    pub fn open(
+        config: &Config,
+        cluster: &ClusterConfig,
+        access: &ClusterAccess,
+        known: &KnownUids,
+    ) -> Result<DirectiveStore, String> {
+        if let Some(directory) = cluster.source.manifest_directory() {
+            return match access.kubeconfig {
+                None => Ok(DirectiveStore::Manifests(directory.to_owned())),
+                Some(_) => {
+                    Err(format!("the cluster is read from manifests in {}: omit --kubeconfig", directory.display()))
+                }
+            };
+        }
+        let namespace = namespace(cluster)?.clone();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+        let api = Box::new(runtime.block_on(verify(config, cluster, access, known))?);
+        Ok(DirectiveStore::ApiServer { runtime, api, namespace })
+    }
+
+    /// Creates or replaces a directive.
+    pub fn write(&self, name: &str, data: &DirectiveData) -> Result<(), String> {
+        match self {
+            DirectiveStore::Manifests(directory) => {
+                let file = file(directory, name);
+                let text = directive::config_map(None, name, data).to_string() + "\n";
+                replace(&file, &text).map_err(|error| format!("{}: cannot be written: {error}", file.display()))
+            }
+            DirectiveStore::ApiServer { runtime, api, namespace } => {
+                runtime.block_on(write_directive(api, namespace, name, data)).map_err(describe_failure)
+            }
+        }
+    }
+
+    /// Deletes a directive. Returns whether there was one.
+    pub fn remove(&self, name: &str) -> Result<bool, String> {
+        match self {
+            DirectiveStore::Manifests(directory) => {
+                let file = file(directory, name);
+                match fs::remove_file(&file) {
+                    Ok(()) => Ok(true),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                    Err(error) => Err(format!("{}: cannot be deleted: {error}", file.display())),
+                }
+            }
+            DirectiveStore::ApiServer { runtime, api, namespace } => {
+                runtime.block_on(delete_directive(api, namespace, name)).map_err(describe_failure)
+            }
+        }
+    }
+
+    /// Reports whether the API server shows this Service. An operator's account may have no permission to list Services.
+    pub fn shows_service(&self, service: &ServiceKey) -> bool {
+        match self {
+            DirectiveStore::Manifests(_) => false,
+            DirectiveStore::ApiServer { runtime, api, .. } => {
+                runtime.block_on(has_service(api, service)).unwrap_or_default()
+            }
+        }
+    }
+}
+
+/// Returns the namespace of the directives in the cluster's API server.
+pub fn namespace(cluster: &ClusterConfig) -> Result<&Label, String> {
+    let missing = "the namespace of directives is unknown: set directives.namespace in the configuration";
+    cluster.directive_namespace.as_ref().ok_or_else(|| missing.to_owned())
+}
+
+fn file(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("signpost.{name}.json"))
+}
+
+/// Replaces the file atomically, so that no instance reads a part of it.
+fn replace(file: &Path, text: &str) -> io::Result<()> {
+    // Instances ignore files with the extension `new`. They can run as another user, who must be able to read the file.
+    let temporary = file.with_extension(format!("json.{}.new", std::process::id()));
+    let mut replacement = FileReplacement::begin(temporary, file.to_owned(), 0o666)?;
+    replacement.write_all(text.as_bytes())?;
+    replacement.finish()
+}
+
+/// Describes a failed write, with the remedy.
+fn describe_failure(failure: ApiError) -> String {
+    let hint = match &failure {
+        ApiError::Status(status) if status.code == 403 => {
+            "; use --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml"
+        }
+        ApiError::Status(status) if status.code == 404 => {
+            "; create the namespace first, for example with config/rbac/rbac.yaml"
+        }
+        _ => "",
+    };
+    format!("{failure}{hint}")
+}

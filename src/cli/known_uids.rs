@@ -1,0 +1,51 @@
+//! UIDs that identify the clusters, as far as they are known without a request to an API server.
+
+use std::collections::BTreeMap;
+
+use signpost_core::model::Label;
+use signpost_core::settings::Config;
+
+use crate::snapshot;
+
+/// UIDs of the namespaces `kube-system`, by the name of their cluster.
+pub struct KnownUids(BTreeMap<String, KnownUid>);
+
+/// UID that a cluster is expected to have.
+#[derive(Debug, Clone)]
+pub struct KnownUid {
+    pub uid: String,
+    /// Source of the UID for messages, such as "the running server".
+    pub origin: String,
+}
+
+impl KnownUids {
+    /// Combines the UIDs of the running server with those in the snapshots of `clusters`. The server takes precedence,
+    /// because a snapshot can be older than its last reload.
+    pub fn collect<'c>(
+        config: &Config,
+        clusters: impl IntoIterator<Item = &'c Label>,
+        of_server: BTreeMap<String, String>,
+    ) -> KnownUids {
+        let from_snapshot = |name: &Label| {
+            let directory = config.state_directory.as_ref()?;
+            let uid = snapshot::read_cluster_uid(directory, name)?;
+            let origin = format!("the snapshot {}", snapshot::path(directory, name).display());
+            Some((name.to_string(), KnownUid { uid, origin }))
+        };
+        let mut known: BTreeMap<String, KnownUid> = clusters.into_iter().filter_map(from_snapshot).collect();
+        let from_server = |(name, uid)| (name, KnownUid { uid, origin: "the running server".to_owned() });
+        known.extend(of_server.into_iter().map(from_server));
+        KnownUids(known)
+    }
+
+    pub fn get(&self, cluster: &Label) -> Option<&KnownUid> {
+        self.0.get(cluster.as_str())
+    }
+
+    /// Describes the cluster that was found instead of `cluster`, with its name if it is known.
+    pub fn describe_mismatch(&self, cluster: &Label, found: &str, expected: &KnownUid) -> String {
+        let owner = self.0.iter().find(|(name, known)| known.uid == found && *name != cluster.as_str());
+        let owner = owner.map_or("another cluster", |(name, _)| name.as_str());
+        format!("{owner} (UID {found}), but {cluster} has the UID {} according to {}", expected.uid, expected.origin)
+    }
+}
