@@ -317,7 +317,11 @@ impl Driver {
             Action::SelectReplicas(cluster, replicas) => self.source(cluster).reports().select(replicas),
             Action::Probe(command) => self.health_tasks.send_to_prober(command),
             Action::StopProber => self.health_tasks.stop_prober(),
-            Action::StartReporter(settings, replica) => self.health_tasks.start_reporter(*settings, replica),
+            Action::StartReporter(settings, replica) => {
+                let own = settings.majority.own_cluster.expect("an instance that votes has a cluster");
+                let source = Arc::clone(self.source(own));
+                self.health_tasks.start_reporter(*settings, replica, source);
+            }
             Action::WriteReport(update) => self.health_tasks.send_to_reporter(update),
             Action::StopReporter => self.health_tasks.stop_reporter(),
             Action::Resolve(lookup) => {

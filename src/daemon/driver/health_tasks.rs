@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 
 use crate::daemon::prober::{self, ProbeCounters, Prober};
 use crate::source::kube::{ReporterConfig, WriteCounters, write_reports};
+use crate::source::status::SourceStatus;
 
 /// Handles of both tasks. A task only ends if its handle is dropped, or if it panics.
 #[derive(Default)]
@@ -46,10 +47,12 @@ impl HealthTasks {
         self.prober = None;
     }
 
-    pub fn start_reporter(&mut self, settings: ReporterSettings, replica: ReplicaIdentity) {
+    /// Starts the writer of votes. `source` is the status of the cluster that this instance votes for.
+    pub fn start_reporter(&mut self, settings: ReporterSettings, replica: ReplicaIdentity, source: Arc<SourceStatus>) {
         let (_, pod_uid) = replica_name(&settings.majority);
         let config = ReporterConfig {
             cluster: settings.cluster,
+            source,
             namespace: settings.majority.namespace,
             replica: replica.name.to_string(),
             pod_uid,

@@ -19,11 +19,11 @@ use signpost_core::model::Label;
 use signpost_core::model::votes::{EndpointVote, ReportContent, VoteReport};
 use signpost_core::settings;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::client::{ApiClient, ApiError};
 use crate::source::report;
-use crate::source::status::ErrorReason;
+use crate::source::status::{ErrorReason, SourceStatus};
 
 /// Time between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,11 +35,18 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay after the first failed write. It doubles with each further failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// Time between two checks whether the cluster's source has confirmed the identity of the API server.
+const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Annotation of the Lease with the name of the cluster that the instance votes for. `signpost diagnose` reads it.
+pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
 
 /// Identity of this instance as a voter, and the location of its reports.
 pub struct ReporterConfig {
     /// Cluster that this instance votes for.
     pub cluster: settings::ClusterConfig,
+    /// Status of the source of `cluster`, which knows the identity of the cluster.
+    pub source: Arc<SourceStatus>,
     pub namespace: Label,
     /// Name of this instance among the voters of its cluster.
     pub replica: String,
@@ -178,6 +185,11 @@ impl ReportWriter {
             Some(api) => api,
             None => api.insert(ApiClient::open(&self.config.cluster).await?),
         };
+        let generation = api.generation();
+        if let Err(error) = self.verify_identity(api).await {
+            api.renew(generation, &error).await;
+            return Err(error);
+        }
         for (shard, generation, votes) in self.report.begin_write() {
             let (name, body) = self.report_object(shard, generation, votes);
             self.put(api, "/api/v1", "configmaps", &name, &body).await?;
@@ -189,6 +201,26 @@ impl ReportWriter {
         self.put(api, "/apis/coordination.k8s.io/v1", "leases", &self.config.replica, &body).await?;
         self.config.writes.leases.fetch_add(1, Relaxed);
         Ok(())
+    }
+
+    /// Checks that the API server has the UID that the cluster's source has accepted. In another cluster, the votes
+    /// would count for that cluster.
+    async fn verify_identity(&self, api: &ApiClient) -> Result<(), ApiError> {
+        let got = match api.cluster_uid().await {
+            // The permission is optional, as for the source.
+            Err(error) if error.reason() == ErrorReason::Forbidden => return Ok(()),
+            result => result?,
+        };
+        // After a start or a reload, the source reads the UID at the same time.
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        loop {
+            match self.config.source.cluster_uid() {
+                Some(known) if known == got => return Ok(()),
+                _ if Instant::now() < deadline => sleep(IDENTITY_POLL_INTERVAL).await,
+                Some(known) => return Err(ApiError::OtherCluster { known, got }),
+                None => return Err(ApiError::UnconfirmedCluster { uid: got }),
+            }
+        }
     }
 
     async fn put(&self, api: &ApiClient, group: &str, plural: &str, name: &str, body: &[u8]) -> Result<(), ApiError> {
@@ -214,6 +246,7 @@ impl ReportWriter {
     fn lease_object(&self) -> Vec<u8> {
         let generations: Vec<String> = self.report.generations().iter().map(u64::to_string).collect();
         let annotations = BTreeMap::from([
+            (CLUSTER_ANNOTATION, self.config.cluster.name.to_string()),
             ("signpost.dev/incarnation", report::format_hex(self.config.incarnation)),
             ("signpost.dev/beat", report::format_hex(self.heartbeat)),
             ("signpost.dev/generations", generations.join(",")),

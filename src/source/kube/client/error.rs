@@ -50,6 +50,8 @@ pub enum ApiError {
     OtherCluster { known: String, got: String },
     #[error("the API server belongs to the same cluster as {other} (UID {uid})")]
     DuplicateCluster { other: String, uid: String },
+    #[error("the API server (UID {uid}) is not confirmed as this cluster; `signpost status` shows the reason")]
+    UnconfirmedCluster { uid: String },
     #[error("more than {limit} objects")]
     TooManyObjects { limit: u32 },
 }
@@ -89,7 +91,9 @@ impl ApiError {
             }
             ApiError::EmptyWatch => ErrorReason::Silent,
             ApiError::OlderVersion { .. } => ErrorReason::TimeTravel,
-            ApiError::OtherCluster { .. } | ApiError::DuplicateCluster { .. } => ErrorReason::Identity,
+            ApiError::OtherCluster { .. } | ApiError::DuplicateCluster { .. } | ApiError::UnconfirmedCluster { .. } => {
+                ErrorReason::Identity
+            }
             ApiError::TooManyObjects { .. } => ErrorReason::Limit,
         }
     }

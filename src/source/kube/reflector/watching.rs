@@ -190,6 +190,7 @@ fn needs_list(error: &ApiError, progress: &WatchProgress, silence: Duration, tim
         | ApiError::Timeout { .. }
         | ApiError::Truncated(_)
         | ApiError::OtherCluster { .. }
+        | ApiError::UnconfirmedCluster { .. }
         | ApiError::DuplicateCluster { .. } => may_have_missed_events,
         // 410 Gone is the usual reason. Any other client error also means that the server rejects this version.
         ApiError::Status(status) => may_have_missed_events || !matches!(status.code, 401 | 403 | 408 | 429 | 500..=599),
