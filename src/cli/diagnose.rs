@@ -14,20 +14,21 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use ipnet::IpNet;
 use signpost_core::index::ObjectKind;
-use signpost_core::model::{View, ViewRule};
+use signpost_core::model::{Label, View, ViewRule};
 use signpost_core::settings::{ClusterConfig, Config, Schema};
 use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
 use signpost_core::zonefile::ZoneData;
 
 use super::EXIT_FAILURE;
 use super::explain::request;
+use super::known_uids::KnownUids;
 use crate::atomic_file::{self, FileReplacement};
 use crate::daemon::LoadedConfig;
 use crate::source::dispatch;
 use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::source::kube::secrets::list_once as list_secrets;
 use crate::source::registration::{LABEL, SecretError};
-use crate::status::{HealthSummary, ServerStatus, SyncState};
+use crate::status::{ClusterDirectives, HealthSummary, ServerStatus, SyncState};
 
 /// Bytes of a status. Each cluster and each directive needs about 500.
 const MAX_STATUS: u64 = 16 << 20;
@@ -102,10 +103,7 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     check_cluster_secrets(&mut config, printer);
     let config = &config;
     let mut warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
-    for cluster in &config.clusters {
-        let subject = format!("cluster {}", cluster.name);
-        check_cluster(cluster, config).iter().for_each(|finding| printer.print(&subject, finding));
-    }
+    check_clusters(config, printer);
     diagnose_voters(config).iter().for_each(|finding| printer.print("voters", finding));
     let status = request(config, "/status", MAX_STATUS, "")
         .and_then(|text| serde_json::from_str::<ServerStatus>(&text).map_err(|error| error.to_string()));
@@ -151,7 +149,37 @@ fn check_state_directory(config: &Config) -> Finding {
     }
 }
 
-fn check_cluster(cluster: &ClusterConfig, config: &Config) -> Vec<Finding> {
+fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
+    // The response has the UIDs of all clusters, whichever one is requested.
+    let response = request(config, "/directives?cluster=", MAX_STATUS, "").ok();
+    let of_server = response.and_then(|text| serde_json::from_str::<ClusterDirectives>(&text).ok()).unwrap_or_default();
+    let known = KnownUids::collect(config, config.clusters.iter().map(|cluster| &cluster.name), of_server.uids);
+    let mut owners = BTreeMap::new();
+    for cluster in &config.clusters {
+        let subject = format!("cluster {}", cluster.name);
+        let findings = check_cluster(cluster, config, |uid| check_uid(&cluster.name, uid, &known, &mut owners));
+        findings.iter().for_each(|finding| printer.print(&subject, finding));
+    }
+}
+
+/// Compares the UID that a cluster's API server reports with the known one. `owners` collects the first cluster with
+/// each UID.
+fn check_uid(cluster: &Label, uid: String, known: &KnownUids, owners: &mut BTreeMap<String, Label>) -> Finding {
+    let owner = owners.entry(uid.clone()).or_insert_with(|| cluster.clone());
+    if let Some(expected) = known.get(cluster).filter(|expected| expected.uid != uid) {
+        Finding::failed(format!(
+            "its credentials lead to {}: correct the kubeconfig; if the cluster was replaced, reload, or delete its \
+             snapshot and restart",
+            known.describe_mismatch(cluster, &uid, expected)
+        ))
+    } else if owner != cluster {
+        Finding::failed(format!("it is the same cluster as {owner} (UID {uid}): correct the kubeconfig of one of them"))
+    } else {
+        Finding::passed(format!("its UID is {uid}"))
+    }
+}
+
+fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnce(String) -> Finding) -> Vec<Finding> {
     match dispatch::read_once(cluster, &config.limits) {
         Some(read) => {
             let count = read.problems.len();
@@ -164,7 +192,7 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config) -> Vec<Finding> {
             findings
         }
         None => match runtime() {
-            Ok(runtime) => runtime.block_on(diagnose_cluster(cluster)),
+            Ok(runtime) => runtime.block_on(diagnose_cluster(cluster, &config.clusters, check_uid)),
             Err(finding) => vec![finding],
         },
     }

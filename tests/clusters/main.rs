@@ -2,6 +2,7 @@
 
 mod federation;
 mod hosts;
+mod identity;
 mod kube_source;
 mod mcs_conformance;
 mod registration;

@@ -391,7 +391,8 @@ impl ResponseBody {
         }
     }
 
-    async fn read_all(mut self, deadline: Instant) -> Result<Vec<u8>, ApiError> {
+    /// Returns a small body as a whole.
+    pub async fn read_all(mut self, deadline: Instant) -> Result<Vec<u8>, ApiError> {
         let mut all = Vec::new();
         while let Some(chunk) = self.next_chunk(deadline).await? {
             if all.len() + chunk.len() > MAX_SMALL_BODY_BYTES {

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
 use signpost_core::health::{Voters, WitnessAdvice, WitnessBenefit};
 use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, QuorumConfig};
+use tokio::time::Instant;
 
 use super::client::{ApiClient, ApiError};
+use super::context::KubeContext;
+use super::report_writer::CLUSTER_ANNOTATION;
 use super::resource::{collection_path, selector_parameter};
 use crate::source::status::ErrorReason;
 
@@ -16,6 +20,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clock difference in seconds that causes a warning. Larger differences affect certificates and the times of
 /// directives.
 const MAX_CLOCK_DIFFERENCE: f64 = 5.0;
+/// Number of voters' Leases that are examined in a cluster.
+const MAX_LEASES: usize = 50;
+/// Age above which a Lease is ignored. Leases of stopped or corrected instances stay in the cluster.
+const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 /// Outcome of a connectivity or permission check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,13 +54,21 @@ impl Finding {
     }
 }
 
-/// Checks the API server of a cluster. If the server cannot be reached, no further checks follow.
-pub async fn diagnose_cluster(cluster: &ClusterConfig) -> Vec<Finding> {
+/// Checks the API server of `cluster`, which is one of `clusters`. `check_uid` judges the UID of its namespace
+/// kube-system. If the server cannot be reached, no further checks follow.
+pub async fn diagnose_cluster(
+    cluster: &ClusterConfig,
+    clusters: &[ClusterConfig],
+    check_uid: impl FnOnce(String) -> Finding,
+) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(check_context_name(cluster, clusters));
     let api = match ApiClient::open(cluster).await {
         Ok(api) => api,
-        Err(error) => return vec![Finding::failed(describe_failure(&error))],
+        Err(error) => {
+            findings.push(Finding::failed(describe_failure(&error)));
+            return findings;
+        }
     };
-    let mut findings = Vec::new();
     match api.server_time(REQUEST_TIMEOUT).await {
         Ok(date) => {
             findings.push(Finding::passed("its API server answers"));
@@ -70,16 +86,48 @@ pub async fn diagnose_cluster(cluster: &ClusterConfig) -> Vec<Finding> {
         }
     }
     findings.push(match api.cluster_uid().await {
-        Ok(uid) => Finding::passed(format!("its UID is {uid}")),
+        Ok(uid) => check_uid(uid),
         Err(error) => Finding::warned(format!(
             "the namespace kube-system may not be read ({error}): another cluster behind this name would not be detected; \
              apply config/rbac"
         )),
     });
+    findings.extend(check_leases(&api, cluster).await);
     for kind in cluster.kinds() {
         findings.push(check_list_permission(&api, cluster, kind).await);
     }
     findings
+}
+
+/// Warns if the context of the cluster's kubeconfig is named after another one of `clusters`.
+fn check_context_name(cluster: &ClusterConfig, clusters: &[ClusterConfig]) -> Option<Finding> {
+    let context = KubeContext::read(&cluster.source)?;
+    let other = context.other_namesake(&cluster.name, clusters)?;
+    Some(Finding::warned(format!(
+        "the context {:?} of its kubeconfig is named after the cluster {other}: check whether the kubeconfigs are swapped",
+        context.name
+    )))
+}
+
+/// Warns if a running instance knows this API server under the name of another cluster. A failed list is reported by
+/// the check of the permissions.
+async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Finding> {
+    let (kind, namespace) = (ObjectKind::Lease, cluster.vote_namespace.as_ref()?);
+    let path = collection_path(kind, kind.spec().group.versions[0], Some(namespace.as_str()));
+    let target = format!("{path}?limit={MAX_LEASES}{}", selector_parameter(kind));
+    let response = api.get(&target, "a list", REQUEST_TIMEOUT).await.ok()?;
+    let list: Value = serde_json::from_slice(&response.read_all(Instant::now() + REQUEST_TIMEOUT).await.ok()?).ok()?;
+    list["items"].as_array()?.iter().find_map(|lease| {
+        let (metadata, renewed) = (&lease["metadata"], lease["spec"]["renewTime"].as_str()?.parse().ok()?);
+        let (replica, other) = (metadata["name"].as_str()?, metadata["annotations"][CLUSTER_ANNOTATION].as_str()?);
+        let is_current = Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE;
+        (is_current && other != cluster.name.as_str()).then(|| {
+            Finding::warned(format!(
+                "the instance {replica:?} writes its votes for the cluster {other:?} to this API server: check whether \
+                 the kubeconfigs are swapped, here or at that instance"
+            ))
+        })
+    })
 }
 
 /// Checks whether the voting clusters can remove an address that is down. Returns `None` if each instance

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use signpost::source::kube::diagnose::{FindingLevel, diagnose_cluster};
+use signpost::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster};
 use signpost::source::status::ErrorReason;
 use signpost_core::index::Requirement;
 use signpost_core::settings::ClusterConfig;
@@ -85,7 +85,7 @@ async fn diagnose_only_warns_about_missing_permissions() {
     api.set_installed(ObjectKind::Gateway, true);
     api.set_forbidden(ObjectKind::Ingress, true);
     let file = kubeconfig(&api.kubeconfig("good"));
-    let findings = diagnose_cluster(&ClusterConfig { hosts: true, ..cluster("c1", &file) }).await;
+    let findings = diagnose_cluster(&ClusterConfig { hosts: true, ..cluster("c1", &file) }, &[], Finding::passed).await;
     for (level, start) in [
         (FindingLevel::Passed, "gateways may be listed"),
         (FindingLevel::Passed, "httproutes are not installed"),
