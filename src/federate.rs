@@ -20,7 +20,8 @@ use tracing::{error, info, warn};
 use crate::config::{ConfigErrors, FederateConfig};
 use crate::source::kube::client::{ApiError, connect};
 use crate::source::kube::credentials::digest_kubeconfigs;
-use crate::source::kube::{SourceError, kill_plugins, secrets};
+use crate::source::kube::identity::ClusterIdentity;
+use crate::source::kube::{Identities, SourceError, kill_plugins, secrets};
 use crate::source::registrations::Registrations;
 
 /// Name of the federation API in messages about its credentials, after the word "cluster".
@@ -94,7 +95,7 @@ pub fn plan(path: &Path) -> Result<Plan, FederateError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(FederateError::Runtime)?;
     let result = runtime.block_on(async {
         let config = FederateConfig::load(path).map_err(FederateError::Config)?;
-        let api = connect(API_NAME, &config.api).await.map_err(FederateError::Source)?;
+        let api = connect(API_NAME, &config.api, None).await.map_err(FederateError::Source)?;
         let mut registered = BTreeMap::new();
         if let Some(secrets) = &config.cluster_secrets {
             for (secret, result) in secrets::list_once(secrets).await.map_err(FederateError::Secrets)? {
@@ -146,7 +147,7 @@ struct Process {
 impl Process {
     async fn start(path: &Path, stop: &CancellationToken) -> Result<Process, FederateError> {
         let config = FederateConfig::load(path).map_err(FederateError::Config)?;
-        let api = connect(API_NAME, &config.api).await.map_err(FederateError::Source)?;
+        let api = connect(API_NAME, &config.api, None).await.map_err(FederateError::Source)?;
         let registrations = Arc::new(Registrations::new(Instant::now()));
         let mut secrets_watcher = None;
         if let Some(cluster_secrets) = &config.cluster_secrets {
@@ -207,6 +208,8 @@ impl Process {
 struct Members {
     known: BTreeMap<Label, KnownMember>,
     digests: KubeconfigDigests,
+    /// Owners of the members' UIDs. The federation API has no fixed identity, because an empty one may replace it.
+    identities: Arc<Identities>,
     /// Number of clients that were created.
     generation: u64,
 }
@@ -244,7 +247,10 @@ impl Members {
             let member = match self.known.get(&name).filter(is_same) {
                 Some(old) => Member { labels, ..old.member.clone() },
                 None => {
-                    let client = connect(name.as_str(), &source).await?;
+                    let is_registered = matches!(source, ClusterSource::Registered(_));
+                    let identity =
+                        ClusterIdentity::new(name.clone(), is_registered, Arc::clone(&self.identities), None);
+                    let client = connect(name.as_str(), &source, Some(identity)).await?;
                     self.generation += 1;
                     Member { name: name.as_str().into(), labels, client, client_version: self.generation }
                 }
