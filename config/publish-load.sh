@@ -11,7 +11,8 @@ usage() {
     sed -n 's/^# usage: /usage: /p; s/^#        config/       config/p' "$0" >&2
     exit 2
 }
-[ $# -ge 4 ] || usage
+# With an empty CONTEXT, kubectl would write to the current context.
+if [ $# -lt 4 ] || [ -z "$1" ]; then usage; fi
 context=$1 namespace=$2 service=$3 source=$4
 shift 4
 kubectl() {

@@ -12,7 +12,8 @@
 # better. Kubernetes cannot revoke the certificate in the kubeconfig, which is therefore valid for 30 days, or for
 # the number of days in the environment variable DAYS.
 set -eu
-if [ $# -ne 3 ]; then
+# With an empty CONTEXT, kubectl would write to the current context.
+if [ $# -ne 3 ] || [ -z "$1" ]; then
     echo "usage: $0 CONTEXT SERVER FILE" >&2
     exit 2
 fi
