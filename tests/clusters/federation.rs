@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
-use signpost_testkit::cluster::{Cluster, Controllers, NODE};
+use signpost_testkit::cluster::{Cluster, Controllers, NODE, User};
 use signpost_testkit::dig::{Dig, sorted_addresses};
 use signpost_testkit::federate::Federate;
 use signpost_testkit::shared::{FixtureGuard, SharedFixture};
@@ -39,6 +39,20 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicyBinding
 metadata: {name: scheduler}
 spec: {policyName: scheduler}
+";
+
+/// Aggregated API whose server does not exist.
+const BROKEN_API: &str = "
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v1.broken.example.com}
+spec:
+  group: broken.example.com
+  version: v1
+  groupPriorityMinimum: 100
+  versionPriority: 100
+  insecureSkipTLSVerify: true
+  service: {namespace: default, name: missing}
 ";
 
 /// API servers of a federation.
@@ -258,16 +272,52 @@ fn deleted_namespaces_keep_what_others_created() {
     let _federate = federation.start_program();
     create_namespace(&federation, "deleted");
     federation.api.apply(&service("deleted", "web"));
+    federation.api.kubectl(&["-n", "deleted", "create", "deployment", "web", "--image=none", "--replicas=3"]);
     for member in &federation.members {
         wait_for_field(member, "deleted", "service/web", ".spec.ports[0].port", "80");
+        wait_for_field(member, "deleted", "deployment/web", ".status.readyReplicas", "1");
     }
     let [first, second, third] = federation.members.as_slice() else { panic!("three members") };
-    second.kubectl(&["-n", "deleted", "create", "configmap", "local"]);
-    federation.api.kubectl(&["delete", "namespace", "deleted", "--timeout=60s"]);
-    for member in [first, third] {
-        wait_for("the end of the namespace", DEADLINE, || check_equal(exists(member, "", "namespace/deleted"), false));
+    second.kubectl(&["-n", "deleted", "create", "role", "local", "--verb=get", "--resource=pods"]);
+    second.kubectl(&["-n", "deleted", "create", "ingress", "local", "--default-backend=web:80"]);
+    third.apply(BROKEN_API);
+    wait_for("a failed discovery", DEADLINE, || {
+        check_equal(third.try_kubectl(&["get", "--raw=/apis"])?.contains("broken.example.com"), true)
+    });
+    let deleted = federation.api.try_kubectl(&["delete", "namespace", "deleted", "--timeout=60s"]);
+    third.kubectl(&["delete", "apiservice", "v1.broken.example.com"]);
+    deleted.expect("members that keep the namespace do not block the deletion");
+    wait_for("the end of the namespace", DEADLINE, || check_equal(exists(first, "", "namespace/deleted"), false));
+    for member in [second, third] {
+        assert_eq!(field(member, "", "namespace/deleted", ".status.phase").as_deref(), Ok("Active"), "{}", member.name);
+        assert!(!exists(member, "deleted", "service/web"), "{}", member.name);
     }
-    assert!(exists(second, "deleted", "configmap/local") && !exists(second, "deleted", "service/web"));
+    assert!(exists(second, "deleted", "role/local") && exists(second, "deleted", "ingress/local"));
+    wait_for("the Events", DEADLINE, || {
+        let events = federation.api.try_kubectl(&["get", "events", "--field-selector=reason=NamespaceKept"])?;
+        let expected = [
+            "cluster-2: keeps the namespace: it contains Ingress local, Role local",
+            "cluster-3: keeps the namespace: the search for foreign objects is incomplete: cannot discover the kinds of \
+             broken.example.com/v1 (status 503",
+        ];
+        if expected.iter().all(|text| events.contains(text)) { Ok(()) } else { Err(events) }
+    });
+}
+
+#[test]
+fn only_one_name_of_a_cluster_is_used() {
+    let federation = federation();
+    let members = &federation.members[..1];
+    let file = members[0].kubeconfig_through_as(members[0].address, User::Admin);
+    // The settings follow the list of clusters, so they can extend it.
+    let twin = format!("- {{name: twin, kubeconfig: {{file: '{}'}}}}\n", file.display());
+    let federate = Federate::start(&federation.api, members, &twin);
+    wait_for("one usable member", DEADLINE, || {
+        let status = federate.try_status()?;
+        let mut reachable = [0, 1].map(|index| status["clusters"][index]["isReachable"].as_bool());
+        reachable.sort_unstable();
+        check_equal(reachable, [Some(false), Some(true)])
+    });
 }
 
 /// Copies the data of etcd. Rust's library has no function for directories.

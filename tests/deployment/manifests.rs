@@ -209,21 +209,11 @@ fn the_account_of_the_federation_has_only_the_necessary_permissions() {
     apply("config/rbac/federation-without-secrets");
     let write = "[get list watch create patch delete]";
     let written = ["configmaps", "deployments.apps", "namespaces", "replicationcontrollers", "services"];
-    let listed = [
-        "cronjobs.batch",
-        "daemonsets.apps",
-        "jobs.batch",
-        "persistentvolumeclaims",
-        "pods",
-        "replicasets.apps",
-        "statefulsets.apps",
-    ];
     let written = written.map(|resource| format!("{resource} [] [] {write}"));
-    let listed = listed.map(|resource| format!("{resource} [] [] [list]"));
-    let mut expected: BTreeSet<String> = written.into_iter().chain(listed).collect();
+    let mut expected: BTreeSet<String> = written.into_iter().chain(["pods [] [] [list]".to_owned()]).collect();
     assert_eq!(rights(&cluster, "signpost-federate", "default"), expected);
     apply("config/rbac/federation");
-    expected.insert(format!("secrets [] [] {write}"));
+    expected.extend([format!("secrets [] [] {write}"), "*.* [] [] [list]".to_owned()]);
     assert_eq!(rights(&cluster, "signpost-federate", "default"), expected);
 }
 

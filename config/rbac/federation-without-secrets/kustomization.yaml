@@ -1,5 +1,5 @@
 # Member that refuses federated Secrets. Namespaces stay in it when the federation deletes them, because
-# `signpost federate` cannot see whether they contain other Secrets.
+# `signpost federate` may not search them for Secrets and other objects that it did not create.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../federation]

@@ -24,16 +24,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # A namespace is deleted only if it contains nothing that the federation did not create.
-  - apiGroups: [""]
-    resources: [persistentvolumeclaims]
-    verbs: [list]
-  - apiGroups: [apps]
-    resources: [statefulsets, daemonsets, replicasets]
-    verbs: [list]
-  - apiGroups: [batch]
-    resources: [jobs, cronjobs]
-    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -48,7 +38,7 @@ subjects:
     name: signpost-federate
     namespace: signpost
 ---
-# Access to Secrets, for federated Secrets. ../federation-without-secrets omits this role.
+# All permissions that include Secrets. ../federation-without-secrets omits this role.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -57,6 +47,11 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, list, watch, create, patch, delete]
+  # A namespace is deleted only if no kind has an object in it that the federation did not create. RBAC cannot exclude
+  # Secrets from this rule.
+  - apiGroups: ["*"]
+    resources: ["*"]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -69,8 +69,26 @@ pub enum Response {
     /// The object is gone.
     Gone,
     Unschedulable(u32),
-    /// Names of foreign objects, at most a few.
-    ForeignObjects(Vec<String>),
+    ForeignObjects(NamespaceContent),
+}
+
+/// Result of the search for objects that the federation did not create. Each list has at most a few entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NamespaceContent {
+    /// Kinds and names of the objects, such as "Role admin".
+    pub foreign: Vec<String>,
+    /// Parts that could not be searched, such as "cannot list secrets (forbidden)".
+    pub gaps: Vec<String>,
+}
+
+impl NamespaceContent {
+    /// Returns the reason to keep the namespace, or `None` if its deletion loses nothing.
+    pub fn reason_to_keep(&self) -> Option<String> {
+        let found = (!self.foreign.is_empty()).then(|| format!("it contains {}", self.foreign.join(", ")));
+        let gaps = (!self.gaps.is_empty())
+            .then(|| format!("the search for foreign objects is incomplete: {}", self.gaps.join(", ")));
+        found.into_iter().chain(gaps).reduce(|found, gaps| format!("{found}; {gaps}"))
+    }
 }
 
 /// Failed request.

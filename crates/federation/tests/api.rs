@@ -1,21 +1,25 @@
 //! Requests to a real API server, and the failures that it reports.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde_json::{Value, json};
 use signpost_federation::model::{FEDERATION_LABEL, FINALIZER, Kind, ObjectKey};
 use signpost_federation::request::{
-    Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Request, Response,
+    Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Request, Response,
 };
 use signpost_federation::runtime::api::ApiServer;
 use signpost_testkit::cluster::{Cluster, Controllers, User};
 use signpost_testkit::shared::{FixtureGuard, SharedFixture};
+use signpost_testkit::{check_equal, wait_for};
 
 /// API server without controllers: deleted namespaces keep terminating, and only the tests change objects.
 static CLUSTER: SharedFixture<Cluster> = SharedFixture::new(|| Cluster::start_with("member", Controllers::None));
 
+/// Deadline for the API server to apply a change, long enough for a loaded machine.
+const DEADLINE: Duration = Duration::from_secs(60);
 const FEDERATION: &str = "shop";
 const OTHER_UID: &str = "00000000-0000-0000-0000-000000000000";
 
@@ -279,14 +283,6 @@ async fn rejected_objects_are_reported_with_the_reason() {
     let create = Request::Member(MemberRequest::Create { object: new_object(&key, content) });
     let expected = r#"User "unprivileged" cannot patch resource "services""#;
     assert_rejected(unprivileged.execute(&key, &create).await, FailureReason::Forbidden, expected);
-
-    let find = Request::Member(MemberRequest::FindForeignObjects);
-    match unprivileged.execute(&test.namespace_key(), &find).await {
-        Ok(Response::ForeignObjects(names)) => {
-            assert_eq!(names[0], "PersistentVolumeClaim (no permission to list persistentvolumeclaims)");
-        }
-        other => panic!("expected a namespace that may contain objects, got {other:?}"),
-    }
 }
 
 #[tokio::test]
@@ -322,20 +318,87 @@ async fn unschedulable_pods_are_counted() {
     assert_eq!(test.member(&test.key(Kind::Deployment, "web"), count).await, Ok(Response::Unschedulable(2)));
 }
 
+/// Custom kind that exists only in a version that is not the preferred one of its group, and a kind with two versions.
+const CUSTOM_KINDS: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: backups.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {kind: Backup, plural: backups}
+  versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: databases.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {kind: Database, plural: databases}
+  versions:
+  - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}
+  - {name: v1alpha1, served: true, storage: false, schema: {openAPIV3Schema: {type: object}}}
+";
+
+/// Searches the test's namespace with the account of `config/rbac/federation`.
+async fn search_as_federation(test: &TestApi) -> NamespaceContent {
+    let mut kubeconfig: Value = serde_json::from_str(&test.cluster.kubeconfig_text(User::Admin)).unwrap();
+    kubeconfig["users"][0]["user"]["as"] = json!("system:serviceaccount:signpost:signpost-federate");
+    let api = ApiServer::new(client(&kubeconfig.to_string()).await, FEDERATION);
+    match api.execute(&test.namespace_key(), &Request::Member(MemberRequest::FindForeignObjects)).await {
+        Ok(Response::ForeignObjects(content)) => content,
+        other => panic!("expected the result of a search, got {other:?}"),
+    }
+}
+
+/// Waits until the API server has noticed whether the account of the federation may list Roles.
+fn wait_for_permission(test: &TestApi, expected: bool) {
+    let question = ["auth", "can-i", "list", "roles", "--as=system:serviceaccount:signpost:signpost-federate"];
+    wait_for("the permission", DEADLINE, || check_equal(test.cluster.try_kubectl(&question).is_ok(), expected));
+}
+
 #[tokio::test]
-async fn foreign_objects_of_a_namespace_are_found() {
+async fn foreign_objects_of_all_kinds_are_found() {
     let test = TestApi::start("foreign").await;
-    let namespace = test.namespace_key();
+    test.cluster.apply(include_str!("../../../config/rbac/federation/federation-member.yaml"));
+    wait_for_permission(&test, true);
     object(test.create(&test.key(Kind::ConfigMap, "settings"), json!({})).await);
+    // Controllers create these objects in a complete cluster.
     test.kubectl(&["create", "configmap", "kube-root-ca.crt"]);
-    let found = test.member(&namespace, MemberRequest::FindForeignObjects).await;
-    assert_eq!(found, Ok(Response::ForeignObjects(vec![])));
+    test.kubectl(&["create", "serviceaccount", "default"]);
+    test.cluster.apply(
+        "apiVersion: v1\nkind: Event\nmetadata: {name: e, namespace: foreign}\ninvolvedObject: {namespace: foreign}",
+    );
+    assert_eq!(search_as_federation(&test).await, NamespaceContent::default());
 
     test.kubectl(&["create", "secret", "generic", "password"]);
-    test.kubectl(&["create", "deployment", "database", "--image=none"]);
-    let found = test.member(&namespace, MemberRequest::FindForeignObjects).await;
-    let names = ["Deployment database", "Secret password"].map(String::from);
-    assert_eq!(found, Ok(Response::ForeignObjects(names.to_vec())));
+    test.kubectl(&["create", "serviceaccount", "robot"]);
+    test.kubectl(&["create", "role", "reader", "--verb=get", "--resource=pods"]);
+    test.kubectl(&["create", "ingress", "web", "--default-backend=web:80"]);
+    test.kubectl(&["label", "ingress", "web", &format!("{FEDERATION_LABEL}={FEDERATION}")]);
+    test.cluster.apply(CUSTOM_KINDS);
+    for kind in ["Backup", "Database"] {
+        let manifest =
+            format!("apiVersion: example.com/v1alpha1\nkind: {kind}\nmetadata: {{name: orders, namespace: foreign}}");
+        wait_for("the custom kind", DEADLINE, || test.cluster.try_apply(&manifest));
+    }
+    let mut content = search_as_federation(&test).await;
+    content.foreign.sort_unstable();
+    let names =
+        ["Backup orders", "Database orders", "Ingress web", "Role reader", "Secret password", "ServiceAccount robot"];
+    assert_eq!(content, NamespaceContent { foreign: names.map(String::from).to_vec(), gaps: Vec::new() });
+}
+
+#[tokio::test]
+async fn a_forbidden_list_keeps_an_empty_namespace() {
+    let test = TestApi::start("unsearchable").await;
+    // These are the permissions of config/rbac/federation-without-secrets.
+    test.cluster.apply(include_str!("../../../config/rbac/federation/federation-member.yaml"));
+    test.kubectl(&["delete", "clusterrolebinding", "signpost-federate-secrets"]);
+    wait_for_permission(&test, false);
+    let reason = search_as_federation(&test).await.reason_to_keep().expect("the namespace is kept");
+    assert!(reason.contains("cannot list endpoints (forbidden, see config/rbac/federation)"), "{reason}");
 }
 
 #[tokio::test]

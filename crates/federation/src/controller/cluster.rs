@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::queue::WorkQueue;
 use crate::model::{ClusterLabels, Kind, MemberObject, ObjectKey, Revision};
 use crate::report::ClusterState;
+use crate::request::NamespaceContent;
 use crate::template::Difference;
 
 /// Number of times that somebody in a member must revert a field before the controller leaves it.
@@ -71,8 +72,9 @@ pub struct Progress {
     /// Number of times that somebody in the member has deleted the object.
     pub deletions: u32,
     pub pods: PodCapacity,
-    /// Foreign objects in a namespace that is being deleted; `None` until they were counted.
-    pub foreign: Option<Vec<String>>,
+    /// Result of the search in a namespace that is being deleted. Only the next step may use it, because somebody can
+    /// create objects in the namespace at any time.
+    pub content: Option<NamespaceContent>,
 }
 
 /// Failed requests for an object.

@@ -28,6 +28,8 @@ pub enum Step {
         request: MemberRequest,
         /// Fields that somebody in the member has changed.
         reverts: Vec<Difference>,
+        /// Reason why the request releases a deleted Namespace instead of deleting it.
+        reason_to_keep: Option<String>,
     },
 }
 
@@ -37,7 +39,7 @@ impl Step {
     }
 
     pub fn send(request: MemberRequest) -> Step {
-        Step::Send { request, reverts: Vec::new() }
+        Step::Send { request, reverts: Vec::new(), reason_to_keep: None }
     }
 }
 
@@ -123,25 +125,31 @@ impl Controller {
 
     /// Deletes a Namespace when only the federation has objects in it.
     fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
-        let release = || Step::send(MemberRequest::Release { precondition: precondition(object) });
+        let keep = |reason| Step::Send {
+            request: MemberRequest::Release { precondition: precondition(object) },
+            reverts: Vec::new(),
+            reason_to_keep: Some(reason),
+        };
         if let Some(kind) = Kind::ALL.into_iter().find(|kind| !cluster.is_listed(*kind)) {
             // The Namespace may contain objects of this kind, perhaps because the list is forbidden.
             let is_late = cluster.unavailable_since(kind).is_some_and(|since| now >= since + self.settings.dead_after);
-            return if is_late { release() } else { Step::Wait };
+            let reason = || format!("the search for foreign objects is incomplete: cannot list {}", kind.plural());
+            return if is_late { keep(reason()) } else { Step::Wait };
         }
         let mut contained = cluster.objects_in(&object.key.name).peekable();
         if contained.peek().is_some() {
             // Objects that are being deleted disappear soon. Others would be lost with the Namespace.
-            let is_orphan = |object: &MemberObject| {
+            let is_orphan = |object: &&MemberObject| {
                 let is_known = self.federated.contains_key(&object.key);
                 !is_known && !object.is_deleted && self.matching_tombstone(name, Some(object)).is_none()
             };
-            return if contained.any(is_orphan) { release() } else { Step::Wait };
+            return contained.find(is_orphan).map_or(Step::Wait, |orphan| {
+                keep(format!("it contains {}, a copy whose federated object is missing", orphan.key))
+            });
         }
-        match cluster.progress.get(&object.key).and_then(|progress| progress.foreign.as_ref()) {
+        match cluster.progress.get(&object.key).and_then(|progress| progress.content.as_ref()) {
             None => Step::send(MemberRequest::FindForeignObjects),
-            Some(foreign) if foreign.is_empty() => Step::send(delete(object)),
-            Some(_) => release(),
+            Some(content) => content.reason_to_keep().map_or_else(|| Step::send(delete(object)), keep),
         }
     }
 
@@ -227,7 +235,7 @@ impl Controller {
         } else {
             MemberRequest::Update { object: object_to_apply }
         };
-        Step::Send { request, reverts }
+        Step::Send { request, reverts, reason_to_keep: None }
     }
 
     fn creation_step(
@@ -284,7 +292,7 @@ impl Controller {
             let object = federated.template.render(federation, &mark, &variant, Some(&precondition(object)));
             let is_revert = progress.is_some_and(|progress| progress.written_replicas == replicas);
             let reverts = if is_revert { vec![difference] } else { Vec::new() };
-            return Step::Send { request: MemberRequest::Update { object }, reverts };
+            return Step::Send { request: MemberRequest::Update { object }, reverts, reason_to_keep: None };
         }
         Step::problem(
             "NotSelected",

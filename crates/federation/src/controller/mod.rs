@@ -204,6 +204,11 @@ impl Controller {
 
     /// Starts or stops returning requests. Events are processed in both cases.
     pub fn set_leader(&mut self, is_leader: bool) {
+        if is_leader && !self.is_leader {
+            // Searches of an earlier leadership are outdated.
+            let progress = self.clusters.values_mut().flat_map(|cluster| cluster.progress.values_mut());
+            progress.for_each(|progress| progress.content = None);
+        }
         self.is_leader = is_leader;
     }
 

@@ -23,12 +23,12 @@ impl Controller {
                 let (action, detail) = match self.member_step(now, name, cluster, key) {
                     Step::Settled | Step::Wait => continue,
                     Step::Problem { reason, message } => ("blocked", format!("{reason}: {message}")),
-                    Step::Send { request, reverts } => match request {
+                    Step::Send { request, reverts, reason_to_keep } => match request {
                         MemberRequest::Create { .. } => ("create", String::new()),
                         MemberRequest::Update { .. } => ("update", paths(&reverts)),
                         MemberRequest::Adopt { .. } => ("adopt", String::new()),
                         MemberRequest::Delete { .. } => ("delete", String::new()),
-                        MemberRequest::Release { .. } => ("release", String::new()),
+                        MemberRequest::Release { .. } => ("release", reason_to_keep.unwrap_or_default()),
                         MemberRequest::CountUnschedulable { .. } => continue,
                         MemberRequest::FindForeignObjects => ("delete", "if the namespace is empty".to_owned()),
                     },

@@ -1,5 +1,6 @@
 //! Requests in the order of the queues, and their results.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -85,7 +86,7 @@ impl Controller {
             Step::Send { .. } if self.federated.get(key).is_some_and(|f| !f.is_deleted && !f.has_finalizer()) => {
                 (ClusterState::Pending, None)
             }
-            Step::Send { request, reverts } => match failure {
+            Step::Send { request, reverts, reason_to_keep } => match failure {
                 Some(failure) if failure.retry_at > now => {
                     let (state, at) = (failure_state(failure), failure.retry_at);
                     self.clusters.get_mut(name)?.queue.push_at(key, at);
@@ -93,6 +94,9 @@ impl Controller {
                 }
                 failure => {
                     let state = failure.map_or(ClusterState::Pending, failure_state);
+                    if let Some(reason) = reason_to_keep.filter(|_| failure.is_none()) {
+                        self.report_kept_namespace(name, key, &reason);
+                    }
                     if !reverts.is_empty() {
                         let progress = self.clusters.get_mut(name)?.progress.entry(key.clone()).or_default();
                         progress.count_reverts(&reverts);
@@ -108,8 +112,11 @@ impl Controller {
         };
         self.set_state(name, key, state);
         if key.kind == Kind::Namespace {
-            // A deleted Namespace is released if one of the kinds cannot be listed for a long time.
             let (cluster, delay) = (self.clusters.get_mut(name)?, self.settings.dead_after);
+            if let Some(progress) = cluster.progress.get_mut(key) {
+                progress.content = None;
+            }
+            // A deleted Namespace is released if one of the kinds cannot be listed for a long time.
             let starts = Kind::ALL.into_iter().filter_map(|kind| cluster.unavailable_since(kind));
             if let Some(at) = starts.map(|since| since + delay).filter(|at| *at > now).min() {
                 cluster.queue.push_at(key, at);
@@ -150,9 +157,19 @@ impl Controller {
     /// Adds a warning for the users of a federated object.
     pub(super) fn report(&mut self, key: &ObjectKey, reason: &str, message: String) {
         let Some(federated) = self.federated.get(key) else { return };
+        self.warn(key, federated.uid.clone(), reason, message);
+    }
+
+    /// Tells users why a member keeps a deleted Namespace. The UID comes from the mark, because the federated Namespace
+    /// is gone if the member was unreachable during the deletion.
+    fn report_kept_namespace(&mut self, name: &ClusterName, key: &ObjectKey, reason: &str) {
+        let Some(mark) = self.clusters[name].objects.get(key).and_then(|object| object.mark.as_ref()) else { return };
+        self.warn(key, mark.source_uid.clone(), "NamespaceKept", format!("{name}: keeps the namespace: {reason}"));
+    }
+
+    fn warn(&mut self, key: &ObjectKey, uid: Arc<str>, reason: &str, message: String) {
         if self.is_leader && self.events.len() < MAX_USER_EVENTS {
-            let (key, uid, reason) = (key.clone(), federated.uid.clone(), reason.to_owned());
-            self.events.push(UserEvent { key, uid, is_warning: true, reason, message });
+            self.events.push(UserEvent { key: key.clone(), uid, is_warning: true, reason: reason.to_owned(), message });
         }
     }
 
@@ -264,14 +281,7 @@ impl Controller {
                 }
             }
             Response::Unschedulable(count) => self.limit_capacity(now, name, key, count),
-            Response::ForeignObjects(names) => {
-                let message = format!("{name}: keeps the namespace, which contains {}", names.join(", "));
-                let is_empty = names.is_empty();
-                progress.foreign = Some(names);
-                if !is_empty {
-                    self.report(key, "NamespaceNotEmpty", message);
-                }
-            }
+            Response::ForeignObjects(content) => progress.content = Some(content),
         }
     }
 
@@ -280,8 +290,6 @@ impl Controller {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let is_copied = cluster.objects.contains_key(key);
         let progress = cluster.progress.entry(key.clone()).or_default();
-        // Somebody may create objects in the namespace until the next attempt.
-        progress.foreign = None;
         let error = format!("{failure:?}");
         match failure {
             Failure::Exists if is_adopting && !progress.exists => progress.exists = true,

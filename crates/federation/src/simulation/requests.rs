@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::api_server::{ApiServer, StoredObject};
 use crate::model::{FEDERATION_LABEL, IntoJson, Kind, ObjectKey, SOURCE_UID_ANNOTATION};
-use crate::request::{Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Request, Response};
+use crate::request::{
+    Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Request, Response,
+};
 use crate::template::release_patch;
 
 impl ApiServer {
@@ -41,7 +43,10 @@ impl ApiServer {
                 let replicas = self.get(key).map_or(0, |stored| stored.replicas());
                 Ok(Response::Unschedulable(replicas.saturating_sub(capacity)))
             }
-            MemberRequest::FindForeignObjects => Ok(Response::ForeignObjects(self.foreign_objects(&key.name))),
+            MemberRequest::FindForeignObjects => Ok(Response::ForeignObjects(NamespaceContent {
+                foreign: self.foreign_objects(&key.name),
+                gaps: Vec::new(),
+            })),
         }
     }
 

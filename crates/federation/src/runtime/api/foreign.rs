@@ -1,90 +1,252 @@
 //! Search for objects that the federation did not create. They would be deleted together with their namespace.
 
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::api::ListParams;
 use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{ApiServer, MAX_PAGES, PAGE_SIZE, change_failure, resource};
-use crate::model::FEDERATION_LABEL;
-use crate::request::{Failure, FailureReason};
+use super::{ApiServer, MAX_PAGES, PAGE_SIZE, REQUEST_TIMEOUT, change_failure, resource};
+use crate::model::{FEDERATION_LABEL, Kind};
+use crate::request::{Failure, NamespaceContent};
 
-/// Names in a response.
-const MAX_NAMES: usize = 5;
-/// Kinds that are searched: `apiVersion`, kind, and the name in URLs. Kinds with data come first.
-const KINDS: [(&str, &str, &str); 12] = [
-    ("v1", "PersistentVolumeClaim", "persistentvolumeclaims"),
-    ("apps/v1", "StatefulSet", "statefulsets"),
-    ("apps/v1", "Deployment", "deployments"),
-    ("apps/v1", "DaemonSet", "daemonsets"),
-    ("batch/v1", "CronJob", "cronjobs"),
-    ("batch/v1", "Job", "jobs"),
-    ("v1", "ReplicationController", "replicationcontrollers"),
-    ("v1", "Service", "services"),
-    ("v1", "Secret", "secrets"),
-    ("v1", "ConfigMap", "configmaps"),
-    ("apps/v1", "ReplicaSet", "replicasets"),
-    ("v1", "Pod", "pods"),
-];
+/// Names of foreign objects in a response.
+const MAX_NAMES: usize = 10;
+/// Gaps in a response.
+const MAX_GAPS: usize = 3;
+/// Characters of an API server's message in the description of a gap.
+const MAX_MESSAGE: usize = 120;
+/// Requests of one search that are sent at the same time. A cluster can have hundreds of kinds.
+const PARALLEL_REQUESTS: usize = 8;
+/// Time limit of a search. It ends before [`REQUEST_TIMEOUT`], so that the result can name the kinds without a response.
+const SEARCH_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_sub(Duration::from_secs(5));
+/// Attempts of a request that gets the status 429. API servers also answer so while they fill the cache of a kind, and
+/// permanently if its conversion webhook is broken.
+const MAX_ATTEMPTS: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// ConfigMaps that Kubernetes, OpenShift and Istio create in each namespace.
 const SYSTEM_CONFIG_MAPS: [&str; 3] = ["kube-root-ca.crt", "openshift-service-ca.crt", "istio-ca-root-cert"];
 
+/// Kind whose objects Kubernetes deletes together with their namespace.
+#[derive(Debug)]
+struct NamespacedKind {
+    api_version: String,
+    name: String,
+    /// Name in URLs, such as `ingresses`.
+    plural: String,
+}
+
+/// Reason why a part of the search has no result.
+enum SearchError {
+    /// The API server works, but does not provide this part. The text says why.
+    Gap(String),
+    /// The API server is unreachable, so the controller repeats the search.
+    Failed(Failure),
+}
+
+/// Search in one namespace.
+struct Search<'s> {
+    api: &'s ApiServer,
+    namespace: &'s str,
+    deadline: Instant,
+}
+
 impl ApiServer {
-    /// Returns the kinds and names of foreign objects in a namespace, such as "PersistentVolumeClaim data", at most
-    /// [`MAX_NAMES`]. A kind that cannot be searched completely is also returned, so that an empty result is reliable
-    /// for the kinds in [`KINDS`].
-    pub(super) async fn find_foreign_objects(&self, namespace: &str) -> Result<Vec<String>, Failure> {
-        let mut found = Vec::new();
-        for (api_version, kind, plural) in KINDS {
-            match self.find_foreign(&resource(api_version, namespace, plural), kind).await {
-                Ok(names) => found.extend(names),
-                Err(Failure::Rejected { reason: FailureReason::Forbidden, .. }) => {
-                    found.push(format!("{kind} (no permission to list {plural})"));
+    /// Searches all kinds that the API server's discovery lists.
+    pub(super) async fn find_foreign_objects(&self, namespace: &str) -> Result<NamespaceContent, Failure> {
+        let search = Search { api: self, namespace, deadline: Instant::now() + SEARCH_TIMEOUT };
+        let mut content = NamespaceContent::default();
+        let kinds = search.discover(&mut content.gaps).await?;
+        let lists: Vec<_> = kinds.iter().map(|kind| search.find_foreign(kind, &kinds)).collect();
+        for (kind, result) in kinds.iter().zip(in_parallel(lists).await) {
+            let names = or_gap(result, &format!("list {}", kind.qualified_plural()), &mut content.gaps)?;
+            content.foreign.extend(names);
+        }
+        shorten(&mut content.foreign, MAX_NAMES, "further objects");
+        shorten(&mut content.gaps, MAX_GAPS, "further kinds cannot be searched");
+        Ok(content)
+    }
+}
+
+impl Search<'_> {
+    /// Returns each kind once, in the most preferred version that has it.
+    async fn discover(&self, gaps: &mut Vec<String>) -> Result<Vec<NamespacedKind>, Failure> {
+        let groups = self.send(|| self.api.client.list_api_groups()).await.map(|list| list.groups);
+        let groups = or_gap(groups, "discover the API groups", gaps)?;
+        // A kind may exist only in an older version of its group. The versions are in the order of preference.
+        let versions = groups.into_iter().flat_map(|group| group.versions).map(|version| version.group_version);
+        let versions: Vec<String> = std::iter::once("v1".to_owned()).chain(versions).collect();
+        let requests: Vec<_> = versions.iter().map(|version| self.resources(version)).collect();
+        let mut kinds: Vec<NamespacedKind> = Vec::new();
+        for (version, result) in versions.iter().zip(in_parallel(requests).await) {
+            let resources = or_gap(result, &format!("discover the kinds of {version}"), gaps)?;
+            for resource in resources.into_iter().filter(is_deleted_with_namespace) {
+                let kind = NamespacedKind { api_version: version.clone(), name: resource.kind, plural: resource.name };
+                let is_known = kinds.iter().any(|known| known.group() == kind.group() && known.plural == kind.plural);
+                // Events only describe other objects.
+                if !is_known && !matches!((kind.group(), kind.name.as_str()), ("" | "events.k8s.io", "Event")) {
+                    kinds.push(kind);
                 }
-                Err(failure) => return Err(failure),
-            }
-            if found.len() >= MAX_NAMES {
-                found.truncate(MAX_NAMES);
-                break;
             }
         }
-        Ok(found)
+        Ok(kinds)
     }
 
-    /// Returns foreign objects of one kind from the first page that contains any.
-    async fn find_foreign(&self, objects: &kube::core::Request, kind: &str) -> Result<Vec<String>, Failure> {
-        let selector = format!("{FEDERATION_LABEL}!={}", self.federation);
-        let mut parameters = ListParams::default().labels(&selector).limit(PAGE_SIZE);
+    async fn resources(&self, api_version: &str) -> Result<Vec<APIResource>, SearchError> {
+        let client = &self.api.client;
+        let list = match group_of(api_version) {
+            "" => self.send(|| client.list_core_api_resources(api_version)).await,
+            _ => self.send(|| client.list_api_group_resources(api_version)).await,
+        };
+        Ok(list?.resources)
+    }
+
+    /// Returns foreign objects of one kind, such as "Role admin", from the first page that contains any.
+    async fn find_foreign(&self, kind: &NamespacedKind, kinds: &[NamespacedKind]) -> Result<Vec<String>, SearchError> {
+        let objects = resource(&kind.api_version, self.namespace, &kind.plural);
+        let mut parameters = ListParams::default().limit(PAGE_SIZE);
         for _ in 0..MAX_PAGES {
-            let page = self.list(objects.list_metadata(&parameters)).await.map_err(change_failure)?;
-            let foreign = page.items.iter().map(|object| &object["metadata"]).filter(|m| is_foreign(kind, m));
+            let page = self.send(|| self.api.list(objects.list_metadata(&parameters))).await?;
+            let all = page.items.iter().map(|object| &object["metadata"]);
+            let foreign = all.filter(|metadata| is_foreign(kind, metadata, &self.api.federation, kinds));
             let names: Vec<String> =
-                foreign.take(MAX_NAMES).map(|m| format!("{kind} {}", m["name"].as_str().unwrap_or("?"))).collect();
+                foreign.map(|metadata| format!("{} {}", kind.name, metadata["name"].as_str().unwrap_or("?"))).collect();
             match page.next {
                 Some(next) if names.is_empty() => parameters = parameters.continue_token(&next),
                 _ => return Ok(names),
             }
         }
-        Ok(vec![format!("{kind} (more than {} objects)", MAX_PAGES * PAGE_SIZE as usize)])
+        Err(SearchError::Gap(format!("more than {} objects", MAX_PAGES * PAGE_SIZE as usize)))
+    }
+
+    /// Sends a request, and repeats it while the API server is busy.
+    async fn send<T, F: Future<Output = kube::Result<T>>>(&self, request: impl Fn() -> F) -> Result<T, SearchError> {
+        let mut attempts = 1;
+        loop {
+            let Ok(result) = timeout_at(self.deadline, request()).await else {
+                return Err(SearchError::Gap(format!("no response within {SEARCH_TIMEOUT:?}")));
+            };
+            let reason = match result {
+                Ok(response) => return Ok(response),
+                Err(kube::Error::Api(status)) if status.code == 429 && attempts < MAX_ATTEMPTS => {
+                    attempts += 1;
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+                Err(kube::Error::Api(status)) if status.code == 403 => {
+                    "forbidden, see config/rbac/federation".to_owned()
+                }
+                Err(kube::Error::Api(status)) if status.code != 401 => {
+                    let message: String = status.message.trim().chars().take(MAX_MESSAGE).collect();
+                    format!("status {}: {message}", status.code)
+                }
+                Err(kube::Error::SerdeError(_)) => "invalid response".to_owned(),
+                Err(error) => return Err(SearchError::Failed(change_failure(error))),
+            };
+            return Err(SearchError::Gap(reason));
+        }
     }
 }
 
-/// Reports whether somebody other than Kubernetes created the object and still needs it.
-fn is_foreign(kind: &str, metadata: &Value) -> bool {
-    let is_generated = match kind {
-        "ConfigMap" => metadata["name"].as_str().is_some_and(|name| SYSTEM_CONFIG_MAPS.contains(&name)),
-        // Token of the default service account. Kubernetes created these Secrets until version 1.23.
-        "Secret" => metadata["annotations"]["kubernetes.io/service-account.name"] == "default",
-        _ => false,
-    };
-    metadata["deletionTimestamp"].is_null() && !is_generated && !has_searched_owner(metadata)
+impl NamespacedKind {
+    fn group(&self) -> &str {
+        group_of(&self.api_version)
+    }
+
+    /// Returns the name that kubectl accepts, such as `ingresses.networking.k8s.io`.
+    fn qualified_plural(&self) -> String {
+        match self.group() {
+            "" => self.plural.clone(),
+            group => format!("{}.{group}", self.plural),
+        }
+    }
+
+    fn is(&self, api_version: &str, name: &str) -> bool {
+        self.group() == group_of(api_version) && self.name == name
+    }
 }
 
-/// Reports whether the object belongs to an object that is itself searched. Objects of custom resources are foreign,
-/// because their owner is not searched.
-fn has_searched_owner(metadata: &Value) -> bool {
-    let owners = metadata["ownerReferences"].as_array().map_or(&[][..], Vec::as_slice);
-    owners
-        .iter()
-        .any(|owner| KINDS.iter().any(|(version, kind, _)| owner["apiVersion"] == *version && owner["kind"] == *kind))
+/// Returns the group of an `apiVersion`. The name of the core group is empty.
+fn group_of(api_version: &str) -> &str {
+    api_version.split_once('/').map_or("", |(group, _)| group)
+}
+
+/// Returns the results of the requests in their order.
+async fn in_parallel<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
+    // `buffered` would start no further request while the first one hangs.
+    let numbered = requests.into_iter().enumerate().map(|(number, request)| async move { (number, request.await) });
+    let numbered: Vec<_> = numbered.collect();
+    let mut results: Vec<_> = stream::iter(numbered).buffer_unordered(PARALLEL_REQUESTS).collect().await;
+    results.sort_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Returns the items of `result`, or records in `gaps` that `action` was impossible.
+fn or_gap<T>(result: Result<Vec<T>, SearchError>, action: &str, gaps: &mut Vec<String>) -> Result<Vec<T>, Failure> {
+    match result {
+        Ok(items) => Ok(items),
+        Err(SearchError::Gap(reason)) => {
+            gaps.push(format!("cannot {action} ({reason})"));
+            Ok(Vec::new())
+        }
+        Err(SearchError::Failed(failure)) => Err(failure),
+    }
+}
+
+/// Replaces the texts after the first `limit` with `rest`.
+fn shorten(texts: &mut Vec<String>, limit: usize, rest: &str) {
+    if texts.len() > limit {
+        texts.truncate(limit);
+        texts.push(rest.to_owned());
+    }
+}
+
+/// Reports whether a resource has objects that can be lost. Subresources and computed views, such as the pods of
+/// metrics.k8s.io, have none.
+fn is_deleted_with_namespace(resource: &APIResource) -> bool {
+    let can_be_deleted = resource.verbs.iter().any(|verb| verb == "delete" || verb == "deletecollection");
+    resource.namespaced && !resource.name.contains('/') && can_be_deleted
+}
+
+/// Reports whether somebody other than Kubernetes and the federation created the object and still needs it.
+fn is_foreign(kind: &NamespacedKind, metadata: &Value, federation: &str, searched: &[NamespacedKind]) -> bool {
+    let name = metadata["name"].as_str().unwrap_or_default();
+    let has_label = metadata["labels"][FEDERATION_LABEL] == federation;
+    // On other kinds, the label is only a copy that a user or a controller has made.
+    let is_federated = has_label && Kind::ALL.iter().any(|own| kind.is(own.api_version(), own.name()));
+    let is_generated = match (kind.group(), kind.name.as_str()) {
+        ("", "ConfigMap") => SYSTEM_CONFIG_MAPS.contains(&name),
+        ("", "ServiceAccount") => name == "default",
+        // Token of the default service account. Kubernetes created these Secrets until version 1.23.
+        ("", "Secret") => {
+            name.starts_with("default-token-")
+                && metadata["annotations"]["kubernetes.io/service-account.name"] == "default"
+        }
+        // Endpoints have the labels of their Service, but no owner.
+        ("", "Endpoints") => has_label,
+        _ => false,
+    };
+    // The dependents of an object with the finalizer `orphan` are meant to survive its deletion.
+    let keeps_dependents = items(&metadata["finalizers"]).iter().any(|finalizer| finalizer == "orphan");
+    let is_deleted = !metadata["deletionTimestamp"].is_null() && !keeps_dependents;
+    !(is_federated || is_generated || is_deleted || has_only_searched_owners(metadata, searched))
+}
+
+/// Reports whether the object has owners, all of which the search covers. Such an owner is found itself if it is
+/// foreign, and the garbage collector deletes the object if the owner is gone. Owners without a namespace are not covered.
+fn has_only_searched_owners(metadata: &Value, searched: &[NamespacedKind]) -> bool {
+    let is_searched = |owner: &Value| {
+        let [api_version, name] = ["apiVersion", "kind"].map(|field| owner[field].as_str().unwrap_or_default());
+        searched.iter().any(|kind| kind.is(api_version, name))
+    };
+    let owners = items(&metadata["ownerReferences"]);
+    !owners.is_empty() && owners.iter().all(is_searched)
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 #[cfg(test)]
@@ -93,25 +255,61 @@ mod tests {
 
     use super::*;
 
+    /// Parses a text such as `apps/v1 ReplicaSet`.
+    fn kind(text: &str) -> NamespacedKind {
+        let (api_version, name) = text.split_once(' ').unwrap();
+        NamespacedKind { api_version: api_version.to_owned(), name: name.to_owned(), plural: String::new() }
+    }
+
     #[test]
     fn objects_of_kubernetes_and_of_searched_owners_are_not_foreign() {
-        let owned_by = |version: &str, kind: &str| json!({"ownerReferences": [{"apiVersion": version, "kind": kind}]});
-        let token = json!({"annotations": {"kubernetes.io/service-account.name": "default"}});
-        for (kind, metadata, expected) in [
-            ("ConfigMap", json!({"name": "settings"}), true),
-            ("ConfigMap", json!({"name": "kube-root-ca.crt"}), false),
-            ("Secret", json!({"name": "kube-root-ca.crt"}), true),
-            ("Secret", token.clone(), false),
-            ("ConfigMap", token, true),
-            ("Pod", json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), false),
-            ("Pod", owned_by("apps/v1", "ReplicaSet"), false),
-            ("Pod", owned_by("batch/v1", "Job"), false),
-            ("Pod", owned_by("batch.volcano.sh/v1alpha1", "Job"), true),
-            ("StatefulSet", owned_by("example.com/v1", "Database"), true),
-            ("Pod", json!({"ownerReferences": null}), true),
-            ("Pod", json!(null), true),
+        let searched = ["apps/v1 ReplicaSet", "batch/v1 Job", "example.com/v2 Database"].map(kind);
+        let owned_by = |owners: &[&str]| {
+            let owners =
+                owners.iter().map(|owner| kind(owner)).map(|k| json!({"apiVersion": k.api_version, "kind": k.name}));
+            json!({"ownerReferences": owners.collect::<Vec<_>>()})
+        };
+        let token =
+            |name: &str| json!({"name": name, "annotations": {"kubernetes.io/service-account.name": "default"}});
+        let labelled = |federation: &str| json!({"labels": {FEDERATION_LABEL: federation}});
+        for (text, metadata, expected) in [
+            ("v1 ConfigMap", json!({"name": "settings"}), true),
+            ("v1 ConfigMap", json!({"name": "kube-root-ca.crt"}), false),
+            ("v1 Secret", json!({"name": "kube-root-ca.crt"}), true),
+            ("v1 Secret", token("default-token-x7k2p"), false),
+            ("v1 Secret", token("pipeline"), true),
+            ("v1 ServiceAccount", json!({"name": "default"}), false),
+            ("v1 ServiceAccount", json!({"name": "robot"}), true),
+            ("iam.example.com/v1 ServiceAccount", json!({"name": "default"}), true),
+            ("v1 Service", labelled("shop"), false),
+            ("v1 Service", labelled("other"), true),
+            ("v1 Endpoints", labelled("shop"), false),
+            ("v1 Endpoints", json!({"name": "database"}), true),
+            ("networking.k8s.io/v1 Ingress", labelled("shop"), true),
+            ("v1 Pod", json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), false),
+            ("batch/v1 Job", json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}), true),
+            ("v1 Pod", owned_by(&["apps/v1 ReplicaSet"]), false),
+            ("v1 Pod", owned_by(&["batch.volcano.sh/v1alpha1 Job"]), true),
+            ("v1 Pod", owned_by(&["batch/v1 Job", "v1 Node"]), true),
+            ("apps/v1 StatefulSet", owned_by(&["example.com/v1 Database"]), false),
+            ("v1 Pod", json!({"ownerReferences": null}), true),
+            ("v1 Pod", json!(null), true),
         ] {
-            assert_eq!(is_foreign(kind, &metadata), expected, "{kind} {metadata}");
+            assert_eq!(is_foreign(&kind(text), &metadata, "shop", &searched), expected, "{text} {metadata}");
+        }
+    }
+
+    #[test]
+    fn only_resources_with_deletable_objects_are_searched() {
+        for (name, namespaced, verbs, expected) in [
+            ("roles", true, &["delete", "list"][..], true),
+            ("nodes", false, &["delete", "list"], false),
+            ("pods", true, &["get", "list"], false),
+            ("pods/proxy", true, &["delete", "get"], false),
+        ] {
+            let verbs = verbs.iter().map(ToString::to_string).collect();
+            let resource = APIResource { name: name.to_owned(), namespaced, verbs, ..APIResource::default() };
+            assert_eq!(is_deleted_with_namespace(&resource), expected, "{name}");
         }
     }
 }
