@@ -21,6 +21,9 @@ frontend gateway
 const OPTIONS: &str = "--headless --no-sandbox --disable-gpu --no-first-run --no-proxy-server --disable-sync \
                        --disable-background-networking --disable-component-update --disable-extensions \
                        --disable-features=HttpsUpgrades,HttpsFirstBalancedModeAutoEnable --user-data-dir=profile";
+/// Chromium ignores an HTTPS record that arrives a few milliseconds after the addresses, as it can on a busy machine.
+const WAIT_FOR_HTTPS_RECORD: &str =
+    "--enable-features=UseDnsHttpsSvcb:UseDnsHttpsSvcbInsecureExtraTimeMin/10s/UseDnsHttpsSvcbInsecureExtraTimeMax/10s";
 
 /// Opens `http://shop.example.com/` and returns the document, followed by the browser's log.
 fn open_shop(zone_setting: &str) -> String {
@@ -34,7 +37,7 @@ fn open_shop(zone_setting: &str) -> String {
     network.wait_for_listener(&gateway, "0.0.0.0:443");
     let hash = "openssl pkey -in server.pem.key -pubout -outform der | openssl dgst -sha256 -binary | openssl base64";
     let trust = format!("--ignore-certificate-errors-spki-list={}", network.shell(hash).expect("the key's hash"));
-    let command = format!("chromium {OPTIONS} {trust} --dump-dom http://shop.example.com/ >page.html");
+    let command = format!("chromium {OPTIONS} {WAIT_FOR_HTTPS_RECORD} {trust} --dump-dom http://shop.example.com/ >page.html");
     let log = network.run_client("chromium", &command).unwrap_or_else(|log| log);
     std::fs::read_to_string(network.path("page.html")).expect("the browser's output") + &log
 }
