@@ -70,7 +70,7 @@ pub struct ClusterStatus {
     pub longitude: Option<f64>,
     /// A directive drains the whole cluster.
     pub drained: bool,
-    /// No external address of the cluster works. `problems` says whether they are removed, and why not.
+    /// No probed address of the cluster works. `problems` says whether they are removed, and why not.
     #[serde(default)]
     pub failed: bool,
     /// The cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.

@@ -32,7 +32,7 @@ const STATES = {
     notExported: ['not exported', 'The cluster has the service but does not export it, or the host name is in no zone.'],
     fromSnapshot: ['from snapshot', 'Restored from disk at the start, and not yet confirmed by the API server.'],
     unresponsive: ['unresponsive', 'The API server has sent nothing for 60 s. The last known addresses stay in the answers, last in their bands.'],
-    failed: ['failed', 'No external address of the cluster works.'],
+    failed: ['failed', 'No probed address of the cluster works.'],
     notSynced: ['not synced', 'No data yet. Names that only this cluster could have are answered with SERVFAIL, and with NXDOMAIN if this takes longer.'],
     synced: ['synced', 'All objects were read, and changes are watched.'],
 };
@@ -401,14 +401,15 @@ function showStatus() {
     const isReady = status.notReady.length === 0 && hasData;
     const synced = clusters.filter(cluster => cluster.state === 'synced').length;
     const failed = clusters.filter(cluster => cluster.failed);
+    const syncedText = `${synced} of ${clusters.length} synced`;
     const facts = [
         ['Server', badge(isReady ? 'healthy' : 'down', isReady ? 'ready' : hasData ? 'not ready' : 'no data'), `up ${age(status.uptimeSeconds)}`],
         [
             'Clusters',
             failed.length
                 ? badge('failed', `${failed.length} of ${clusters.length} failed`)
-                : badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', `${synced} of ${clusters.length} synced`),
-            drainedClusters(clusters),
+                : badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', syncedText),
+            failed.length ? `${syncedText}, ${drainedClusters(clusters)}` : drainedClusters(clusters),
         ],
         ['Names', count(status.names), `${hostZones().length ? 'hosts, ' : ''}services and namespaces`],
         health
