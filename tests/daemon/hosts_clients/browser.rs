@@ -37,7 +37,8 @@ fn open_shop(zone_setting: &str) -> String {
     network.wait_for_listener(&gateway, "0.0.0.0:443");
     let hash = "openssl pkey -in server.pem.key -pubout -outform der | openssl dgst -sha256 -binary | openssl base64";
     let trust = format!("--ignore-certificate-errors-spki-list={}", network.shell(hash).expect("the key's hash"));
-    let command = format!("chromium {OPTIONS} {WAIT_FOR_HTTPS_RECORD} {trust} --dump-dom http://shop.example.com/ >page.html");
+    let command =
+        format!("chromium {OPTIONS} {WAIT_FOR_HTTPS_RECORD} {trust} --dump-dom http://shop.example.com/ >page.html");
     let log = network.run_client("chromium", &command).unwrap_or_else(|log| log);
     std::fs::read_to_string(network.path("page.html")).expect("the browser's output") + &log
 }

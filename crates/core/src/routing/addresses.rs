@@ -163,14 +163,14 @@ impl<'a> ServiceView<'a> {
         let merge = self.entry.shares_addresses();
         // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
         let enough = if has_pods { max_count } else { usize::from(limits.max_addresses) };
-        let (mut group, mut best_count, mut has_only_suspects) = (0, 0, false);
+        let (mut group, mut best_count) = (0, 0);
         let is_suspect = |c: &VisibleCandidate| c.suspect.has(v4) && !defect!(SuspectStaysInBand);
-        let passes = if *max_penalty & FAILING_PENALTY == 0 { &[false][..] } else { &[false, true] };
+        let has_others = |c: &VisibleCandidate| c.healthy_count(v4) > 0 || c.failing_count(v4) > 0 && !is_suspect(c);
+        let lists_suspects = *max_penalty & FAILING_PENALTY != 0
+            && (limits.mode == AnswerMode::Ordered
+                || !candidates.iter().any(|c| selection.includes(&c.state) && has_others(c)));
+        let passes = if lists_suspects { &[false, true][..] } else { &[false] };
         for (is_suspect_pass, band) in passes.iter().flat_map(|pass| summary.bands().map(move |band| (*pass, band))) {
-            if is_suspect_pass && best_count > 0 && limits.mode != AnswerMode::Ordered && !has_only_suspects {
-                break;
-            }
-            has_only_suspects |= is_suspect_pass && best_count == 0;
             let band = || in_band(candidates, band, selection);
             // Pods form one group: a second pod is no worse than the first.
             let one_group = band().any(|c| c.pods.is_some());

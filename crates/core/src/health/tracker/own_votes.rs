@@ -53,11 +53,9 @@ impl HealthTracker {
         // Silence from an address that was never reached may be a firewall. Firewalls rarely refuse connections, so a
         // refusal counts. With `quorum: majority`, another cluster must also vote Down.
         let is_rejected = || probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.is_rejected));
-        let is_failure_credible = || {
-            tracked.was_ever_reached
-                || is_rejected() && received.is_none_or(|votes| votes.others_down > 0) && !defect!(RefusalIgnored)
-                || defect!(FirewallMovesClients)
-        };
+        let is_confirmed = received.is_none_or(|votes| votes.others_down > 0) && !defect!(RefusalIgnored);
+        let is_failure_credible =
+            || tracked.was_ever_reached || is_confirmed && is_rejected() || defect!(FirewallMovesClients);
         let own_result = match probed {
             Vote::Up if !may_bypass || defect!(OwnSuccessCounts) => OwnResult::Reached,
             Vote::Down if is_failure_credible() && !(may_bypass && defect!(OwnFailuresIgnored)) => OwnResult::Failed,
