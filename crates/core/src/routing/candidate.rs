@@ -120,9 +120,16 @@ impl VisibleCandidate {
     }
 
     /// Reports whether the candidate has failing addresses and no working ones.
+    #[inline]
     pub fn is_failing(&self) -> bool {
-        let has_none_working = |v4| self.healthy_count(v4) == 0 || self.state.down.has(v4);
-        self.failing != [0; 2] && [true, false].into_iter().all(has_none_working)
+        self.failing != [0; 2] && self.has_no_working_address()
+    }
+
+    // Kept out of line, so that the loops over SRV targets stay short.
+    #[cold]
+    #[inline(never)]
+    fn has_no_working_address(&self) -> bool {
+        [true, false].into_iter().all(|v4| self.healthy_count(v4) == 0 || self.state.down.has(v4))
     }
 
     /// Reports whether the candidate has addresses of this family, and all of them are suspect.
