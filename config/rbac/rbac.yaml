@@ -155,8 +155,18 @@ subjects:
     name: signpost-pod
     namespace: signpost
 ---
-# Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators.
-# These commands also read the namespace kube-system to identify the cluster. The ClusterRole signpost permits this.
+# Permission with which `signpost drain` and the other commands identify the cluster. Bind this role to the operators.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: signpost-operator
+rules:
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: [kube-system]
+    verbs: [get]
+---
+# Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators, too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

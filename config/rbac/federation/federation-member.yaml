@@ -47,7 +47,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, list, watch, create, patch, delete]
-  # A namespace is deleted only if no kind has an object in it that the federation did not create. RBAC cannot exclude
+  # Before Signpost deletes a namespace, it lists all kinds to find objects that it did not create. RBAC cannot exclude
   # Secrets from this rule.
   - apiGroups: ["*"]
     resources: ["*"]

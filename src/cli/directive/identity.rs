@@ -42,7 +42,7 @@ impl ClusterAccess {
         let candidates = [Some(cluster.name.to_string()), configured, None].map(source);
         candidates.into_iter().find(|source| KubeContext::read(source).is_some()).ok_or_else(|| {
             let (file, name) = (file.display(), &cluster.name);
-            format!("{file} is no kubeconfig with a context \"{name}\" or a current context: check the path, or use --context")
+            format!("{file} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use --context")
         })
     }
 }
@@ -61,26 +61,18 @@ pub async fn verify(
     let context = KubeContext::read(&source);
     let subject =
         context.as_ref().map_or("the configured API server".to_owned(), |c| format!("the context {:?}", c.name));
-    let is_configured_server = source == cluster.source
-        || context.as_ref().zip(KubeContext::read(&cluster.source)).is_some_and(|(a, b)| a.has_same_server(&b));
 
     let given = access.cluster_uid.clone().map(|uid| KnownUid { uid, origin: "--cluster-uid".to_owned() });
     let mut expected: Vec<KnownUid> = known.get(name).cloned().into_iter().chain(given).collect();
-    if expected.is_empty() && is_configured_server {
+    if expected.is_empty() && source == cluster.source {
         // Only the configuration defines the cluster, so there is no other UID to compare with.
         return match context.and_then(|context| context.other_namesake(name, &config.clusters)) {
             None => Ok(api),
             Some(other) => Err(describe_unknown_uid(cluster, &format!("{subject} is named after the cluster {other}"))),
         };
     }
-    let found = match api.cluster_uid().await {
-        // The role signpost-operator does not include this permission, but the configured account has it.
-        Err(error) if error.reason() == ErrorReason::Forbidden && is_configured_server => {
-            configured_uid(cluster).await.map_err(|_| error)
-        }
-        result => result,
-    };
-    let found = found.map_err(|error| describe_unreadable_uid(&subject, &error))?;
+    // The address of a server proves nothing: behind an access proxy, the credentials select the cluster.
+    let found = api.cluster_uid().await.map_err(|error| describe_unreadable_uid(&subject, &error))?;
     if expected.is_empty() {
         let failed = |error| describe_unknown_uid(cluster, &format!("its configured credentials fail ({error})"));
         let uid = configured_uid(cluster).await.map_err(failed)?;
@@ -112,7 +104,7 @@ fn describe_unknown_uid(cluster: &ClusterConfig, reason: &str) -> String {
 /// Describes that the API server does not show its UID, with the remedy.
 fn describe_unreadable_uid(subject: &str, error: &ApiError) -> String {
     let remedy = if error.reason() == ErrorReason::Forbidden {
-        "use an account that may read the namespace kube-system, for example with the ClusterRole signpost of \
+        "use an account that may read the namespace kube-system, for example with the ClusterRole signpost-operator of \
          config/rbac/rbac.yaml"
     } else {
         "check the credentials and the network, or set `weight: 0` for the cluster and reload if its API server is down"

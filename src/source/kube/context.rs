@@ -1,4 +1,4 @@
-//! Contexts of kubeconfigs: their API servers, and the clusters that their names refer to.
+//! Contexts of kubeconfigs: the clusters that their names refer to.
 
 use ::kube::config::Kubeconfig;
 use signpost_core::model::Label;
@@ -10,8 +10,6 @@ pub struct KubeContext {
     pub name: String,
     /// Name of the context's entry in the list `clusters` of the kubeconfig.
     cluster: String,
-    /// URL of the API server, name for its certificate, and URL of the proxy.
-    address: [Option<String>; 3],
 }
 
 impl KubeContext {
@@ -22,16 +20,11 @@ impl KubeContext {
         let kubeconfig = Kubeconfig::read_from(file).ok()?;
         let name = context.clone().or(kubeconfig.current_context)?;
         let cluster = kubeconfig.contexts.into_iter().find(|named| named.name == name)?.context?.cluster;
-        let entry = kubeconfig.clusters.into_iter().find(|named| named.name == cluster)?.cluster?;
-        Some(KubeContext { name, cluster, address: [entry.server, entry.tls_server_name, entry.proxy_url] })
+        Some(KubeContext { name, cluster })
     }
 
-    /// Reports whether both contexts send their requests to the same API server.
-    pub fn has_same_server(&self, other: &KubeContext) -> bool {
-        self.address == other.address
-    }
-
-    /// Returns the one of `clusters` that the context is named after, unless it is also named after `own`.
+    /// Returns another cluster whose name this context has, such as oregon for `kind-oregon`. Returns `None` if the
+    /// context also has the name `own`.
     pub fn other_namesake<'c>(&self, own: &Label, clusters: &'c [ClusterConfig]) -> Option<&'c Label> {
         let namesakes = [&self.name, &self.cluster].map(|text| {
             let names = clusters.iter().map(|cluster| &cluster.name);
@@ -62,8 +55,7 @@ mod tests {
             ("oregon", "berlin", None),
             ("notoregon", "oregon2", None),
         ] {
-            let context =
-                KubeContext { name: name.to_owned(), cluster: cluster.to_owned(), address: [None, None, None] };
+            let context = KubeContext { name: name.to_owned(), cluster: cluster.to_owned() };
             let other = context.other_namesake(&clusters[0].name, &clusters);
             assert_eq!(other.map(Label::as_str), expected, "{context:?}");
         }

@@ -32,12 +32,19 @@ fn directives_apply_at_all_instances() {
         println!("{what}: after {:?} at all instances", begun.elapsed());
     };
     expect_everywhere(&instances, "without directives", &INGRESS);
-    // The operator only has the role from config/rbac/rbac.yaml.
+    // The operator only has the roles from config/rbac/rbac.yaml.
     let binding =
         ["-n", "signpost", "create", "rolebinding", "operators", "--role=signpost-operator", "--user=unprivileged"];
     for cluster in clusters.iter() {
         cluster.apply(include_str!("../../../config/rbac/rbac.yaml"));
         cluster.kubectl(&binding);
+        cluster.kubectl(&[
+            "create",
+            "clusterrolebinding",
+            "operators",
+            "--clusterrole=signpost-operator",
+            "--user=unprivileged",
+        ]);
     }
     let run = |instances: &[Signpost], words: &[&str]| {
         let number =
@@ -97,6 +104,7 @@ fn check_refused_commands(clusters: &[Cluster], signpost: &Signpost) {
     assert!(refused.contains("no directive to delete"), "{refused}");
     for cluster in clusters.iter() {
         cluster.kubectl(&["-n", "signpost", "delete", "rolebinding", "operators"]);
+        cluster.kubectl(&["delete", "clusterrolebinding", "operators"]);
     }
     // The credentials in the configuration only permit reading.
     let refused = signpost.run_command(&["drain", "cluster-1"]).expect_err("the role is missing");
