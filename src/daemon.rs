@@ -210,7 +210,7 @@ impl Daemon {
                 result = successor => match result {
                     Ok(Progress::NeedsState) => self.hand_over_state().await?,
                     Ok(Progress::Ready) => {
-                        self.replaced_by = self.successor.as_ref().and_then(Successor::id);
+                        self.finish_upgrade(signals);
                         return Ok(());
                     }
                     Err(reason) => {

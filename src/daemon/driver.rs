@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use signpost_core::control::{
     Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
 };
-use signpost_core::index::{ObjectKind, Update};
+use signpost_core::index::ObjectKind;
 use signpost_core::memory;
 use signpost_core::model::{ClusterId, Moment};
 use signpost_core::settings::{ClusterConfig, Config};
@@ -276,13 +276,13 @@ impl Driver {
         self.handle(Event::Restored(cluster, restored));
     }
 
-    /// Restores only the directives of a snapshot, if the cluster's source has yet to list its own.
+    /// Restores only the directives of a snapshot, for a cluster whose other objects this process lists itself.
     pub fn restore_directives(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let (config, kind) = (self.control.config().cluster(cluster), ObjectKind::Directive);
-        if config.is_watched() && kind.is_read_from(config) && self.source(cluster).directive_namespace().is_none() {
+        if config.is_watched() && kind.is_read_from(config) {
             let objects = snapshot.objects.into_iter().filter(|object| object.kind() == kind).collect();
             self.handle(Event::WallClock(Timestamp::now()));
-            self.handle(Event::ClusterUpdate(cluster, Update::Reset { kind, objects, keep: Vec::new() }));
+            self.handle(Event::InheritedDirectives(cluster, objects, snapshot.directive_namespaces));
         }
     }
 

@@ -135,7 +135,10 @@ impl StateReceiver {
         Ok(StateReceiver { offer: read_line(&mut stream)?, stream })
     }
 
-    /// Requests the state and passes it to the driver. Of clusters that are not `inherited`, only directives are used. Blocks.
+    /// Requests the state and passes it to the driver. Blocks.
+    ///
+    /// This process lists the clusters that are not `inherited` itself, and takes only their directives. It is an error if
+    /// such a cluster is not synced, because its names would disappear.
     fn receive(&mut self, driver: &mut Driver, config: &Config, inherited: &BTreeSet<Label>) -> io::Result<()> {
         self.stream.get_ref().write_all(b"\n")?;
         for name in read_line::<Vec<Label>>(&mut self.stream)? {
@@ -143,6 +146,11 @@ impl StateReceiver {
                 .map_err(|error| io::Error::other(format!("the snapshot of {name} {error}")))?;
             let Some((id, cluster)) = config.find_cluster(&name) else { continue };
             let Some(offered) = self.offer.clusters.get(&name).filter(|_| inherited.contains(&name)) else {
+                if driver.status().unsynced_clusters().contains(&name) {
+                    return Err(io::Error::other(format!(
+                        "the new configuration excludes objects of {name}, and its objects cannot be listed again"
+                    )));
+                }
                 driver.restore_directives(id, snapshot);
                 continue;
             };
@@ -158,8 +166,8 @@ impl StateReceiver {
         self.check_predecessor_waits()
     }
 
-    /// Returns an error if the predecessor has closed the connection. It may have newer state by now. The connection
-    /// is non-blocking afterwards.
+    /// Returns an error if the predecessor has closed the connection. It has then resumed, so the received state may be
+    /// outdated. The connection is non-blocking afterwards.
     fn check_predecessor_waits(&self) -> io::Result<()> {
         let mut stream = self.stream.get_ref();
         stream.set_nonblocking(true)?;

@@ -65,7 +65,7 @@ impl Daemon {
         })?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files } = loaded;
-        // The sources of the other clusters start after the state of the predecessor, so that their lists are newer.
+        // Sources of inherited clusters start after the handover, so that the inherited state cannot overwrite their lists.
         let is_read_now = |cluster: &ClusterConfig| offer.is_none_or(|offer| !offer.covers(cluster));
         let prepared = prepare_sources(&config, is_read_now).await?;
         let secrets = prepare_secrets(&config, None).await?;

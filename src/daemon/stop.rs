@@ -2,6 +2,8 @@
 
 use std::os::fd::AsFd;
 
+use futures::FutureExt;
+use rustix::process::Signal;
 use sd_notify::NotifyState;
 use signpost_core::model::Label;
 use tokio::task::block_in_place;
@@ -43,10 +45,19 @@ impl Daemon {
         }
     }
 
+    /// Records that the successor answers queries, and passes on a reload that was requested during the upgrade.
+    pub(super) fn finish_upgrade(&mut self, signals: &mut Signals) {
+        let Some(successor) = &self.successor else { return };
+        if signals.hangup.recv().now_or_never().is_some() {
+            successor.signal(Signal::HUP);
+        }
+        self.replaced_by = successor.id();
+    }
+
     /// Ends the successor, if there is one, and applies changes again.
     pub(super) fn cancel_upgrade(&mut self) {
-        if let Some(mut successor) = self.successor.take() {
-            successor.stop();
+        if let Some(successor) = self.successor.take() {
+            successor.signal(Signal::TERM);
         }
         self.driver_task.resume();
     }

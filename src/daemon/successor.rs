@@ -54,8 +54,8 @@ pub enum Progress {
     Ready,
 }
 
-/// Process that was started to take over from this one. Dropping this value tells it that this process does not answer with
-/// the transferred state any more.
+/// Process that was started to take over from this one. Dropping this value closes the connection for the state. The
+/// successor may then change its answers.
 pub struct Successor {
     child: Child,
     /// Connection for the state.
@@ -144,11 +144,10 @@ impl Successor {
         }
     }
 
-    /// Ends the successor process.
-    pub fn stop(&mut self) {
+    /// Sends a signal, unless the successor has ended.
+    pub fn signal(&self, signal: Signal) {
         let pid = self.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        // The successor may have ended already.
-        let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
+        let _ = pid.map(|pid| kill_process(pid, signal));
     }
 }
 

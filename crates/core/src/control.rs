@@ -124,6 +124,9 @@ impl Control {
             }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::HandedOver(memory) => self.take_over(*memory),
+            Event::InheritedDirectives(cluster, directives, namespaces) => {
+                self.inherit_directives(cluster, directives, namespaces)
+            }
             Event::ProbeResults(updates) => self.update_health(|health| {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()

@@ -253,6 +253,48 @@ fn a_drain_survives_a_narrower_configuration() {
 }
 
 #[test]
+fn a_narrower_configuration_is_refused_while_its_cluster_cannot_be_listed() {
+    let (runtime, directory) =
+        (Runtime::new().expect("a runtime"), tempfile::tempdir().expect("a temporary directory"));
+    let (api, kubeconfig) = start_api(&runtime, directory.path(), &[service("web", "TCP", WORKING)]);
+    let signpost = Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(kubeconfig)]));
+    wait_for_addresses(&signpost, "web", &[WORKING]);
+    api.set_running(false);
+    edit_config(&signpost, "name: cluster-1,", "name: cluster-1, namespaces: [n],");
+    edit_config(&signpost, "syncWait: 30s", "syncWait: 1s");
+    signal(signpost.id(), "USR2");
+    wait_for("the failure", DEADLINE, || check_equal(read_log(&signpost).contains("this process continues"), true));
+    wait_for("the reason", DEADLINE, || {
+        check_equal(read_log(&signpost).contains("excludes objects of cluster-1"), true)
+    });
+    assert_eq!(addresses(signpost.ports.external, exchange_udp, "web"), Ok(vec![WORKING]));
+}
+
+#[test]
+fn a_reload_during_an_upgrade_reaches_the_successor() {
+    let (runtime, directory) =
+        (Runtime::new().expect("a runtime"), tempfile::tempdir().expect("a temporary directory"));
+    let (_api, kubeconfig) = start_api(&runtime, directory.path(), &[service("web", "TCP", WORKING)]);
+    let signpost = Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(kubeconfig)]));
+    // The successor waits for this cluster, after it has read the configuration.
+    let (new_api, kubeconfig) = start_api(&runtime, directory.path(), &[]);
+    new_api.set_frozen(true);
+    add_cluster(&signpost, &kubeconfig);
+    signal(signpost.id(), "USR2");
+    wait_for("the successor's first request", DEADLINE, || check_equal(new_api.requests().is_empty(), false));
+    edit_config(&signpost, "ttl: 180", "ttl: 77");
+    signal(signpost.id(), "HUP");
+    new_api.set_frozen(false);
+    wait_for("the new TTL", DEADLINE, || {
+        check_equal(
+            Dig::at(signpost.ports.external).query(&format!("web.n.{ZONE}"), "A")?.ttls(),
+            vec!["77".to_owned()],
+        )
+    });
+    assert_eq!(takeover_count(&read_log(&signpost)), 1);
+}
+
+#[test]
 fn changes_continue_if_the_successor_fails_after_it_has_the_state() {
     let (runtime, directory) =
         (Runtime::new().expect("a runtime"), tempfile::tempdir().expect("a temporary directory"));

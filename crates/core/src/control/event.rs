@@ -31,6 +31,9 @@ pub enum Event {
     /// State of the process that this one replaces. It follows the [`Event::Restored`] of all clusters of that process,
     /// and is compiled at once.
     HandedOver(Box<ControlMemory>),
+    /// Directives of the predecessor for a cluster that this process lists itself, with the UIDs of the namespaces in which
+    /// they were read.
+    InheritedDirectives(ClusterId, Vec<Object>, BTreeMap<ObjectKey, Arc<str>>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
     /// Result of an [`Action::Resolve`].

@@ -3,15 +3,16 @@
 //! All times are relative, because each process counts its [`Moment`]s from its own start.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::load_reports::ReceivedReport;
-use super::{Control, ResolvedAddresses};
+use super::{Action, Control, ResolvedAddresses};
 use crate::health::HealthMemory;
-use crate::index::GraceMemory;
+use crate::index::{GraceMemory, Object, ObjectKey, Update};
 use crate::load::LoadMemory;
 use crate::model::{ClusterId, Label, Moment};
 
@@ -86,6 +87,21 @@ impl Control {
         self.compile_all();
         self.restore_health(health, self.now);
         self.compile_all();
+    }
+
+    /// Adds the directives of the predecessor. The next list ends those that were deleted, unless their namespace is gone.
+    pub(super) fn inherit_directives(
+        &mut self,
+        cluster: ClusterId,
+        directives: Vec<Object>,
+        namespaces: BTreeMap<ObjectKey, Arc<str>>,
+    ) {
+        if directives.is_empty() {
+            return;
+        }
+        directives.into_iter().for_each(|directive| self.apply_directive(cluster, Update::Apply(directive)));
+        self.overrides.directives.restore_namespaces(cluster, namespaces);
+        self.actions.push(Action::Relist(cluster));
     }
 
     fn take_over_cluster(&mut self, cluster: ClusterId, memory: ClusterMemory) {
