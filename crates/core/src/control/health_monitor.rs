@@ -33,8 +33,8 @@ pub struct HealthMonitor {
     reporter: Option<Reporter>,
     /// Probed endpoints of each service that has any.
     endpoints_by_service: HashMap<FederatedKey, Vec<ProbedEndpoint>>,
-    /// Services that use each endpoint, and depend on its health.
-    services_by_endpoint: HashMap<ProbedEndpoint, BTreeSet<FederatedKey>>,
+    /// Services that use each endpoint, and depend on its health. Boxed, because most sets have one element.
+    services_by_endpoint: HashMap<ProbedEndpoint, BTreeSet<Box<FederatedKey>>>,
     /// Addresses that must not be probed, with their clusters.
     refused_addresses: BTreeSet<(Label, IpAddr)>,
     /// Number of vote objects from clusters that are not voters, or have too many replicas.
@@ -229,7 +229,7 @@ impl HealthMonitor {
             for probe in self.tracker.probes(&endpoint).iter().filter(|probe| !before.contains(probe)) {
                 self.actions.push(Action::Probe(ProberCommand::AddCluster(probe.clone(), endpoint.cluster.clone())));
             }
-            self.services_by_endpoint.entry(endpoint).or_default().insert(key.clone());
+            self.services_by_endpoint.entry(endpoint).or_default().insert(Box::new(key.clone()));
         }
     }
 
@@ -281,8 +281,12 @@ impl HealthMonitor {
             (true, false) => self.record_recovery("addresses that are down are removed again"),
             (false, false) | (true, true) => {}
         }
-        let services: BTreeSet<&FederatedKey> =
-            changed.iter().filter_map(|endpoint| self.services_by_endpoint.get(endpoint)).flatten().collect();
+        let services: BTreeSet<&FederatedKey> = changed
+            .iter()
+            .filter_map(|endpoint| self.services_by_endpoint.get(endpoint))
+            .flatten()
+            .map(Box::as_ref)
+            .collect();
         services.into_iter().cloned().collect()
     }
 

@@ -258,7 +258,7 @@ impl HealthTracker {
                 effects.started_probes.push(probe.clone());
                 ProbeStatus::default()
             });
-            status.endpoints.insert(endpoint.clone());
+            status.endpoints.insert(Box::new(endpoint.clone()));
         }
         tracked.failing = self.all_failing(&tracked.targets.probes);
         let was_reached = |probe| self.probes.get(probe).is_some_and(|status| status.reached);
@@ -314,7 +314,7 @@ impl HealthTracker {
         let mut effects = Effects::default();
         // The probe may have been stopped while this update was on its way.
         let Some(status) = self.probes.get_mut(probe) else { return effects };
-        let endpoints: Vec<ProbedEndpoint> = status.endpoints.iter().cloned().collect();
+        let endpoints: Vec<ProbedEndpoint> = status.endpoints.iter().map(|endpoint| (**endpoint).clone()).collect();
         status.reached |= vote == Vote::Up;
         (status.failing, status.is_rejected) = (failing, is_rejected);
         // The vote of an earlier process applies until the prober has enough results.

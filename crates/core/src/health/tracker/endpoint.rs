@@ -121,8 +121,9 @@ pub struct ProbeStatus {
     /// True after the first successful probe. Before that, failures of special-purpose addresses do not count,
     /// because such an address may not be routed from here.
     pub reached: bool,
-    /// Endpoints that are probed through this target.
-    pub endpoints: BTreeSet<ProbedEndpoint>,
+    /// Endpoints that are probed through this target. Boxed, because most sets have one element, and a node of a B-tree
+    /// has room for eleven.
+    pub endpoints: BTreeSet<Box<ProbedEndpoint>>,
 }
 
 impl ProbeStatus {
