@@ -32,20 +32,7 @@ fn directives_apply_at_all_instances() {
         println!("{what}: after {:?} at all instances", begun.elapsed());
     };
     expect_everywhere(&instances, "without directives", &INGRESS);
-    // The operator only has the roles from config/rbac/rbac.yaml.
-    let binding =
-        ["-n", "signpost", "create", "rolebinding", "operators", "--role=signpost-operator", "--user=unprivileged"];
-    for cluster in clusters.iter() {
-        cluster.apply(include_str!("../../../config/rbac/rbac.yaml"));
-        cluster.kubectl(&binding);
-        cluster.kubectl(&[
-            "create",
-            "clusterrolebinding",
-            "operators",
-            "--clusterrole=signpost-operator",
-            "--user=unprivileged",
-        ]);
-    }
+    clusters.iter().for_each(bind_operator_roles);
     let run = |instances: &[Signpost], words: &[&str]| {
         let number =
             words[1].strip_prefix("cluster-").and_then(|rest| rest[..1].parse::<usize>().ok()).expect("a cluster");
@@ -94,6 +81,14 @@ fn directives_apply_at_all_instances() {
     apply_misspelt_directive(&clusters[0], &instances[0]);
     expect_everywhere(&instances, "despite the misspelt directive", &INGRESS);
     clusters[0].kubectl(&["-n", "signpost", "delete", "configmap", "directive"]);
+}
+
+/// Gives the unprivileged user the operator's roles from config/rbac/rbac.yaml, and no others.
+fn bind_operator_roles(cluster: &Cluster) {
+    let user = "--user=unprivileged";
+    cluster.apply(include_str!("../../../config/rbac/rbac.yaml"));
+    cluster.kubectl(&["-n", "signpost", "create", "rolebinding", "operators", "--role=signpost-operator", user]);
+    cluster.kubectl(&["create", "clusterrolebinding", "operators", "--clusterrole=signpost-operator", user]);
 }
 
 /// Checks the errors for a missing directive and for missing permissions. Removes the role of the operator.
