@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use self::health_tasks::{HealthTasks, new_replica};
 pub use self::status::DriverStatus;
 use super::inspector::{Inspector, InspectorClient, InspectorRequest};
-use super::resolver::{HostnameResolver, hostname_resolver};
+use super::resolver::{BalancerNameResolver, hostname_resolver};
 use super::wait_until;
 use crate::snapshot::ClusterSnapshot;
 use crate::source::status::{SkipReason, SourceStatus};
@@ -51,7 +51,7 @@ pub struct Driver {
     /// One handle for each configured cluster, by [`ClusterId`].
     handles: Vec<ClusterHandle>,
     health_tasks: HealthTasks,
-    resolver: HostnameResolver,
+    resolver: BalancerNameResolver,
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
@@ -326,7 +326,7 @@ impl Driver {
             Action::StopReporter => self.health_tasks.stop_reporter(),
             Action::Resolve(lookup) => {
                 let result = (self.resolver)(lookup.hostname.clone());
-                self.lookups.push(Box::pin(async move { Event::HostnameResolved(lookup, result.await) }));
+                self.lookups.push(Box::pin(async move { Event::BalancerNameResolved(lookup, result.await) }));
             }
             Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
             Action::ReportSynced => self.publish_clusters(),

@@ -26,11 +26,12 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Function that resolves a hostname.
-pub type HostnameResolver = Arc<dyn Fn(Arc<str>) -> Pin<Box<dyn Future<Output = LookupResult> + Send>> + Send + Sync>;
+pub type BalancerNameResolver =
+    Arc<dyn Fn(Arc<str>) -> Pin<Box<dyn Future<Output = LookupResult> + Send>> + Send + Sync>;
 
 /// Returns a function that looks up hostnames with the configured resolvers, or else those of the system. If
 /// there are none, each lookup fails with the reason.
-pub fn hostname_resolver(config: &Config) -> HostnameResolver {
+pub fn hostname_resolver(config: &Config) -> BalancerNameResolver {
     match build_resolvers(config) {
         Ok(resolvers) => {
             let resolvers: Arc<[TokioResolver]> = resolvers.into();
@@ -41,7 +42,7 @@ pub fn hostname_resolver(config: &Config) -> HostnameResolver {
 }
 
 /// Returns a function that fails for all hostnames.
-fn failing_resolver(reason: &str) -> HostnameResolver {
+fn failing_resolver(reason: &str) -> BalancerNameResolver {
     let error = LookupError::Failed(reason.to_owned());
     Arc::new(move |_| Box::pin(std::future::ready([Err(error.clone()), Err(error.clone())])))
 }
@@ -60,7 +61,7 @@ fn build_resolvers(config: &Config) -> Result<Vec<TokioResolver>, String> {
         };
         (config.resolvers.iter().map(server).collect(), ResolverOpts::default())
     };
-    // `HostnameTracker` stores the answers and repeats each lookup after its TTL.
+    // `BalancerNameTracker` stores the answers and repeats each lookup after its TTL.
     options.cache_size = 0;
     let build = |server| {
         let config = ResolverConfig::from_name_servers(vec![server]);

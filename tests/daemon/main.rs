@@ -1,5 +1,6 @@
 //! Tests of the running program and its commands. The clusters are manifests or scripted API servers.
 
+mod balancer_names;
 mod check;
 mod demo;
 mod diagnose;
@@ -7,7 +8,6 @@ mod directives;
 mod dump;
 mod explain;
 mod health;
-mod hostnames;
 mod hosts;
 mod hosts_clients;
 mod invalid_manifests;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use signpost_core::location::Coordinates;
 use signpost_core::model::{AvailabilityZone, ClusterId, FederatedKey, Label, Region, View, ViewRule};
 use signpost_core::settings::{
-    AnswerMode, ClusterSecrets, ClusterSource, Config, Database, ExportRule, FamilyRule, HostnameMode, IngressRanges,
-    Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig,
+    AnswerMode, BalancerNameMode, ClusterSecrets, ClusterSource, Config, Database, ExportRule, FamilyRule,
+    IngressRanges, Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig,
 };
 
 use self::shipped::config_path;
@@ -233,7 +233,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         max_answers: 2,
         external_mode: AnswerMode::Ordered,
         internal_mode: AnswerMode::Nearest { spare: 3 },
-        hostnames: HostnameMode::Cname,
+        hostnames: BalancerNameMode::Cname,
         addresses: ["107.194.17.44", "2600::1"].map(|address| address.parse().unwrap()).into(),
     };
     assert_eq!(services[&key("s")], expected);
@@ -243,7 +243,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         max_answers: 8,
         external_mode,
         internal_mode,
-        hostnames: HostnameMode::Addresses,
+        hostnames: BalancerNameMode::Addresses,
         addresses: vec![],
     };
     assert_eq!(services[&key("t")], expected_default);

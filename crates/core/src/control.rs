@@ -10,6 +10,7 @@
 //!    compiled once. [`Control::pending_work`] reports whether services are left.
 
 mod backlog;
+mod balancer_names;
 mod clusters;
 mod compilation;
 mod directive_effects;
@@ -17,7 +18,6 @@ mod directives;
 mod event;
 mod handover;
 mod health_monitor;
-mod hostnames;
 mod load_reports;
 mod metrics;
 mod omission_log;
@@ -34,7 +34,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-pub use self::clusters::ClusterState;
+pub use self::balancer_names::{
+    BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
+    ResolvedAddresses,
+};
+pub use self::clusters::TrackedCluster;
 use self::compilation::Compilation;
 pub use self::compilation::PendingWork;
 pub use self::directives::{DirectiveTracker, TrackedDirective};
@@ -43,10 +47,6 @@ pub use self::event::{
 };
 pub use self::handover::ControlMemory;
 pub use self::health_monitor::HealthMonitor;
-pub use self::hostnames::{
-    FamilyResult, HostnameTracker, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
-    ResolvedAddresses,
-};
 pub use self::omissions::Omissions;
 use self::overrides::Overrides;
 pub use self::overrides::backend_shedding;
@@ -69,7 +69,7 @@ pub struct Control {
     hash_seed: u64,
     index: Index,
     /// State of each configured cluster, by [`ClusterId`].
-    clusters: Vec<ClusterState>,
+    clusters: Vec<TrackedCluster>,
     unsynced: UnsyncedSources,
     overrides: Overrides,
     compilation: Compilation,
@@ -100,7 +100,7 @@ impl Control {
             wall_clock: (started, Moment::default()),
             hash_seed,
             index: new_index(&config).with_hash_seed(hash_seed),
-            clusters: config.clusters.iter().map(|_| ClusterState::default()).collect(),
+            clusters: config.clusters.iter().map(|_| TrackedCluster::default()).collect(),
             unsynced: UnsyncedSources::at_start(&config),
             overrides: Overrides::new(&config, replica),
             compilation: Compilation::default(),
@@ -131,7 +131,7 @@ impl Control {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()
             }),
-            Event::HostnameResolved(lookup, result) => {
+            Event::BalancerNameResolved(lookup, result) => {
                 let services = self.overrides.hostnames.finish_lookup(&lookup, result, now);
                 self.queue_services(services, None);
             }
@@ -214,7 +214,7 @@ impl Control {
         &self.index
     }
 
-    pub fn cluster(&self, cluster: ClusterId) -> &ClusterState {
+    pub fn cluster(&self, cluster: ClusterId) -> &TrackedCluster {
         &self.clusters[cluster.index()]
     }
 
@@ -226,7 +226,7 @@ impl Control {
         &self.overrides.directives
     }
 
-    pub fn hostnames(&self) -> &HostnameTracker {
+    pub fn hostnames(&self) -> &BalancerNameTracker {
         &self.overrides.hostnames
     }
 

@@ -23,7 +23,7 @@ const MAX_ENTRY_LENGTH: usize = 500;
 
 /// State of a federated object in one cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterState {
+pub enum PropagationState {
     /// The cluster has the object as the user wants it.
     Synced,
     /// A request is under way or waits for another one.
@@ -38,7 +38,7 @@ pub enum ClusterState {
 #[derive(Debug, Clone)]
 pub struct ClusterReport<'a> {
     pub cluster: &'a str,
-    pub state: ClusterState,
+    pub state: PropagationState,
     /// Object as last seen. It is also known while the cluster is unreachable, and its replicas count. `None` for a
     /// dead cluster excludes them.
     pub object: Option<&'a MemberObject>,
@@ -103,7 +103,7 @@ fn ingress(federated: &FederatedObject, clusters: &[&ClusterReport], zone: &str)
     let has_address = clusters.iter().filter_map(|report| report.object).any(|object| object.status.has_address);
     let had_address = !federated.status["loadBalancer"]["ingress"][0].is_null();
     let may_exist = |report: &&ClusterReport| {
-        report.object.is_some() || matches!(report.state, ClusterState::Pending | ClusterState::Unreachable)
+        report.object.is_some() || matches!(report.state, PropagationState::Pending | PropagationState::Unreachable)
     };
     if has_address || had_address && (clusters.is_empty() || clusters.iter().any(may_exist)) {
         let key = &federated.key;
@@ -129,14 +129,14 @@ fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Optio
     let mut problems = Vec::new();
     for ClusterReport { cluster, state, object } in clusters {
         match state {
-            ClusterState::Synced => {}
-            ClusterState::Pending => return None,
-            ClusterState::Unreachable => {
+            PropagationState::Synced => {}
+            PropagationState::Pending => return None,
+            PropagationState::Unreachable => {
                 if federated.is_deleted || !object.is_some_and(|object| has_current_template(federated, object)) {
                     problems.push(format!("{cluster} is unreachable"));
                 }
             }
-            ClusterState::Problem { reason, message } => {
+            PropagationState::Problem { reason, message } => {
                 reasons.insert(reason.as_str());
                 problems.push(format!("{cluster}: {reason}: {message}"));
             }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use signpost_core::model::{FederatedKey, HostName, Label, ServiceKey};
 use signpost_core::names::{Name, NameError};
 use signpost_core::settings::{
-    AnswerMode, FamilyRule, HostnameMode, MAX_ADDRESSES_PER_SERVICE, MAX_SERVICE_OVERRIDES, MAX_ZONES, Schema,
+    AnswerMode, BalancerNameMode, FamilyRule, MAX_ADDRESSES_PER_SERVICE, MAX_SERVICE_OVERRIDES, MAX_ZONES, Schema,
     ServiceConfig, ZoneConfig,
 };
 
@@ -38,7 +38,7 @@ struct ZoneDefaults<'a> {
     modes: [RawMode; 2],
     spare: u8,
     max_answers: u8,
-    hostnames: HostnameMode,
+    hostnames: BalancerNameMode,
     schema: Schema,
 }
 
@@ -131,7 +131,7 @@ impl ConfigResolver<'_> {
             RawFamilies::Any => FamilyRule::Any,
         };
         let hostnames =
-            self.resolve_hostnames(raw.hostnames, schema, &format!("{key}.hostnames"), HostnameMode::Addresses);
+            self.resolve_hostnames(raw.hostnames, schema, &format!("{key}.hostnames"), BalancerNameMode::Addresses);
         let defaults = ZoneDefaults { zone: name.as_ref(), modes, spare, max_answers, hostnames, schema };
         let services_key = format!("{key}.services");
         if let Some(services) = raw.services.as_ref().filter(|_| schema == Schema::Static) {
@@ -189,16 +189,16 @@ impl ConfigResolver<'_> {
         raw: Option<Spanned<RawHostnames>>,
         schema: Schema,
         key: &str,
-        default: HostnameMode,
-    ) -> HostnameMode {
+        default: BalancerNameMode,
+    ) -> BalancerNameMode {
         match raw {
             None => default,
-            Some(Spanned { value: RawHostnames::Addresses, .. }) => HostnameMode::Addresses,
+            Some(Spanned { value: RawHostnames::Addresses, .. }) => BalancerNameMode::Addresses,
             Some(raw) => {
                 if !matches!(schema, Schema::Federation | Schema::Hosts) {
                     self.report(&raw, key, ConfigFault::AliasesInSchema);
                 }
-                HostnameMode::Cname
+                BalancerNameMode::Cname
             }
         }
     }

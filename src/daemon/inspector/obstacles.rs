@@ -5,7 +5,7 @@ use std::sync::MutexGuard;
 use signpost_core::index::ObjectKey;
 use signpost_core::location::is_special_purpose;
 use signpost_core::model::{ClusterBackend, ClusterId, Exposure, FederatedKey, Label, Obstacle, ServiceKey};
-use signpost_core::settings::{ClusterConfig, HostnameMode, Schema};
+use signpost_core::settings::{BalancerNameMode, ClusterConfig, Schema};
 use signpost_core::table::{IngressAddresses, OmissionKind};
 
 use super::Inspector;
@@ -76,7 +76,7 @@ impl Inspector<'_> {
             (None, None, Some(address)) if is_special_purpose(*address) => Some(Obstacle::UndeclaredPrivate(*address)),
             (None, None, Some(address)) => Some(Obstacle::UndeclaredGlobal(*address)),
             (None, None, None) if backend.hostnames.is_empty() => Some(Obstacle::PendingLoadBalancer),
-            (None, None, None) if hostname_modes.any(|mode| mode == HostnameMode::Cname) => None,
+            (None, None, None) if hostname_modes.any(|mode| mode == BalancerNameMode::Cname) => None,
             (None, None, None) => Some(Obstacle::UnresolvedHostnames(backend.hostnames.clone())),
         }
     }

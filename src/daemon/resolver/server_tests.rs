@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, NS};
 use hickory_proto::rr::{Name as DnsName, RData, Record, RecordType};
-use signpost_core::control::{HostnameTracker, MAX_RESOLVED_ADDRESSES};
+use signpost_core::control::{BalancerNameTracker, MAX_RESOLVED_ADDRESSES};
 use signpost_core::model::ClusterId;
 use signpost_core::model::{ClusterBackend, Moment};
 use signpost_core::settings::ClusterConfig;
@@ -120,8 +120,8 @@ fn respond(query: &[u8], replies: &Mutex<[Reply; 2]>) -> Option<Message> {
 }
 
 struct TestTracker {
-    tracker: HostnameTracker,
-    resolver: HostnameResolver,
+    tracker: BalancerNameTracker,
+    resolver: BalancerNameResolver,
 }
 
 fn backend() -> ClusterBackend {
@@ -132,7 +132,7 @@ fn backend() -> ClusterBackend {
 fn tracker_with(resolvers: &[&TestResolver]) -> TestTracker {
     let resolvers = resolvers.iter().map(|resolver| resolver.address).collect();
     let config = Config { resolvers, ..Config::with_clusters(vec![ClusterConfig::named("c")]) };
-    let mut tracker = HostnameTracker::new(&config, 1);
+    let mut tracker = BalancerNameTracker::new(&config, 1);
     tracker.set_hostnames(&"ns/a".parse().unwrap(), &[backend()], Moment::default());
     TestTracker { tracker, resolver: hostname_resolver(&config) }
 }

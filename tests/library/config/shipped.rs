@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use signpost_core::model::{ClusterId, View, ViewRule};
-use signpost_core::settings::{ClusterSource, Config, HostnameMode, LocationConfig, ServiceConfig, ZoneConfig};
+use signpost_core::settings::{BalancerNameMode, ClusterSource, Config, LocationConfig, ServiceConfig, ZoneConfig};
 use signpost_testkit::repository;
 
 use super::ConfigDirectory;
@@ -54,7 +54,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
         max_answers,
         external_mode,
         internal_mode,
-        hostnames: HostnameMode::Addresses,
+        hostnames: BalancerNameMode::Addresses,
         addresses: vec![],
     };
     assert_eq!(**service, expected_default);

@@ -22,7 +22,7 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// State of a cluster besides its objects.
 #[derive(Debug, Default)]
-pub struct ClusterState {
+pub struct TrackedCluster {
     /// True once the table contains all services of the cluster's first lists, or of its snapshot.
     pub is_synced: bool,
     /// True after 60 s without an event or bookmark. Answers then prefer other clusters at the same distance.
@@ -43,7 +43,7 @@ pub struct ClusterState {
     pub(super) last_relists: BTreeMap<ObjectKind, Moment>,
 }
 
-impl ClusterState {
+impl TrackedCluster {
     /// Returns the time of the snapshot, as long as any of its objects are in use.
     pub fn snapshot_time(&self) -> Option<Timestamp> {
         (!self.restored_kinds.is_empty()).then_some(self.snapshot_written)

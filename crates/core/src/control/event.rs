@@ -37,7 +37,7 @@ pub enum Event {
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
     /// Result of an [`Action::Resolve`].
-    HostnameResolved(Lookup, LookupResult),
+    BalancerNameResolved(Lookup, LookupResult),
     /// New configuration, which replaces the whole table at once. Later events must use its cluster IDs.
     SettingsChanged(Box<NewSettings>),
     /// Current time of the wall clock, which may have been set. Only the start and end times of directives refer to it.
@@ -65,11 +65,11 @@ pub enum Action {
     /// Change the vote report of this instance.
     WriteReport(VoteUpdate),
     StopReporter,
-    /// Look up the addresses of a load balancer, and reply with [`Event::HostnameResolved`].
+    /// Look up the addresses of a load balancer, and reply with [`Event::BalancerNameResolved`].
     Resolve(Lookup),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
-    /// Report that further clusters [are synced](super::ClusterState::is_synced).
+    /// Report that further clusters [are synced](super::TrackedCluster::is_synced).
     ReportSynced,
     /// Count an update of the cluster that has exceeded a limit.
     CountExceededLimit(ClusterId),

@@ -51,7 +51,7 @@ const MAX_NAMED_ENDPOINTS: usize = 10;
 
 /// Function that returns the load balancer's host name that resolved to an address, or `None` if the Service
 /// names the address itself.
-pub type HostnameLookup<'a> = dyn Fn(&ClusterBackend, IpAddr) -> Option<Arc<str>> + 'a;
+pub type BalancerNameLookup<'a> = dyn Fn(&ClusterBackend, IpAddr) -> Option<Arc<str>> + 'a;
 
 /// Returns the port to probe: the one of the probe specification, or else the first TCP port. Returns `None`
 /// if the backend is not probed.
@@ -179,7 +179,7 @@ impl HealthMonitor {
         key: &FederatedKey,
         backends: &[ClusterBackend],
         clusters: &[ClusterConfig],
-        hostname: &HostnameLookup<'_>,
+        hostname: &BalancerNameLookup<'_>,
     ) {
         let mut endpoints: BTreeMap<ProbedEndpoint, ProbeTargets> = BTreeMap::new();
         let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
@@ -343,7 +343,7 @@ impl HealthMonitor {
         key: &FederatedKey,
         backend: &ClusterBackend,
         address: IpAddr,
-        hostname: &HostnameLookup<'_>,
+        hostname: &BalancerNameLookup<'_>,
     ) -> Health {
         let Some(port) = probe_port(backend) else { return Health::Fine };
         let host = hostname(backend, address).map_or(EndpointHost::Address(address), EndpointHost::Name);

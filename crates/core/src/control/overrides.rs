@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::load_reports::LoadReports;
-use super::{DirectiveTracker, HealthMonitor, HostnameTracker, ReplicaIdentity};
+use super::{BalancerNameTracker, DirectiveTracker, HealthMonitor, ReplicaIdentity};
 use crate::health::Health;
 use crate::index::ObjectKind;
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
@@ -13,7 +13,7 @@ use crate::table::{Omission, Publisher, RuntimeOverrides};
 
 /// Resolved hostnames, directives, health and loads.
 pub(super) struct Overrides {
-    pub hostnames: HostnameTracker,
+    pub hostnames: BalancerNameTracker,
     pub directives: DirectiveTracker,
     /// `None` if nothing is probed.
     pub health: Option<HealthMonitor>,
@@ -30,7 +30,7 @@ impl Overrides {
     pub fn new(config: &Config, replica: ReplicaIdentity) -> Overrides {
         let rules = shedding_rules(config);
         Overrides {
-            hostnames: HostnameTracker::new(config, replica.incarnation),
+            hostnames: BalancerNameTracker::new(config, replica.incarnation),
             directives: DirectiveTracker::new(rules.ttl),
             health: config.health.as_ref().map(|health| HealthMonitor::new(config, health, replica)),
             #[cfg(any(test, feature = "test-support"))]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Action, Change, ChangeKind, ClusterState, Control, NewSettings};
+use super::{Action, Change, ChangeKind, Control, NewSettings, TrackedCluster};
 use crate::index::{ClusterPolicy, Index, ObjectKind, SlicePolicy};
 use crate::model::{ClusterId, Label};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
@@ -46,9 +46,9 @@ impl Control {
 
     /// Returns the state of a cluster of the new configuration. Its objects move to `index` if the new configuration allows
     /// all of them.
-    fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> ClusterState {
+    fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> TrackedCluster {
         let (old, cluster) = (self.publisher.config(), config.cluster(id));
-        let mut state = ClusterState::default();
+        let mut state = TrackedCluster::default();
         if let Some((old_id, old_cluster)) = old.find_cluster(&cluster.name) {
             state = std::mem::take(&mut self.clusters[old_id.index()]);
             // The source may have changed, for example the address of the API server. Its first list corrects the

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::packed::{
-    PackedAddresses, PackedBindings, PackedEndpoints, PackedEntry, PackedHostnames, PackedPorts, StoredEndpoint, text,
+    PackedAddresses, PackedBalancerNames, PackedBindings, PackedEndpoints, PackedEntry, PackedPorts, StoredEndpoint,
+    text,
 };
 use super::readiness_losses::EndpointState;
 use crate::model::probe_spec::ProbeSpec;
@@ -32,7 +33,7 @@ pub(super) struct StoredService<'a> {
     /// `spec.clusterIPs`; empty for a headless Service.
     pub cluster_addresses: PackedAddresses<'a>,
     pub ingress: PackedAddresses<'a>,
-    pub hostnames: PackedHostnames<'a>,
+    pub hostnames: PackedBalancerNames<'a>,
     /// Time at which `ingress` and `hostnames` are removed. The Service has lost them, but they stay for a
     /// grace period.
     pub ingress_until: Option<Moment>,

@@ -33,7 +33,7 @@ use self::objects::{
     HEADLESS, MIN_ENDPOINT_SIZE, SLICE_WAIT, SLICE_WAIT_OVER, read_service, read_slice, write_service, write_slice,
 };
 pub(super) use self::objects::{
-    PackedAddresses, PackedBindings, PackedEndpoints, PackedHostnames, PackedObject, PackedPorts, StoredEndpoint,
+    PackedAddresses, PackedBalancerNames, PackedBindings, PackedEndpoints, PackedObject, PackedPorts, StoredEndpoint,
 };
 use super::backend::{DecodedEntry, Readiness, ReadinessRules, StoredService, StoredSlice};
 use super::readiness_losses::EndpointState;

@@ -157,10 +157,10 @@ impl<'a> UniformTargets<'a> {
         let (ranked, loads, weight) = (self.ranked, self.loads, self.entry.uniform_weight());
         let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1) as u16;
         let scale = weight_scale(ranked.iter().map(weights));
-        let (mut priority, mut tier) = (0, ranked[0].tier());
+        let (mut priority, mut band) = (0, ranked[0].band());
         for (name, address) in self.addresses() {
-            if address.tier() != tier {
-                (priority, tier) = (priority + PRIORITY_STEP, address.tier());
+            if address.band() != band {
+                (priority, band) = (priority + PRIORITY_STEP, address.band());
             }
             visit(name, [priority + address.penalty(), weights(&address) * scale, self.port]);
         }

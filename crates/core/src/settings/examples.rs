@@ -58,7 +58,7 @@ impl ZoneConfig {
             external_mode: AnswerMode::Ordered,
             internal_mode: AnswerMode::Ordered,
             families: FamilyRule::Common,
-            hostnames: HostnameMode::Addresses,
+            hostnames: BalancerNameMode::Addresses,
             services: HashMap::new(),
             claims: Vec::new(),
             https_records: true,

@@ -209,7 +209,7 @@ pub struct ZoneConfig {
     /// Mode of answers to clients inside a cluster.
     pub internal_mode: AnswerMode,
     pub families: FamilyRule,
-    pub hostnames: HostnameMode,
+    pub hostnames: BalancerNameMode,
     /// Services or host names that have their own settings.
     pub services: HashMap<FederatedKey, ServiceConfig>,
     /// Permissions to claim host names; empty unless the schema is `hosts`.
@@ -229,7 +229,7 @@ pub struct ServiceConfig {
     pub max_answers: u8,
     pub external_mode: AnswerMode,
     pub internal_mode: AnswerMode,
-    pub hostnames: HostnameMode,
+    pub hostnames: BalancerNameMode,
     /// Addresses of a load balancer in front of all clusters. They replace the external addresses of each
     /// cluster.
     pub addresses: Vec<IpAddr>,
@@ -271,7 +271,7 @@ pub enum FamilyRule {
 
 /// Answer for a load balancer that has a host name instead of addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HostnameMode {
+pub enum BalancerNameMode {
     /// Addresses that the host name resolves to, together with the addresses of the other clusters.
     Addresses,
     /// A CNAME record with the host name. Answers then contain only one cluster at a time.

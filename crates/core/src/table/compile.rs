@@ -56,7 +56,7 @@ pub(super) struct Compiler {
 /// Inputs that are the same for all backends of a service in one zone.
 struct BackendRules<'a> {
     clusters: &'a [ClusterConfig],
-    hostnames: settings::HostnameMode,
+    hostnames: settings::BalancerNameMode,
     /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
     replacement: &'a [IpAddr],
     overrides: &'a RuntimeOverrides<'a>,
@@ -128,7 +128,7 @@ impl Compiler {
         names.check_wildcard();
         let hostnames = match service_config {
             // A name with a CNAME record has no other data.
-            _ if names.has_static_records() => settings::HostnameMode::Addresses,
+            _ if names.has_static_records() => settings::BalancerNameMode::Addresses,
             Some(service_config) => service_config.hostnames,
             None => names.zone.policy.hostnames,
         };
@@ -213,7 +213,7 @@ impl Compiler {
         self.visible_addresses.extend(internal.iter().chain(&pod_addresses));
         self.local_addresses.extend(&self.cluster_ips);
         totals.add(internal, &pod_addresses, &hosts, backend);
-        let uses_cname = hostnames == settings::HostnameMode::Cname && exposed && replacement.is_empty();
+        let uses_cname = hostnames == settings::BalancerNameMode::Cname && exposed && replacement.is_empty();
         // If all addresses of a load balancer are undeclared, its host name is not published either.
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
@@ -322,7 +322,7 @@ fn settings(
     service: &FederatedService,
     policy: &ServicePolicy,
     service_config: Option<&settings::ServiceConfig>,
-    hostnames: settings::HostnameMode,
+    hostnames: settings::BalancerNameMode,
 ) -> Option<ServiceSettings> {
     // The lowest TTL that a cluster requests applies, so that its changes become visible in time. A higher one than
     // the zone's would delay the changes of all other clusters.
@@ -331,8 +331,8 @@ fn settings(
     let ttl = service_config.and_then(|service_config| service_config.ttl).unwrap_or(zone_ttl);
     // Addresses of resolved host names are valid for a limited time.
     let max_ttl = match hostnames {
-        settings::HostnameMode::Addresses => service.backends.iter().filter_map(|backend| backend.max_ttl).min(),
-        settings::HostnameMode::Cname => None,
+        settings::BalancerNameMode::Addresses => service.backends.iter().filter_map(|backend| backend.max_ttl).min(),
+        settings::BalancerNameMode::Cname => None,
     };
     let ttl = max_ttl.map_or(ttl, |max_ttl| ttl.min(max_ttl.max(MIN_TTL)));
     let limits = |mode, max_addresses| AnswerLimits { mode, max_addresses };

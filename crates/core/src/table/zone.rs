@@ -13,7 +13,7 @@ use super::rrsets::{AdditionalRrset, RrsetBuilder};
 use super::static_names::{StaticChildren, replaces_service};
 use super::{NegativeSoa, PreparedRrsets};
 use crate::names::{Name, names_equal};
-use crate::settings::{self, AnswerMode, FamilyRule, HostnameMode, Schema};
+use crate::settings::{self, AnswerMode, BalancerNameMode, FamilyRule, Schema};
 use crate::wire::record::ARecordHeader;
 use crate::wire::{Question, rtype};
 use crate::zonefile::{RrSet, ZoneData};
@@ -29,7 +29,7 @@ pub struct ServicePolicy {
     /// Maximum number of pods, and of SRV records, in an answer.
     pub max_pods: u16,
     pub families: FamilyRule,
-    pub hostnames: HostnameMode,
+    pub hostnames: BalancerNameMode,
     /// True if services have HTTPS and SVCB records.
     pub https_records: bool,
 }

@@ -10,7 +10,7 @@ use signpost_core::model::{
     AnnotationOverrides, AvailabilityZone, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, Network,
     Pod, Port, Protocol, Region, View,
 };
-use signpost_core::settings::{self, AnswerMode, ClusterConfig, Config, FamilyRule, HostnameMode, IngressRanges};
+use signpost_core::settings::{self, AnswerMode, BalancerNameMode, ClusterConfig, Config, FamilyRule, IngressRanges};
 use signpost_core::test_support::{ZONE_FILE, cluster, config, key, label, load_balancer};
 
 pub use self::reference::{ExpectedName, backend_weight, expected_names, may_see, names_to_query};
@@ -128,7 +128,7 @@ fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
                 max_answers,
                 external_mode,
                 internal_mode,
-                hostnames: HostnameMode::Addresses,
+                hostnames: BalancerNameMode::Addresses,
                 addresses,
             }
         },

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
 use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, View};
-use signpost_core::settings::{AnswerMode, ClusterConfig, FamilyRule, HostnameMode};
+use signpost_core::settings::{AnswerMode, BalancerNameMode, ClusterConfig, FamilyRule};
 use signpost_core::table::Publisher;
 use signpost_core::test_support::test_query::{TestQuery, format_message, format_record};
 use signpost_core::test_support::*;
@@ -210,7 +210,7 @@ proptest! {
             }
         }
         let mut config = federation.config();
-        config.zones[0].hostnames = HostnameMode::Cname;
+        config.zones[0].hostnames = BalancerNameMode::Cname;
         let mut server = TestServer::new(config, &federation.zone_file()).synced();
         for (key, backends) in &federation.services {
             server.publish(key.clone(), backends.clone());

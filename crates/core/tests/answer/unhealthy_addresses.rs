@@ -11,7 +11,7 @@ use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
 use signpost_core::health::Health;
 use signpost_core::model::{ClusterBackend, FederatedService, View};
-use signpost_core::settings::{AnswerMode, HostnameMode};
+use signpost_core::settings::{AnswerMode, BalancerNameMode};
 use signpost_core::table::RuntimeOverrides;
 use signpost_core::test_support::small_federation::C0;
 use signpost_core::test_support::*;
@@ -178,7 +178,7 @@ fn an_address_that_was_never_reached_fails_together_with_the_others_of_its_clust
 #[test]
 fn an_answer_with_one_cluster_fails_open() {
     let mut config = config(vec![cluster("c0", "r0"), cluster("c1", "r0")]);
-    config.zones[0].hostnames = HostnameMode::Cname;
+    config.zones[0].hostnames = BalancerNameMode::Cname;
     let mut server = TestServer::new(config, ZONE_FILE).synced();
     let with_hostname =
         ClusterBackend { hostnames: vec!["lb.cloud.test".into()], ..load_balancer(0, "10.0.0.1", &["104.0.0.1"]) };

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::queue::WorkQueue;
 use crate::model::{ClusterLabels, Kind, MemberObject, ObjectKey, Revision};
-use crate::report::ClusterState;
+use crate::report::PropagationState;
 use crate::request::NamespaceContent;
 use crate::template::Difference;
 
@@ -53,7 +53,7 @@ pub struct Cluster {
 #[derive(Debug, Default)]
 pub struct Progress {
     /// State for the status of the federated object; `None` until the object was processed.
-    pub state: Option<ClusterState>,
+    pub state: Option<PropagationState>,
     pub failure: Option<Failed>,
     /// True if an object exists that does not belong to the federation.
     pub exists: bool,

@@ -12,7 +12,7 @@ use crate::annotations::ON_DELETE_ANNOTATION;
 use crate::model::{
     CASCADE_FINALIZERS, ClusterName, FINALIZER, FederatedObject, Kind, MemberObject, ObjectKey, RECORD_LABEL, Revision,
 };
-use crate::report::{ClusterReport, ClusterState, status_patch};
+use crate::report::{ClusterReport, PropagationState, status_patch};
 use crate::request::{FederationRequest, Precondition};
 
 /// Record of a deletion that an unavailable cluster has missed. It is stored as a ConfigMap in the federation API.
@@ -84,7 +84,7 @@ impl Controller {
             federated.placement.iter().flat_map(|p| p.unknown_clusters(|name| self.clusters.contains_key(name)));
         let unknown = unknown.map(|cluster| ClusterReport {
             cluster,
-            state: ClusterState::Problem {
+            state: PropagationState::Problem {
                 reason: "UnknownCluster".to_owned(),
                 message: "signpost.dev/clusters names a cluster that the federation does not have".to_owned(),
             },
@@ -102,7 +102,11 @@ impl Controller {
                 let is_gone = cluster.is_dead && federated.key.kind.has_replicas();
                 Some(ClusterReport {
                     cluster: name,
-                    state: if is_gone { ClusterState::Unreachable } else { state.unwrap_or(ClusterState::Pending) },
+                    state: if is_gone {
+                        PropagationState::Unreachable
+                    } else {
+                        state.unwrap_or(PropagationState::Pending)
+                    },
                     object: object.filter(|_| !is_gone),
                 })
             })

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use super::member_step::{Step, is_copy};
 use super::{ClusterStatus, Controller, FederationStatus, ObjectStatus, PlannedChange};
 use crate::model::{ClusterName, FederatedObject, Kind, ObjectKey};
-use crate::report::ClusterState;
+use crate::report::PropagationState;
 use crate::request::MemberRequest;
 
 impl Controller {
@@ -93,12 +93,12 @@ impl Controller {
     }
 }
 
-fn describe(state: &ClusterState) -> String {
+fn describe(state: &PropagationState) -> String {
     match state {
-        ClusterState::Synced => "synced".to_owned(),
-        ClusterState::Pending => "pending".to_owned(),
-        ClusterState::Unreachable => "unreachable".to_owned(),
-        ClusterState::Problem { reason, message } => format!("{reason}: {message}"),
+        PropagationState::Synced => "synced".to_owned(),
+        PropagationState::Pending => "pending".to_owned(),
+        PropagationState::Unreachable => "unreachable".to_owned(),
+        PropagationState::Problem { reason, message } => format!("{reason}: {message}"),
     }
 }
 

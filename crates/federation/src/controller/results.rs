@@ -11,7 +11,7 @@ use super::member_step::Step;
 use super::queue::Priority;
 use super::{Controller, Failed, MAX_USER_EVENTS, UNREADY_TIME, read_record, read_tombstone, tombstone_name};
 use crate::model::{ClusterName, Kind, ObjectKey};
-use crate::report::ClusterState;
+use crate::report::PropagationState;
 use crate::request::{Failure, FailureReason, MemberRequest, Request, Response, Target, UserEvent};
 use crate::template::{read_federated, read_member};
 
@@ -77,14 +77,16 @@ impl Controller {
         let step = self.member_step(now, name, cluster, key);
         let failure = cluster.progress.get(key).and_then(|progress| progress.failure.as_ref());
         let (state, request) = match step {
-            Step::Settled => (ClusterState::Synced, self.count_request(now, name, key)),
-            Step::Wait if !cluster.is_reachable => (ClusterState::Unreachable, None),
-            Step::Wait => (ClusterState::Pending, None),
-            Step::Problem { reason, message } => (ClusterState::Problem { reason: reason.to_owned(), message }, None),
-            Step::Send { .. } if !cluster.is_available(key.kind) => (ClusterState::Unreachable, None),
+            Step::Settled => (PropagationState::Synced, self.count_request(now, name, key)),
+            Step::Wait if !cluster.is_reachable => (PropagationState::Unreachable, None),
+            Step::Wait => (PropagationState::Pending, None),
+            Step::Problem { reason, message } => {
+                (PropagationState::Problem { reason: reason.to_owned(), message }, None)
+            }
+            Step::Send { .. } if !cluster.is_available(key.kind) => (PropagationState::Unreachable, None),
             // Without the finalizer, a deletion could leave the copy behind.
             Step::Send { .. } if self.federated.get(key).is_some_and(|f| !f.is_deleted && !f.has_finalizer()) => {
-                (ClusterState::Pending, None)
+                (PropagationState::Pending, None)
             }
             Step::Send { request, reverts, reason_to_keep } => match failure {
                 Some(failure) if failure.retry_at > now => {
@@ -93,7 +95,7 @@ impl Controller {
                     (state, None)
                 }
                 failure => {
-                    let state = failure.map_or(ClusterState::Pending, failure_state);
+                    let state = failure.map_or(PropagationState::Pending, failure_state);
                     if let Some(reason) = reason_to_keep.filter(|_| failure.is_none()) {
                         self.report_kept_namespace(name, key, &reason);
                     }
@@ -133,21 +135,21 @@ impl Controller {
     }
 
     /// Stores the state for the status of the federated object, and reports new problems to users.
-    fn set_state(&mut self, name: &ClusterName, key: &ObjectKey, state: ClusterState) {
+    fn set_state(&mut self, name: &ClusterName, key: &ObjectKey, state: PropagationState) {
         if !self.federated.contains_key(key) {
             return;
         }
         let progress = self.clusters.get_mut(name).expect("the caller has looked it up").progress.entry(key.clone());
         let progress = progress.or_default();
-        if state == ClusterState::Synced {
+        if state == PropagationState::Synced {
             progress.failure = None;
         }
         if progress.state.as_ref() == Some(&state) {
             return;
         }
         let previous = progress.state.replace(state.clone());
-        if let ClusterState::Problem { reason, message } = &state
-            && !matches!(&previous, Some(ClusterState::Problem { reason: known, .. }) if known == reason)
+        if let PropagationState::Problem { reason, message } = &state
+            && !matches!(&previous, Some(PropagationState::Problem { reason: known, .. }) if known == reason)
         {
             self.report(key, reason, format!("{name}: {message}"));
         }
@@ -367,14 +369,14 @@ fn is_immutable(message: &str) -> bool {
     message.contains("immutable") || message.contains("may not change once set")
 }
 
-fn failure_state(failure: &Failed) -> ClusterState {
+fn failure_state(failure: &Failed) -> PropagationState {
     match &failure.problem {
-        Some((reason, message)) => ClusterState::Problem { reason: reason.clone(), message: message.clone() },
+        Some((reason, message)) => PropagationState::Problem { reason: reason.clone(), message: message.clone() },
         None if failure.attempts > MAX_SILENT_FAILURES => {
             let message = format!("requests fail repeatedly: {}", failure.error);
-            ClusterState::Problem { reason: "RequestFailed".to_owned(), message }
+            PropagationState::Problem { reason: "RequestFailed".to_owned(), message }
         }
-        None => ClusterState::Pending,
+        None => PropagationState::Pending,
     }
 }
 

@@ -56,8 +56,8 @@ fn running(replicas: u32, available: u32) -> MemberStatus {
     }
 }
 
-fn problem(reason: &str) -> ClusterState {
-    ClusterState::Problem { reason: reason.to_string(), message: "details".to_string() }
+fn problem(reason: &str) -> PropagationState {
+    PropagationState::Problem { reason: reason.to_string(), message: "details".to_string() }
 }
 
 fn time(second: i64) -> Timestamp {
@@ -121,7 +121,7 @@ fn rollout_status(federated: &FederatedObject) -> String {
 
 #[test]
 fn kubectl_rollout_status_waits_for_all_clusters() {
-    use ClusterState::{Pending, Synced, Unreachable};
+    use PropagationState::{Pending, Synced, Unreachable};
     let outdated = MemberStatus { is_current: false, ..running(3, 3) };
     let timed_out =
         MemberStatus { failure: Some("ReplicaSet \"cart-1\" has timed out progressing.".into()), ..running(3, 2) };
@@ -172,7 +172,11 @@ fn a_deployment_without_replicas_is_complete() {
     let mut federated = federated(Kind::Deployment, Value::Null);
     federated.replicas = Some(0);
     let object = member(&federated, running(0, 0));
-    update(&mut federated, &[ClusterReport { cluster: "a", state: ClusterState::Synced, object: Some(&object) }], 0);
+    update(
+        &mut federated,
+        &[ClusterReport { cluster: "a", state: PropagationState::Synced, object: Some(&object) }],
+        0,
+    );
     assert_eq!(rollout_status(&federated), "complete");
     assert_eq!(
         condition(&federated, "Available"),
@@ -188,20 +192,20 @@ fn a_returning_cluster_does_not_complete_a_rollout_with_its_outdated_status() {
     let mut second = member(&federated, running(3, 3));
     second.mark.as_mut().unwrap().template_hash = "old".into();
     let report = |cluster, state, object| ClusterReport { cluster, state, object: Some(object) };
-    let first = report("a", ClusterState::Synced, &first);
-    update(&mut federated, &[first.clone(), report("b", ClusterState::Unreachable, &second)], 0);
+    let first = report("a", PropagationState::Synced, &first);
+    update(&mut federated, &[first.clone(), report("b", PropagationState::Unreachable, &second)], 0);
     assert_eq!(rollout_status(&federated), "3 of 6 updated");
 
     let outdated = member(&federated, MemberStatus { is_current: false, ..running(3, 3) });
-    update(&mut federated, &[first.clone(), report("b", ClusterState::Synced, &outdated)], 0);
+    update(&mut federated, &[first.clone(), report("b", PropagationState::Synced, &outdated)], 0);
     assert_eq!(rollout_status(&federated), "3 of 6 updated");
 
     let current = member(&federated, running(3, 3));
-    update(&mut federated, &[first.clone(), report("b", ClusterState::Synced, &current)], 0);
+    update(&mut federated, &[first.clone(), report("b", PropagationState::Synced, &current)], 0);
     assert_eq!(rollout_status(&federated), "complete");
 
     // Scaling the second cluster makes its status outdated for a moment.
-    assert!(!update(&mut federated, &[first, report("b", ClusterState::Synced, &outdated)], 0));
+    assert!(!update(&mut federated, &[first, report("b", PropagationState::Synced, &outdated)], 0));
 }
 
 #[test]
@@ -211,7 +215,7 @@ fn a_complete_rollout_remains_complete_if_a_replica_fails() {
         [(5, "True ReplicaSetUpdated"), (6, "True NewReplicaSetAvailable"), (5, "True NewReplicaSetAvailable")]
     {
         let object = member(&federated, running(6, available));
-        let report = ClusterReport { cluster: "a", state: ClusterState::Synced, object: Some(&object) };
+        let report = ClusterReport { cluster: "a", state: PropagationState::Synced, object: Some(&object) };
         assert!(update(&mut federated, &[report], 0));
         let progressing = condition(&federated, "Progressing");
         assert!(progressing.starts_with(expected), "{available}: {progressing}");
@@ -237,7 +241,7 @@ fn a_deployment_is_available_while_a_rolling_update_keeps_its_limits() {
         let first = member(&federated, running(2, 2));
         let mut second = member(&federated, running(4, 4 - missing));
         second.content = json!({"spec": {"strategy": {"rollingUpdate": limits}}}).to_string().into();
-        let report = |cluster, object| ClusterReport { cluster, state: ClusterState::Synced, object: Some(object) };
+        let report = |cluster, object| ClusterReport { cluster, state: PropagationState::Synced, object: Some(object) };
         update(&mut federated, &[report("a", &first), report("b", &second)], 0);
         let available = condition(&federated, "Available");
         assert!(available.starts_with(expected), "{limits} {missing}: {available}");
@@ -249,7 +253,11 @@ fn a_deployment_is_available_while_a_rolling_update_keeps_its_limits() {
 fn replicas_that_cannot_be_created_are_explained_until_they_exist() {
     let mut federated = federated(Kind::ReplicationController, Value::Null);
     let failing = member(&federated, MemberStatus { failure: Some("exceeded quota".into()), ..running(4, 3) });
-    update(&mut federated, &[ClusterReport { cluster: "a", state: ClusterState::Synced, object: Some(&failing) }], 0);
+    update(
+        &mut federated,
+        &[ClusterReport { cluster: "a", state: PropagationState::Synced, object: Some(&failing) }],
+        0,
+    );
     assert_eq!(condition(&federated, "ReplicaFailure"), "True FailedCreate: a: exceeded quota");
     let mut status = federated.status.clone();
     status.as_object_mut().unwrap().remove("conditions");
@@ -262,7 +270,11 @@ fn replicas_that_cannot_be_created_are_explained_until_they_exist() {
     );
 
     let working = member(&federated, running(6, 6));
-    update(&mut federated, &[ClusterReport { cluster: "a", state: ClusterState::Synced, object: Some(&working) }], 0);
+    update(
+        &mut federated,
+        &[ClusterReport { cluster: "a", state: PropagationState::Synced, object: Some(&working) }],
+        0,
+    );
     assert_eq!(condition(&federated, "ReplicaFailure"), "");
 }
 
@@ -271,7 +283,7 @@ fn impossible_numbers_of_members_are_limited() {
     let mut federated = federated(Kind::Deployment, Value::Null);
     let status = MemberStatus { updated_replicas: u32::MAX, available_replicas: 9, ..running(u32::MAX, 5) };
     let object = member(&federated, status);
-    let report = |cluster| ClusterReport { cluster, state: ClusterState::Synced, object: Some(&object) };
+    let report = |cluster| ClusterReport { cluster, state: PropagationState::Synced, object: Some(&object) };
     update(&mut federated, &[report("a"), report("b")], 0);
     assert_eq!(federated.status["replicas"], i32::MAX);
     assert_eq!(federated.status["availableReplicas"], 10);
@@ -279,7 +291,7 @@ fn impossible_numbers_of_members_are_limited() {
 
 #[test]
 fn the_condition_names_each_cluster_that_lacks_the_object() {
-    use ClusterState::{Pending, Synced, Unreachable};
+    use PropagationState::{Pending, Synced, Unreachable};
     // States of clusters a, b and so on. All but those with problems have the object.
     let cases = [
         (vec![], "False NoClusters: no cluster is selected"),
@@ -306,7 +318,7 @@ fn the_condition_names_each_cluster_that_lacks_the_object() {
                 .map(|(state, cluster)| ClusterReport {
                     cluster,
                     state: state.clone(),
-                    object: (!matches!(state, ClusterState::Problem { .. })).then_some(&object),
+                    object: (!matches!(state, PropagationState::Problem { .. })).then_some(&object),
                 })
                 .collect();
             update(&mut federated, &clusters, 0);
@@ -330,7 +342,7 @@ fn an_unreachable_cluster_matters_if_it_lacks_the_current_template_or_delays_a_d
     ];
     for (object, is_deleted, expected) in cases {
         let mut federated = FederatedObject { is_deleted, ..federated.clone() };
-        update(&mut federated, &[ClusterReport { cluster: "a", state: ClusterState::Unreachable, object }], 0);
+        update(&mut federated, &[ClusterReport { cluster: "a", state: PropagationState::Unreachable, object }], 0);
         assert_eq!(condition(&federated, PROPAGATED), expected);
     }
 }
@@ -340,7 +352,11 @@ fn an_invalid_annotation_is_reported_and_changes_nothing_else() {
     let mut federated = federated(Kind::Service, Value::Null);
     federated.placement = Err(AnnotationError("signpost.dev/adopt: use true or false".to_string()));
     let object = member(&federated, MemberStatus { has_address: true, ..MemberStatus::default() });
-    update(&mut federated, &[ClusterReport { cluster: "a", state: ClusterState::Pending, object: Some(&object) }], 0);
+    update(
+        &mut federated,
+        &[ClusterReport { cluster: "a", state: PropagationState::Pending, object: Some(&object) }],
+        0,
+    );
     assert_eq!(condition(&federated, PROPAGATED), "False InvalidAnnotation: signpost.dev/adopt: use true or false");
     assert_eq!(federated.status["loadBalancer"]["ingress"][0]["hostname"], "cart.shop.prod.example.com");
 }
@@ -349,7 +365,7 @@ fn an_invalid_annotation_is_reported_and_changes_nothing_else() {
 fn long_messages_are_shortened() {
     let mut federated = federated(Kind::Namespace, Value::Null);
     let names: Vec<String> = (10..60).map(|number| format!("cluster-{number}")).collect();
-    let state = ClusterState::Problem { reason: "Invalid".to_string(), message: "ü".repeat(5000) };
+    let state = PropagationState::Problem { reason: "Invalid".to_string(), message: "ü".repeat(5000) };
     let report = |cluster| ClusterReport { cluster, state: state.clone(), object: None };
     let clusters: Vec<ClusterReport> = names.iter().map(|name| report(name.as_str())).collect();
     update(&mut federated, &clusters, 0);
@@ -371,10 +387,10 @@ fn times_change_with_the_status_and_other_conditions_are_preserved() {
         ["lastTransitionTime", "lastUpdateTime"].map(|name| condition[name].as_str().unwrap().to_string())
     };
     let steps = [
-        (ClusterState::Synced, ["1970-01-01T00:00:00Z", "1970-01-01T00:00:00Z"]),
+        (PropagationState::Synced, ["1970-01-01T00:00:00Z", "1970-01-01T00:00:00Z"]),
         (problem("Invalid"), ["1970-01-01T00:00:01Z", "1970-01-01T00:00:01Z"]),
         (problem("Forbidden"), ["1970-01-01T00:00:01Z", "1970-01-01T00:00:02Z"]),
-        (ClusterState::Pending, ["1970-01-01T00:00:01Z", "1970-01-01T00:00:02Z"]),
+        (PropagationState::Pending, ["1970-01-01T00:00:01Z", "1970-01-01T00:00:02Z"]),
     ];
     for ((state, expected), now) in steps.into_iter().zip(0..) {
         update(&mut federated, &report(state), now);
@@ -384,7 +400,7 @@ fn times_change_with_the_status_and_other_conditions_are_preserved() {
 
 #[test]
 fn a_service_keeps_its_name_until_no_cluster_can_have_it() {
-    use ClusterState::{Pending, Synced, Unreachable};
+    use PropagationState::{Pending, Synced, Unreachable};
     let with_address = MemberStatus { has_address: true, ..MemberStatus::default() };
     let without = MemberStatus::default();
     // Previous name, state and object of the only cluster, result.

@@ -11,7 +11,7 @@
 use serde_json::{Map, Value, json};
 
 use super::conditions::{Condition, Conditions};
-use super::{ClusterReport, ClusterState, has_current_template, join};
+use super::{ClusterReport, PropagationState, has_current_template, join};
 use crate::model::{FederatedObject, Kind, MemberObject};
 
 const AVAILABLE: &str = "Available";
@@ -93,7 +93,7 @@ impl Totals {
             }
             if status.is_current {
                 totals.updated = totals.updated.saturating_add(status.updated_replicas);
-            } else if matches!(state, ClusterState::Synced | ClusterState::Pending) {
+            } else if matches!(state, PropagationState::Synced | PropagationState::Pending) {
                 outdated = outdated.saturating_add(status.updated_replicas);
             }
         }
@@ -115,11 +115,11 @@ impl Totals {
 /// unreachable or has a problem does not count, but its replicas are missing from `updatedReplicas`.
 fn is_observed(federated: &FederatedObject, report: &ClusterReport) -> bool {
     match report.state {
-        ClusterState::Synced => {
+        PropagationState::Synced => {
             report.object.is_none_or(|object| object.status.is_current && has_current_template(federated, object))
         }
-        ClusterState::Pending => false,
-        ClusterState::Unreachable | ClusterState::Problem { .. } => true,
+        PropagationState::Pending => false,
+        PropagationState::Unreachable | PropagationState::Problem { .. } => true,
     }
 }
 

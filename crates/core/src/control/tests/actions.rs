@@ -57,7 +57,7 @@ fn a_resolved_hostname_changes_answers_and_is_resolved_again_after_its_ttl() {
     let Some(Action::Resolve(lookup)) = actions.pop() else { panic!("expected a lookup") };
     assert_eq!((&*lookup.hostname, answer()), ("lb.example", vec![A]));
     let result = [Ok(ResolvedAddresses { addresses: vec![B.into()], ttl: 40 }), Err(LookupError::NoData)];
-    control.send(Event::HostnameResolved(lookup, result));
+    control.send(Event::BalancerNameResolved(lookup, result));
     control.send(Event::Compile);
     assert_eq!(answer(), [A, B]);
     assert_eq!(times_of(&mut control, 100, |action| matches!(action, Action::Resolve(_))), [40]);

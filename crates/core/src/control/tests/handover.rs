@@ -112,7 +112,7 @@ fn hostnames_keep_their_addresses() {
         _ => None,
     });
     let resolved = ResolvedAddresses { addresses: vec![[104, 16, 0, 1].into()], ttl: 60 };
-    old.send(Event::HostnameResolved(lookup.unwrap(), [Ok(resolved.clone()), Err(LookupError::NoData)]));
+    old.send(Event::BalancerNameResolved(lookup.unwrap(), [Ok(resolved.clone()), Err(LookupError::NoData)]));
     let new = successor(&old, old.now);
     let mut backends = new.services().remove(0).backends;
     new.hostnames().add_addresses(&mut backends);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ClusterObjects;
 use crate::index::backend::{DecodedEntry, SliceWait, StoredService};
 use crate::index::hosts::StoredKey;
-use crate::index::packed::{EntryKey, PackedAddresses, PackedEntry, PackedHostnames};
+use crate::index::packed::{EntryKey, PackedAddresses, PackedBalancerNames, PackedEntry};
 use crate::index::readiness_losses::{HoldChanges, ReadinessMemory};
 use crate::index::sorted_unique;
 use crate::model::{Exposure, FederatedKey, Moment, ServiceKey};
@@ -90,7 +90,7 @@ impl ClusterObjects {
                 }
                 GraceTimer::Ingress => {
                     service.ingress = PackedAddresses::default();
-                    service.hostnames = PackedHostnames::default();
+                    service.hostnames = PackedBalancerNames::default();
                     service.ingress_until = None;
                     pending.mark_changed(&key);
                 }

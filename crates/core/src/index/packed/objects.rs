@@ -243,7 +243,7 @@ pub(super) fn read_service(bytes: &[u8]) -> StoredService<'_> {
     };
     let RareFields { overrides, exported, sticky, ip_mode_proxy, probe, bindings } =
         if has(RARE_FIELDS) { RareFields::read(&mut bytes) } else { RareFields::NONE };
-    let hostnames = PackedHostnames(if has(HOSTNAMES) { bytes.sized() } else { &[] });
+    let hostnames = PackedBalancerNames(if has(HOSTNAMES) { bytes.sized() } else { &[] });
     StoredService {
         exposure: if has(LOAD_BALANCER) { Exposure::LoadBalancer } else { Exposure::ClusterOnly },
         is_headless: has(HEADLESS),
@@ -323,9 +323,9 @@ impl<'a> PackedAddresses<'a> {
 
 /// Packed list of load balancer host names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::index) struct PackedHostnames<'a>(&'a [u8]);
+pub(in crate::index) struct PackedBalancerNames<'a>(&'a [u8]);
 
-impl<'a> PackedHostnames<'a> {
+impl<'a> PackedBalancerNames<'a> {
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }

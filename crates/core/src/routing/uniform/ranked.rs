@@ -20,9 +20,9 @@ impl RankedAddress {
         RankedAddress(u64::from(tier.number()) << 49 | (index as u64) << 32 | u64::from(address))
     }
 
-    /// Returns the band.
+    /// Returns the band: the tier of the cluster, or a higher number if the cluster is overloaded.
     #[inline(always)]
-    pub(super) fn tier(self) -> u64 {
+    pub(super) fn band(self) -> u64 {
         self.0 >> 49
     }
 
@@ -64,7 +64,7 @@ impl RankedAddress {
 /// Returns the number of addresses from index `from` on that are in the same band.
 #[inline(always)]
 pub(super) fn band_length(ranked: &[RankedAddress], from: usize) -> usize {
-    equal_prefix_length(ranked, from, RankedAddress::tier)
+    equal_prefix_length(ranked, from, RankedAddress::band)
 }
 
 /// Returns the number of addresses from index `from` on that have the same rank.

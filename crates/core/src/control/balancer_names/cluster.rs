@@ -9,14 +9,14 @@ use crate::model::{FederatedKey, Moment};
 /// Maximum number of different hostnames of one cluster that are resolved.
 pub const MAX_HOSTNAMES_PER_CLUSTER: usize = 5_000;
 
-type HostnameServices = BTreeMap<Arc<str>, BTreeSet<FederatedKey>>;
+type BalancerNameServices = BTreeMap<Arc<str>, BTreeSet<FederatedKey>>;
 
 /// Hostnames of one cluster with the services that have them, and their lookups.
 #[derive(Default)]
-pub struct ClusterHostnames {
-    resolved: HostnameServices,
+pub struct ClusterBalancerNames {
+    resolved: BalancerNameServices,
     /// Hostnames beyond [`MAX_HOSTNAMES_PER_CLUSTER`]. They are resolved when others disappear.
-    omitted: HostnameServices,
+    omitted: BalancerNameServices,
     /// Times of the next lookups.
     pub due: BTreeSet<(Moment, Arc<str>)>,
     /// Number of running lookups.
@@ -27,7 +27,7 @@ pub struct ClusterHostnames {
     pub limit_logged: bool,
 }
 
-/// Effect of [`ClusterHostnames::add`].
+/// Effect of [`ClusterBalancerNames::add`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Added {
     /// The cluster has this hostname now, and must be added to its users.
@@ -38,7 +38,7 @@ pub enum Added {
     Omitted,
 }
 
-impl ClusterHostnames {
+impl ClusterBalancerNames {
     pub fn add(&mut self, hostname: &Arc<str>, service: &FederatedKey) -> Added {
         let (list, added) = match self.resolved.contains_key(hostname) {
             true => (&mut self.resolved, Added::Known),
@@ -85,7 +85,7 @@ impl ClusterHostnames {
 }
 
 /// Returns true if the list no longer contains the hostname because of this call.
-fn remove_from(list: &mut HostnameServices, hostname: &str, service: &FederatedKey) -> bool {
+fn remove_from(list: &mut BalancerNameServices, hostname: &str, service: &FederatedKey) -> bool {
     let Some(services) = list.get_mut(hostname) else { return false };
     services.remove(service);
     services.is_empty() && list.remove(hostname).is_some()

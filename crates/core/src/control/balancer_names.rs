@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Added, ClusterHostnames, MAX_HOSTNAMES_PER_CLUSTER};
+use cluster::{Added, ClusterBalancerNames, MAX_HOSTNAMES_PER_CLUSTER};
 use tracing::{info, warn};
 
 pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses};
@@ -40,16 +40,16 @@ const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Hostnames that services need, with their addresses and the times of their next lookups.
-pub struct HostnameTracker {
+pub struct BalancerNameTracker {
     /// Zones of this server. Names in them are not resolved, because the lookup would return to this server.
     own_zones: Vec<Name>,
     /// Names of the clusters in the order of the configuration.
     cluster_names: Vec<Label>,
-    hostnames: HashMap<Arc<str>, HostnameState>,
+    hostnames: HashMap<Arc<str>, BalancerNameState>,
     /// Hostnames of each service that has any, with their clusters.
     services: HashMap<FederatedKey, Vec<(Label, Arc<str>)>>,
     /// Clusters that have hostnames.
-    clusters: HashMap<Label, ClusterHostnames>,
+    clusters: HashMap<Label, ClusterBalancerNames>,
     /// Number of running lookups.
     running: usize,
     /// Number of hostnames whose last lookup failed for at least one family.
@@ -61,7 +61,7 @@ pub struct HostnameTracker {
 }
 
 #[derive(Default)]
-struct HostnameState {
+struct BalancerNameState {
     /// IPv4 and IPv6 addresses.
     families: [FamilyState; 2],
     /// Clusters that have this hostname.
@@ -83,7 +83,7 @@ struct FamilyState {
     failures: u32,
 }
 
-impl HostnameState {
+impl BalancerNameState {
     fn is_unresolved(&self) -> bool {
         self.families.iter().any(|family| family.failures > 0)
     }
@@ -94,9 +94,9 @@ impl HostnameState {
     }
 }
 
-impl HostnameTracker {
-    pub fn new(config: &Config, seed: u64) -> HostnameTracker {
-        HostnameTracker {
+impl BalancerNameTracker {
+    pub fn new(config: &Config, seed: u64) -> BalancerNameTracker {
+        BalancerNameTracker {
             own_zones: config.zones.iter().map(|zone| zone.name.clone()).collect(),
             cluster_names: config.cluster_names(),
             hostnames: HashMap::new(),
@@ -157,7 +157,7 @@ impl HostnameTracker {
     /// cluster.
     fn resolved(&self, cluster: &Label, hostname: &str) -> impl Iterator<Item = &ResolvedAddresses> {
         let state = self.hostnames.get(hostname).filter(|state| state.clusters.contains(cluster));
-        state.into_iter().flat_map(HostnameState::resolved)
+        state.into_iter().flat_map(BalancerNameState::resolved)
     }
 
     /// Returns the hostname of the backend that resolves to `address`.
@@ -171,7 +171,7 @@ impl HostnameTracker {
 
     /// Returns the IPv4 and IPv6 addresses of each hostname, for the next process.
     pub fn memory(&self) -> BTreeMap<String, [ResolvedAddresses; 2]> {
-        let addresses = |state: &HostnameState| state.families.each_ref().map(|family| family.resolved.clone());
+        let addresses = |state: &BalancerNameState| state.families.each_ref().map(|family| family.resolved.clone());
         self.hostnames.iter().map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
     }
 
@@ -257,7 +257,7 @@ impl HostnameTracker {
             cluster.due.extend(state.due.map(|at| (at, hostname.clone())));
             return;
         }
-        let state = HostnameState { clusters: BTreeSet::from([name.clone()]), ..HostnameState::default() };
+        let state = BalancerNameState { clusters: BTreeSet::from([name.clone()]), ..BalancerNameState::default() };
         self.hostnames.insert(hostname.clone(), state);
         if !self.is_in_own_zone(hostname) {
             self.set_due(hostname, Some(now));
@@ -283,14 +283,14 @@ impl HostnameTracker {
     }
 
     fn forget_if_unused(&mut self, name: &Label) {
-        if self.clusters.get(name).is_some_and(ClusterHostnames::is_unused) {
+        if self.clusters.get(name).is_some_and(ClusterBalancerNames::is_unused) {
             self.clusters.remove(name);
         }
     }
 
     /// Resolves hostnames of the cluster that were omitted, as far as there is room again.
     fn include_omitted(&mut self, name: &Label, now: Moment) {
-        while let Some(hostname) = self.clusters.get_mut(name).and_then(ClusterHostnames::include_omitted) {
+        while let Some(hostname) = self.clusters.get_mut(name).and_then(ClusterBalancerNames::include_omitted) {
             self.add_cluster(name, &hostname, now);
             // If another cluster has the hostname too, the next lookup may find the addresses unchanged.
             let Some(state) = self.hostnames.get_mut(&hostname) else { continue };
@@ -304,7 +304,7 @@ impl HostnameTracker {
 
     /// Returns the number of a cluster's hostnames that are not resolved because it has too many.
     pub fn omitted_count(&self, cluster: &Label) -> usize {
-        self.clusters.get(cluster).map_or(0, ClusterHostnames::omitted_count)
+        self.clusters.get(cluster).map_or(0, ClusterBalancerNames::omitted_count)
     }
 
     /// Returns the number of hostnames whose last lookup failed for at least one family.
@@ -341,12 +341,12 @@ impl HostnameTracker {
     }
 
     /// Returns the clusters that may start a lookup.
-    fn startable_clusters(&self) -> impl Iterator<Item = (&Label, &ClusterHostnames)> {
+    fn startable_clusters(&self) -> impl Iterator<Item = (&Label, &ClusterBalancerNames)> {
         let is_full = self.running >= MAX_CONCURRENT_LOOKUPS;
         self.clusters.iter().filter(move |(_, cluster)| !is_full || cluster.running == 0)
     }
 
-    /// Returns the time at which [`tick`](HostnameTracker::tick) has to be called next.
+    /// Returns the time at which [`tick`](BalancerNameTracker::tick) has to be called next.
     pub fn next_deadline(&self) -> Option<Moment> {
         // The other clusters wait for an answer.
         self.startable_clusters().filter_map(|(_, cluster)| cluster.due.first()).map(|(at, _)| *at).min()
@@ -431,7 +431,7 @@ impl HostnameTracker {
 
 /// Replaces the errors of families that the hostname does not have with an empty list of addresses. All other
 /// errors remain, and with them the last addresses.
-fn accept_missing_families(state: &HostnameState, mut answer: LookupResult) -> LookupResult {
+fn accept_missing_families(state: &BalancerNameState, mut answer: LookupResult) -> LookupResult {
     let is_negative = |error: &LookupError| matches!(error, LookupError::NoData | LookupError::NxDomain);
     let has_addresses = |n: usize| !state.families[n].resolved.addresses.is_empty();
     let is_missing = |n: usize| match (&answer[n], &answer[1 - n]) {

@@ -36,12 +36,12 @@ fn config() -> Config {
     config
 }
 
-fn hostnames() -> HostnameTracker {
-    HostnameTracker::new(&config(), 1)
+fn hostnames() -> BalancerNameTracker {
+    BalancerNameTracker::new(&config(), 1)
 }
 
 /// Returns the addresses and the TTL of a backend with these hostnames.
-fn resolved_backend(hostnames: &HostnameTracker, names: &[&str]) -> (Vec<String>, Option<u32>) {
+fn resolved_backend(hostnames: &BalancerNameTracker, names: &[&str]) -> (Vec<String>, Option<u32>) {
     let mut backends = [backend(names)];
     hostnames.add_addresses(&mut backends);
     (backends[0].ingress.iter().map(ToString::to_string).collect(), backends[0].max_ttl)
@@ -150,7 +150,7 @@ fn one_cluster_cannot_use_up_the_hostnames_of_others() {
     let mut hostnames = hostnames();
     let many: Vec<String> = (0..MAX_HOSTNAMES_PER_CLUSTER).map(|n| format!("n{n}.example")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    let omitted = |hostnames: &HostnameTracker| {
+    let omitted = |hostnames: &BalancerNameTracker| {
         ["c", "d"].map(|cluster| hostnames.omitted_count(&Label::parse(cluster).unwrap()))
     };
     hostnames.set_hostnames(&key("many"), &[backend(&many)], at(0));
@@ -160,7 +160,7 @@ fn one_cluster_cannot_use_up_the_hostnames_of_others() {
     hostnames.set_hostnames(&key("other"), &[other_backend(&["x.example"])], at(0));
     let x: Arc<str> = "x.example".into();
     assert_eq!(hostnames.apply_answer(&x, answer("198.51.100.1", 60), at(1)), [key("other")]);
-    let addresses = |hostnames: &HostnameTracker, backend: ClusterBackend| {
+    let addresses = |hostnames: &BalancerNameTracker, backend: ClusterBackend| {
         let mut backends = [backend];
         hostnames.add_addresses(&mut backends);
         backends[0].ingress.len()
