@@ -111,7 +111,8 @@ clusters:
     name: cluster-1
     # Source of the cluster's objects. Exactly one of manifests, kubeconfig and inCluster is required.
     #
-    # manifests: directory with YAML files as `kubectl get -o yaml` prints them. Changes are detected.
+    # manifests: directory with YAML files as `kubectl get -o yaml` prints them. Changes are detected. Up to
+    # 10000 files of up to 64 MiB each are read.
     manifests: demo/cluster-1
     # API server of the cluster: a kubeconfig file and one of its contexts (see cluster-2).
     kubeconfig: null
@@ -293,11 +294,9 @@ limits:
   # view, else a /24 (IPv4) or /56 (IPv6) network. 1 to tcpConnections. Default: 32, or tcpConnections if that
   # is lower. A change needs a restart.
   tcpConnectionsPerClient: 32
-  # Idle time after which a TCP connection is closed. 1s to 1h. Default: 10s.
+  # Idle time after which a TCP connection is closed. 1s to 1h. Default: 10s. On listeners with an internal view,
+  # whose clients are resolvers that reuse connections, it is always 30s.
   tcpIdle: 10s
-  # Idle time on listeners with an internal view, whose clients are resolvers that reuse connections. 1s to
-  # 1h. Default: 30s.
-  tcpIdleInternal: 30s
   # Longest wait for all clusters to be synced after the start. No queries are answered during this wait. For
   # the next 60 s, names that only an unsynced cluster may have are SERVFAIL, and then NXDOMAIN. 0s to 10m.
   # Default: 30s.
@@ -305,10 +304,6 @@ limits:
   # Lame-duck period: time between SIGTERM and the last answer. /readyz returns 503 meanwhile, so that clients
   # switch to other instances. 0s to 5m. Default: 0s.
   lameDuck: 0s
-  # Maximum size of a manifest file. Bytes, 1024 to 1073741824. Default: 67108864 (64 MiB).
-  manifestSize: 67108864
-  # Maximum number of manifest files per cluster. 1 to 100000. Default: 10000.
-  manifestFiles: 10000
   # Objects of one kind in one cluster. 1 to 10000000. Default: 200000. Further objects are ignored.
   objectsPerCluster: 200000
   # Endpoints of one service in one cluster. 1 to 1000000. Default: 20000. Further endpoints are ignored.

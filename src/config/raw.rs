@@ -337,11 +337,8 @@ pub(super) struct RawLimits {
     pub tcp_connections: Option<Spanned<u64>>,
     pub tcp_connections_per_client: Option<Spanned<u64>>,
     pub tcp_idle: Option<Spanned<String>>,
-    pub tcp_idle_internal: Option<Spanned<String>>,
     pub sync_wait: Option<Spanned<String>>,
     pub lame_duck: Option<Spanned<String>>,
-    pub manifest_size: Option<Spanned<u64>>,
-    pub manifest_files: Option<Spanned<u64>>,
     pub objects_per_cluster: Option<Spanned<u64>>,
     pub endpoints_per_service: Option<Spanned<u64>>,
 }

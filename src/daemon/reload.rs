@@ -230,40 +230,26 @@ impl Daemon {
 
 /// Returns the changed keys that a reload cannot apply.
 fn keys_for_next_start(old: &Config, new: &Config) -> Vec<&'static str> {
-    let Limits {
-        tcp_connections,
-        tcp_connections_per_client,
-        // All limits are listed, so that a new one needs a decision. A reload restarts listeners or sources if
-        // their limits change, and it replaces the index.
-        udp_workers: _,
-        udp_receive_buffer: _,
-        tcp_idle: _,
-        tcp_idle_internal: _,
-        manifest_size: _,
-        manifest_files: _,
-        objects_per_cluster: _,
-        endpoints_per_service: _,
-        // These are read when they are needed.
-        sync_wait: _,
-        lame_duck: _,
-    } = old.limits;
     let keys = [
         ("admin.address", old.admin != new.admin),
-        ("limits.tcpConnections", tcp_connections != new.limits.tcp_connections),
-        ("limits.tcpConnectionsPerClient", tcp_connections_per_client != new.limits.tcp_connections_per_client),
+        ("limits.tcpConnections", old.limits.tcp_connections != new.limits.tcp_connections),
+        (
+            "limits.tcpConnectionsPerClient",
+            old.limits.tcp_connections_per_client != new.limits.tcp_connections_per_client,
+        ),
     ];
     keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key).collect()
 }
 
 /// Returns the limits that apply when a listener's sockets are created. Listeners restart if they change.
-fn socket_limits(limits: &Limits) -> (u16, u32, Duration, Duration) {
-    (limits.udp_workers, limits.udp_receive_buffer, limits.tcp_idle, limits.tcp_idle_internal)
+fn socket_limits(limits: &Limits) -> (u16, u32, Duration) {
+    (limits.udp_workers, limits.udp_receive_buffer, limits.tcp_idle)
 }
 
 /// Returns the limits of the objects that a source reads. Sources restart if they change, so that the next
 /// lists contain objects that the old limits excluded.
-fn source_limits(limits: &Limits) -> (u64, u32, u32, u32) {
-    (limits.manifest_size, limits.manifest_files, limits.objects_per_cluster, limits.endpoints_per_service)
+fn source_limits(limits: &Limits) -> (u32, u32) {
+    (limits.objects_per_cluster, limits.endpoints_per_service)
 }
 
 /// Reports whether the kubeconfig of a source has the same content in both configurations.

@@ -23,6 +23,10 @@ use crate::metrics::{CloseReason, Metrics};
 use crate::net::connections::{ClientKey, Connections};
 use crate::net::proxy_protocol::Proxies;
 
+/// Idle time after which a listener with an internal view closes a connection. It is longer than the default of
+/// `limits.tcpIdle`, because the clients of such a listener are resolvers, which reuse connections.
+const INTERNAL_IDLE: Duration = Duration::from_secs(30);
+
 /// Time-outs for the connections of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StreamTiming {
@@ -52,7 +56,7 @@ impl StreamTiming {
             message: Duration::from_secs(5),
             // Slow senders occupy connections that others need. One lost segment is still tolerated.
             message_crowded: Duration::from_secs(2),
-            idle: if view.is_internal() { limits.tcp_idle_internal } else { limits.tcp_idle },
+            idle: if view.is_internal() { INTERNAL_IDLE } else { limits.tcp_idle },
             idle_crowded: Duration::from_secs(1),
             write: Duration::from_secs(10),
             stop: Duration::from_secs(1),

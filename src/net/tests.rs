@@ -47,11 +47,8 @@ fn limits() -> Limits {
         tcp_connections: 1024,
         tcp_connections_per_client: 32,
         tcp_idle: Duration::from_secs(10),
-        tcp_idle_internal: Duration::from_secs(30),
         sync_wait: Duration::from_secs(30),
         lame_duck: Duration::ZERO,
-        manifest_size: 1 << 20,
-        manifest_files: 100,
         objects_per_cluster: 1000,
         endpoints_per_service: 1000,
     }

@@ -140,7 +140,7 @@ fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> D
     let contents = DirectoryContents { consistent: true, ..DirectoryContents::default() };
     let mut reader =
         DirectoryReader { directory, cluster, limits, contents, counts: Default::default(), seen: HashMap::new() };
-    match list_files(directory, limits) {
+    match list_files(directory) {
         Ok(listing) => reader.read_files(&listing),
         Err(error) => {
             let problem = ObjectProblem::unreadable(&error);
@@ -176,7 +176,7 @@ impl DirectoryReader<'_> {
         let mut hasher = DefaultHasher::new();
         for name in &listing.names {
             let path = self.directory.join(name);
-            let bytes = open(&path).and_then(|file| read_limited(file, self.limits));
+            let bytes = open(&path).and_then(read_limited);
             // A broken link still exists.
             if bytes.is_err() && path.symlink_metadata().is_err() {
                 self.contents.consistent = false;
@@ -186,8 +186,7 @@ impl DirectoryReader<'_> {
         }
         listing.too_many.hash(&mut hasher);
         if listing.too_many {
-            let unit = "manifest files (limits.manifestFiles)";
-            let problem = ObjectProblem::Limit { limit: self.limits.manifest_files.into(), unit };
+            let problem = ObjectProblem::Limit { limit: files::MAX_FILES as u64, unit: "manifest files" };
             self.report(LocatedProblem {
                 file: self.directory.into(),
                 document: None,

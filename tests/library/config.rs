@@ -215,8 +215,8 @@ resolvers: [\"192.0.2.53:5353\"]
 explainTo: [192.0.2.0/28, \"2001:db8::/64\"]
 admin: off
 identity: {version: '1', server: ns1}
-limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 1500ms, tcpIdleInternal: 2m, syncWait: 0s,
-  manifestSize: 2048, manifestFiles: 5, objectsPerCluster: 9, endpointsPerService: 8}
+limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 1500ms, syncWait: 0s,
+  objectsPerCluster: 9, endpointsPerService: 8}
 ",
     );
     let dir = directory.0.path();
@@ -339,11 +339,8 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         // Limited by `tcp_connections`, which is lower than the default.
         tcp_connections_per_client: 20,
         tcp_idle: Duration::from_millis(1500),
-        tcp_idle_internal: Duration::from_secs(120),
         sync_wait: Duration::ZERO,
         lame_duck: Duration::ZERO,
-        manifest_size: 2048,
-        manifest_files: 5,
         objects_per_cluster: 9,
         endpoints_per_service: 8,
     };

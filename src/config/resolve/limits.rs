@@ -14,7 +14,6 @@ const MAX_UDP_WORKERS: u16 = 256;
 const DEFAULT_TCP_CONNECTIONS: u32 = 1024;
 const DEFAULT_TCP_CONNECTIONS_PER_CLIENT: u32 = 32;
 const DEFAULT_TCP_IDLE: Duration = Duration::from_secs(10);
-const DEFAULT_TCP_IDLE_INTERNAL: Duration = Duration::from_secs(30);
 /// Permitted idle times. A shorter time would not allow a second query, and a longer time would fill the
 /// server with unused connections.
 const TCP_IDLE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
@@ -26,10 +25,6 @@ const LAME_DUCK: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs
 /// Default size of a receive buffer in bytes. It holds the queries that arrive while a worker is not running.
 /// The kernel doubles the size for its own data.
 const DEFAULT_UDP_RECEIVE_BUFFER: u32 = 4 << 20;
-/// Default size limit for manifest files in bytes. `kubectl get -o yaml` prints 20,000 Services to about 40
-/// MB.
-const DEFAULT_MANIFEST_SIZE: u64 = 64 << 20;
-const DEFAULT_MANIFEST_FILES: u32 = 10_000;
 /// Default limit for objects of one kind: twice the largest number that was measured in a cluster.
 const DEFAULT_OBJECTS_PER_CLUSTER: u32 = 200_000;
 const DEFAULT_ENDPOINTS_PER_SERVICE: u32 = 20_000;
@@ -64,28 +59,8 @@ impl ConfigResolver<'_> {
             tcp_connections,
             tcp_connections_per_client,
             tcp_idle: self.duration_in_range(raw.tcp_idle, "limits.tcpIdle", TCP_IDLE, DEFAULT_TCP_IDLE),
-            tcp_idle_internal: self.duration_in_range(
-                raw.tcp_idle_internal,
-                "limits.tcpIdleInternal",
-                TCP_IDLE,
-                DEFAULT_TCP_IDLE_INTERNAL,
-            ),
             sync_wait: self.duration_in_range(raw.sync_wait, "limits.syncWait", SYNC_WAIT, DEFAULT_SYNC_WAIT),
             lame_duck: self.duration_in_range(raw.lame_duck, "limits.lameDuck", LAME_DUCK, Duration::ZERO),
-            manifest_size: self.number_in_range(
-                raw.manifest_size,
-                "limits.manifestSize",
-                1_024..=1_073_741_824,
-                "octets",
-                DEFAULT_MANIFEST_SIZE,
-            ),
-            manifest_files: self.number_in_range(
-                raw.manifest_files,
-                "limits.manifestFiles",
-                1..=100_000,
-                "files",
-                DEFAULT_MANIFEST_FILES,
-            ),
             objects_per_cluster: self.number_in_range(
                 raw.objects_per_cluster,
                 "limits.objectsPerCluster",

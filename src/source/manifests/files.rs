@@ -8,11 +8,14 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::SystemTime;
 
-use signpost_core::settings::Limits;
-
 use super::document::Syntax;
 use crate::source::convert::ObjectProblem;
 use crate::source::stamp::FileStamp;
+
+/// Maximum size of a manifest file in bytes. `kubectl get -o yaml` prints 20,000 Services in about 40 MB.
+pub(super) const MAX_FILE_SIZE: u64 = 64 << 20;
+/// Maximum number of manifest files that are read from one directory.
+pub(super) const MAX_FILES: usize = 10_000;
 
 /// Metadata stamp and content digest of each file that had not changed recently when it was read.
 pub(super) type FileDigests = HashMap<OsString, (FileStamp, u64)>;
@@ -20,12 +23,12 @@ pub(super) type FileDigests = HashMap<OsString, (FileStamp, u64)>;
 /// Returns a digest of all files, which changes whenever the result of [`super::read`] could change. `None`: the
 /// directory cannot be listed. Files whose metadata stamp is in `known` are not read again. `now` decides
 /// which stamps are reliable.
-pub(super) fn digest(directory: &Path, limits: &Limits, known: &mut FileDigests, now: SystemTime) -> Option<u64> {
-    let listing = list_files(directory, limits).ok()?;
+pub(super) fn digest(directory: &Path, known: &mut FileDigests, now: SystemTime) -> Option<u64> {
+    let listing = list_files(directory).ok()?;
     let mut hasher = DefaultHasher::new();
     let before = std::mem::take(known);
     for name in &listing.names {
-        let digest = digest_file(&directory.join(name), limits, before.get(name), now);
+        let digest = digest_file(&directory.join(name), before.get(name), now);
         let (digest, stamp) = digest.unwrap_or_else(|problem| (digest_contents(&Err(problem)), None));
         known.extend(stamp.map(|stamp| (name.clone(), (stamp, digest))));
         (name, digest).hash(&mut hasher);
@@ -37,7 +40,6 @@ pub(super) fn digest(directory: &Path, limits: &Limits, known: &mut FileDigests,
 /// Returns the digest of the file's content, and its metadata stamp if later changes would alter the stamp.
 fn digest_file(
     path: &Path,
-    limits: &Limits,
     known: Option<&(FileStamp, u64)>,
     now: SystemTime,
 ) -> Result<(u64, Option<FileStamp>), ObjectProblem> {
@@ -47,7 +49,7 @@ fn digest_file(
     if let Some((_, digest)) = known.filter(|(known, _)| *known == stamp) {
         return Ok((*digest, Some(stamp)));
     }
-    Ok((digest_contents(&read_limited(file, limits)), stamp.is_reliable(now).then_some(stamp)))
+    Ok((digest_contents(&read_limited(file)), stamp.is_reliable(now).then_some(stamp)))
 }
 
 pub(super) fn digest_contents(contents: &Result<Vec<u8>, ObjectProblem>) -> u64 {
@@ -64,8 +66,7 @@ pub(super) struct Listing {
     pub too_many: bool,
 }
 
-pub(super) fn list_files(directory: &Path, limits: &Limits) -> io::Result<Listing> {
-    let max = limits.manifest_files as usize;
+pub(super) fn list_files(directory: &Path) -> io::Result<Listing> {
     let mut listing = Listing { names: BTreeSet::new(), too_many: false };
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name();
@@ -77,7 +78,7 @@ pub(super) fn list_files(directory: &Path, limits: &Limits) -> io::Result<Listin
             continue;
         }
         listing.names.insert(name);
-        if listing.names.len() > max {
+        if listing.names.len() > MAX_FILES {
             listing.names.pop_last();
             listing.too_many = true;
         }
@@ -102,13 +103,12 @@ pub(super) fn open(path: &Path) -> Result<File, ObjectProblem> {
 }
 
 /// Reads the whole file. Returns an error if it is larger than the limit.
-pub(super) fn read_limited(file: File, limits: &Limits) -> Result<Vec<u8>, ObjectProblem> {
-    let limit = limits.manifest_size;
+pub(super) fn read_limited(file: File) -> Result<Vec<u8>, ObjectProblem> {
     let mut bytes = Vec::new();
     // One byte more than the limit reveals a file that is too large, even if it grows meanwhile.
-    file.take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(|error| ObjectProblem::unreadable(&error))?;
-    if bytes.len() as u64 > limit {
-        Err(ObjectProblem::Limit { limit, unit: "bytes (limits.manifestSize)" })
+    file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(|error| ObjectProblem::unreadable(&error))?;
+    if bytes.len() as u64 > MAX_FILE_SIZE {
+        Err(ObjectProblem::Limit { limit: MAX_FILE_SIZE, unit: "bytes" })
     } else {
         Ok(bytes)
     }

@@ -170,11 +170,11 @@ impl ManifestSource {
 
     /// Compares the files with those that were sent last, and reads the directory only after a change.
     async fn rescan(&mut self) -> Result<(), ReceiverClosed> {
-        let (directory, limits) = (self.directory.clone(), self.feed.limits.clone());
+        let directory = self.directory.clone();
         let mut known = std::mem::take(&mut self.digests);
         let digest;
         (digest, self.digests) =
-            blocking(move || (files::digest(&directory, &limits, &mut known, SystemTime::now()), known)).await;
+            blocking(move || (files::digest(&directory, &mut known, SystemTime::now()), known)).await;
         if digest.is_some() && digest == self.sent_digest && !self.missing {
             self.feed.status.record_contact(self.feed.status.now());
             return Ok(());

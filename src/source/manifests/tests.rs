@@ -22,11 +22,8 @@ fn limits() -> Limits {
         tcp_connections: 1,
         tcp_connections_per_client: 1,
         tcp_idle: Duration::from_secs(1),
-        tcp_idle_internal: Duration::from_secs(1),
         sync_wait: Duration::from_secs(1),
         lame_duck: Duration::ZERO,
-        manifest_size: 16 << 20,
-        manifest_files: 100,
         objects_per_cluster: 10_000,
         endpoints_per_service: 1000,
     }
@@ -170,13 +167,18 @@ fn invalid_documents_do_not_affect_valid_ones() {
 fn limits_are_enforced_and_reported() {
     let many = (0..30).map(|i| format!("---\n{}", service(&format!("s{i}"), 1))).collect::<String>();
     let directory = directory(&[("a.yaml", &many), ("b.yaml", &service("b", 1)), ("c.yaml", &service("c", 1))]);
-    let small = Limits { manifest_size: 1_000, ..limits() };
-    let contents = read(directory.path(), &cluster(), &small);
-    assert_eq!(names(&contents), ["shop/b", "shop/c"]);
-    assert_eq!(problems(&directory, &contents), ["a.yaml: exceeds the limit of 1000 bytes (limits.manifestSize)"]);
-    let few = Limits { manifest_files: 2, ..limits() };
-    let contents = read(directory.path(), &cluster(), &few);
+    let large = directory.path().join("large.yaml");
+    fs::File::create(&large).unwrap().set_len(files::MAX_FILE_SIZE + 1).unwrap();
+    let contents = read(directory.path(), &cluster(), &limits());
+    assert_eq!(contents.services.len(), 32);
+    assert_eq!(problems(&directory, &contents), ["large.yaml: exceeds the limit of 67108864 bytes"]);
+    fs::remove_file(large).unwrap();
+    // Files are read in the order of their names, so `c.yaml` is one too many.
+    let empty: Vec<_> = (2..files::MAX_FILES).map(|i| directory.path().join(format!("b{i}.yaml"))).collect();
+    empty.iter().for_each(|path| fs::write(path, "apiVersion: v1\nkind: List\nitems: []\n").unwrap());
+    let contents = read(directory.path(), &cluster(), &limits());
     assert_eq!((contents.services.len(), contents.problems[0].problem.reason()), (31, SkipReason::Limit));
+    empty.iter().for_each(|path| fs::remove_file(path).unwrap());
     let few = Limits { objects_per_cluster: 10, ..limits() };
     let contents = read(directory.path(), &cluster(), &few);
     assert_eq!((contents.services.len(), contents.problems.len()), (10, 1));
@@ -239,7 +241,7 @@ fn the_digest_uses_file_stamps_and_detects_every_change() {
     let mut known = FileDigests::new();
     let mut digest = |seconds| {
         let now = SystemTime::now() + Duration::from_secs(seconds);
-        let digest = files::digest(directory.path(), &limits(), &mut known, now).unwrap();
+        let digest = files::digest(directory.path(), &mut known, now).unwrap();
         (digest, known.clone())
     };
     let read = read(directory.path(), &cluster(), &limits()).digest;
@@ -260,7 +262,7 @@ fn the_digest_uses_file_stamps_and_detects_every_change() {
     // A wrong digest in `known` proves that unchanged files are not read.
     let mut wrong = digest(60).1;
     wrong.get_mut(OsStr::new("c.yaml")).unwrap().1 ^= 1;
-    assert_ne!(files::digest(directory.path(), &limits(), &mut wrong, SystemTime::now()), Some(edited));
+    assert_ne!(files::digest(directory.path(), &mut wrong, SystemTime::now()), Some(edited));
 }
 
 #[test]

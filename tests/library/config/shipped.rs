@@ -103,7 +103,7 @@ fn reference_yaml_shows_every_key() {
             count += 1;
         }
     }
-    assert_eq!(count, 124, "the number of keys changed, or `places` lacks a section");
+    assert_eq!(count, 121, "the number of keys changed, or `places` lacks a section");
 }
 
 #[test]

@@ -379,18 +379,11 @@ pub struct Limits {
     pub tcp_connections_per_client: u32,
     /// Idle time after which a connection is closed, on listeners with the view `external` or `bySource`.
     pub tcp_idle: Duration,
-    /// Idle time after which a connection is closed, on listeners with an internal view. The time is longer
-    /// there, because resolvers reuse connections.
-    pub tcp_idle_internal: Duration,
     /// Maximum time to wait after the start for the data of all clusters. Until then, queries are not
     /// answered.
     pub sync_wait: Duration,
     /// Lame-duck period: time between SIGTERM, when readiness is switched off, and the last answer.
     pub lame_duck: Duration,
-    /// Maximum size of a manifest file in bytes.
-    pub manifest_size: u64,
-    /// Maximum number of manifest files per cluster.
-    pub manifest_files: u32,
     /// Maximum number of objects of one kind per cluster.
     pub objects_per_cluster: u32,
     /// Maximum number of endpoints of a service in one cluster.

@@ -82,10 +82,7 @@ pub fn config(clusters: Vec<ClusterConfig>) -> Config {
         identity: ServerIdentity { version: Some("v".into()), server: Some("s1".into()) },
         limits: Limits {
             tcp_idle: Duration::from_secs(1),
-            tcp_idle_internal: Duration::from_secs(1),
             sync_wait: Duration::from_secs(1),
-            manifest_size: 1 << 20,
-            manifest_files: 100,
             objects_per_cluster: 1000,
             endpoints_per_service: 100_000,
             ..minimal.limits
