@@ -14,12 +14,13 @@ use axum::http::{HeaderName, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-pub use signpost_admin::{AdminLimits, AllowedHosts, ServerEnd};
-use signpost_admin::{Liveness, compute, run_on};
+pub use signpost_admin::{AdminLimits, ServerEnd};
+use signpost_admin::{AllowedHosts, Liveness, compute, run_on};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::control_plane::ControlPlaneClient;
+use crate::config::SharedConfig;
 use crate::dump::{DumpError, DumpRequest, Dumper};
 use crate::explain::{ExplainRequest, Explainer};
 use crate::metrics::{AdminRefusal, Metrics};
@@ -69,8 +70,7 @@ const DUMP_RETRY_TIME: &str = "10";
 /// Data sources of the request handlers.
 #[derive(Clone)]
 pub struct AdminState {
-    /// Names under which clients may reach the server.
-    pub hosts: Arc<AllowedHosts>,
+    pub config: SharedConfig,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<Readiness>,
     pub explainer: Arc<Explainer>,
@@ -98,7 +98,9 @@ fn router(state: AdminState, main: Handle) -> Router {
         let main = main.clone();
         async move { run_on(&main, next.run(request)).await }
     };
-    let (hosts, metrics) = (state.hosts.clone(), state.metrics.clone());
+    let (config, metrics) = (state.config.clone(), state.metrics.clone());
+    let hosts =
+        Arc::new(AllowedHosts::from_fn(move |name| config.load().config.admin_hosts.iter().any(|known| known == name)));
     let router = Router::new()
         .route("/explain", get(show_explanation))
         .route("/dump", get(show_dump))
@@ -154,7 +156,8 @@ async fn show_explanation(
 }
 
 async fn show_status(State(state): State<AdminState>) -> Response {
-    let (status, federation) = futures::future::join((state.status)(), state.control_plane.status()).await;
+    let address = state.config.load().config.control_plane;
+    let (status, federation) = futures::future::join((state.status)(), state.control_plane.status(address)).await;
     json(&ServerStatus { not_ready: state.readiness.reasons(), federation, ..status })
 }
 
@@ -261,8 +264,10 @@ mod tests {
         let (readiness, stop) = (Readiness::new(), CancellationToken::new());
         let zone = ZoneConfig::named("example.com");
         let zones = Arc::new(vec![ZoneData::minimal(&zone.name)]);
-        let config = Arc::new(Config { zones: vec![zone], ..Config::with_clusters(Vec::new()) });
+        let admin_hosts = vec!["signpost.example".to_owned()];
+        let config = Arc::new(Config { zones: vec![zone], admin_hosts, ..Config::with_clusters(Vec::new()) });
         let reader = Publisher::new(config.clone(), &zones, 0).1;
+        let config = crate::config::ActiveConfig { config, zones }.share();
         let (has_services, list) = watch::channel(true);
         let list_keys = move || {
             let mut list = list.clone();
@@ -280,7 +285,7 @@ mod tests {
             summarize: Box::new(|_| Box::pin(async { vec![] })),
         };
         let state = AdminState {
-            hosts: Arc::new(AllowedHosts::new(vec!["signpost.example".to_owned()])),
+            config: config.clone(),
             metrics: Metrics::new(),
             readiness: Arc::clone(&readiness),
             explainer: Explainer::new(
@@ -289,7 +294,7 @@ mod tests {
                 Box::new(|_| Box::pin(async { ServiceDetails::default() })),
                 Arc::new(|_, _| None),
             ),
-            dumper: Dumper::new(config, zones, reader, catalog),
+            dumper: Dumper::new(config, reader, catalog),
             status: Arc::new(Box::new(|| Box::pin(async { ServerStatus::default() }))),
             control_plane: Arc::default(),
             directives: Arc::new(Box::new(|_| Box::pin(async { ClusterDirectives::default() }))),

@@ -42,7 +42,7 @@ use signpost_core::memory;
 use signpost_core::model::{View, ViewRule};
 use signpost_core::settings::{Config, Listener};
 use signpost_core::table::TableReader;
-use signpost_core::zonefile::{ZoneData, ZoneFileError};
+use signpost_core::zonefile::ZoneFileError;
 use snapshot_writer::SnapshotTask;
 use sources::Sources;
 use successor::{Predecessor, Program, Progress, Successor};
@@ -157,8 +157,6 @@ struct Daemon {
     discovery_pause_end: Instant,
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
-    /// Zone files in the order of `config.zones`.
-    zones: Arc<Vec<ZoneData>>,
     admin_state: AdminState,
     limit_reports: Arc<LimitReports>,
     query_log: Arc<QueryLog>,

@@ -11,7 +11,6 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use futures::stream::{self, Stream, StreamExt};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -25,6 +24,7 @@ use signpost_core::wire::rtype;
 use signpost_core::zonefile::{RrSet, ZoneData, type_number};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::config::{ActiveConfig, SharedConfig};
 use crate::explain::{self, ExplainError, ParsedAnswer, TableClient};
 
 /// Record of a private type (RFC 6895 section 3.1) without data. It keeps a name without other records in
@@ -73,9 +73,7 @@ const SERVICES_PER_REQUEST: usize = 256;
 
 /// Exports the zones of the running server, one at a time, because an export can occupy a core for seconds.
 pub struct Dumper {
-    /// Configuration and its zones. They are replaced together, because a zone must have the same position in
-    /// both.
-    config: ArcSwap<(Arc<Config>, Arc<Vec<ZoneData>>)>,
+    config: SharedConfig,
     reader: TableReader,
     catalog: ServiceCatalog,
     /// Permit for one export.
@@ -89,19 +87,9 @@ struct RunningDump {
 }
 
 impl Dumper {
-    pub fn new(
-        config: Arc<Config>,
-        zones: Arc<Vec<ZoneData>>,
-        reader: TableReader,
-        catalog: ServiceCatalog,
-    ) -> Arc<Dumper> {
+    pub fn new(config: SharedConfig, reader: TableReader, catalog: ServiceCatalog) -> Arc<Dumper> {
         let permit = Arc::new(Semaphore::new(1));
-        Arc::new(Dumper { config: ArcSwap::from_pointee((config, zones)), reader, catalog, permit })
-    }
-
-    /// Sets the configuration after the table was rebuilt for it.
-    pub fn set_config(&self, config: Arc<Config>, zones: Arc<Vec<ZoneData>>) {
-        self.config.store(Arc::new((config, zones)));
+        Arc::new(Dumper { config, reader, catalog, permit })
     }
 
     /// Returns the zone file in parts, which are computed on other threads while the client receives the file. The
@@ -113,7 +101,7 @@ impl Dumper {
         let permit = self.permit.clone().try_acquire_owned().map_err(|_| DumpError::Busy)?;
         let dumper = self.clone();
         let (dump, head) = compute(move || {
-            let (config, zones) = &**dumper.config.load();
+            let ActiveConfig { config, zones } = &**dumper.config.load();
             let (dump, head) = Dump::begin(config, dumper.reader.clone(), zones, &request)?;
             Ok::<_, DumpError>((RunningDump { dump, _permit: permit }, head))
         })

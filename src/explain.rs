@@ -17,7 +17,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 pub use candidates::percent;
 pub use client::{ParsedAnswer, ParsedRecord, TableClient};
 pub use details::{CandidateOrigin, ClusterObstacle, DetailsLookup, DetailsRequest, ServiceDetails};
@@ -29,6 +28,8 @@ use signpost_core::model::HostName;
 use signpost_core::settings::Config;
 use signpost_core::table::TableReader;
 pub use text::{age, columns};
+
+use crate::config::SharedConfig;
 
 /// Query to explain, and the client that sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -339,7 +340,7 @@ pub struct AnswerText {
 
 /// Explains the answers of the running server.
 pub struct Explainer {
-    config: ArcSwap<Config>,
+    config: SharedConfig,
     reader: TableReader,
     lookup_details: DetailsLookup,
     locate: LocationLookup,
@@ -347,22 +348,17 @@ pub struct Explainer {
 
 impl Explainer {
     pub fn new(
-        config: Arc<Config>,
+        config: SharedConfig,
         reader: TableReader,
         lookup_details: DetailsLookup,
         locate: LocationLookup,
     ) -> Arc<Explainer> {
-        Arc::new(Explainer { config: ArcSwap::from(config), reader, lookup_details, locate })
-    }
-
-    /// Sets the configuration after the table was rebuilt for it.
-    pub fn set_config(&self, config: Arc<Config>) {
-        self.config.store(config);
+        Arc::new(Explainer { config, reader, lookup_details, locate })
     }
 
     pub async fn explain(&self, request: ExplainRequest) -> Result<Explanation, ExplainError> {
         let seed = getrandom::u64().map_err(|error| ExplainError::Answer(error.to_string()))?;
-        let (config, reader, locate) = (self.config.load_full(), self.reader.clone(), self.locate.clone());
+        let (config, reader, locate) = (self.config.load().config.clone(), self.reader.clone(), self.locate.clone());
         let of_task = config.clone();
         let explained = tokio::task::spawn_blocking(move || explain(&of_task, &reader, request, seed, &locate));
         let mut explanation = explained.await.map_err(|error| ExplainError::Answer(error.to_string()))??;

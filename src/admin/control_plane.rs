@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,23 +17,17 @@ const MAX_RESPONSE: usize = 8 << 20;
 /// Time for which a response is used for further requests, so that many readers of the status page cause few requests.
 const REUSE_TIME: Duration = Duration::from_secs(1);
 
-/// Client for one control plane, or for none.
+/// Client that fetches the status of the control plane, and reuses it for a short time.
 #[derive(Default)]
 pub struct ControlPlaneClient {
-    address: Mutex<Option<SocketAddr>>,
     /// Latest result with its time. The lock permits one request at a time.
     latest: tokio::sync::Mutex<Option<(Instant, SocketAddr, ControlPlaneStatus)>>,
 }
 
 impl ControlPlaneClient {
-    /// Sets the admin address of `signpost federate`, or `None` if there is no control plane.
-    pub fn set_address(&self, address: Option<SocketAddr>) {
-        *self.address.lock().unwrap_or_else(PoisonError::into_inner) = address;
-    }
-
-    /// Returns the status of the control plane, or `None` without an address.
-    pub async fn status(&self) -> Option<ControlPlaneStatus> {
-        let address = (*self.address.lock().unwrap_or_else(PoisonError::into_inner))?;
+    /// Returns the status of the control plane with this admin address, or `None` without an address.
+    pub async fn status(&self, address: Option<SocketAddr>) -> Option<ControlPlaneStatus> {
+        let address = address?;
         let status = timeout(TIMEOUT, self.latest_or_new(address)).await;
         Some(status.unwrap_or_else(|_| {
             ControlPlaneStatus::Unavailable(format!("{address} did not respond within {} s", TIMEOUT.as_secs()))
@@ -88,8 +81,8 @@ mod tests {
     async fn text_after(response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = ControlPlaneClient::default();
-        assert_eq!(client.status().await, None);
-        client.set_address(Some(listener.local_addr().unwrap()));
+        assert_eq!(client.status(None).await, None);
+        let address = Some(listener.local_addr().unwrap());
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = [0; 16];
@@ -101,10 +94,10 @@ mod tests {
             stream.shutdown().await.unwrap();
             let _ = stream.read_to_end(&mut Vec::new()).await;
         });
-        let status = client.status().await.unwrap();
+        let status = client.status(address).await.unwrap();
         server.await.unwrap();
         // The listener is closed, so this is the previous response.
-        assert_eq!(client.status().await, Some(status.clone()));
+        assert_eq!(client.status(address).await, Some(status.clone()));
         status.to_string()
     }
 
@@ -125,9 +118,9 @@ mod tests {
     async fn an_unreachable_control_plane_causes_one_line() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = ControlPlaneClient::default();
-        client.set_address(Some(listener.local_addr().unwrap()));
+        let address = Some(listener.local_addr().unwrap());
         drop(listener);
-        let text = client.status().await.unwrap().to_string();
+        let text = client.status(address).await.unwrap().to_string();
         assert!(text.starts_with("federation status unavailable: ") && text.lines().count() == 1, "{text}");
     }
 }

@@ -15,9 +15,12 @@ mod zone_file;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use serde::de::DeserializeOwned;
 use signpost_core::settings::Config;
+use signpost_core::zonefile::ZoneData;
 
 pub use self::error::{ConfigErrors, ConfigFault, ConfigProblem, Position};
 pub use self::resolve::{FederateConfig, MemberConfig, is_topology};
@@ -26,6 +29,22 @@ pub use self::zone_file::load_zone;
 
 /// Maximum size of the configuration file in bytes. A file with 1,024 clusters of 20 lines each has 600 kB.
 pub const MAX_CONFIG_SIZE: u64 = 1 << 20;
+
+/// Configuration with which the running server answers.
+pub struct ActiveConfig {
+    pub config: Arc<Config>,
+    /// Zone files in the order of `config.zones`.
+    pub zones: Arc<Vec<ZoneData>>,
+}
+
+/// Handle from which the admin interface reads the active configuration. A reload stores the new one in it.
+pub type SharedConfig = Arc<ArcSwap<ActiveConfig>>;
+
+impl ActiveConfig {
+    pub fn share(self) -> SharedConfig {
+        Arc::new(ArcSwap::from_pointee(self))
+    }
+}
 
 /// Reads and checks the file at `path`. It also checks that the files it refers to exist.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {

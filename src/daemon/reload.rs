@@ -16,6 +16,7 @@ use super::snapshot_writer::restore_snapshots;
 use super::sources::prepare_sources;
 use super::tasks::{ActiveListener, BackgroundTask, DriverTask, configure_query_log};
 use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files};
+use crate::config::ActiveConfig;
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
 use crate::source::dispatch::PreparedSource;
@@ -94,7 +95,8 @@ impl Daemon {
         for warning in config.location_warnings().iter().filter(|warning| !known.contains(warning)) {
             warn!("{warning}");
         }
-        let loaded = LoadedConfig { config, zones: self.zones.clone(), geo_map, location_files };
+        let zones = self.admin_state.config.load().zones.clone();
+        let loaded = LoadedConfig { config, zones, geo_map, location_files };
         self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new() }).await
     }
 
@@ -115,9 +117,7 @@ impl Daemon {
         let mut bound = Vec::new();
         for listener in loaded.config.listeners.iter().filter(|l| !ports.contains(&l.address.port())) {
             let socket = net::bind(listener, &loaded.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
-            if self.sync_deadline.is_none() {
-                bound.push((listener.clone(), socket));
-            }
+            bound.push((listener.clone(), socket));
         }
         Ok(PreparedReload { loaded, sources, secrets, bound })
     }
@@ -145,10 +145,10 @@ impl Daemon {
             && socket_limits(&config.limits) == socket_limits(&self.config.limits)
     }
 
-    /// Switches to a prepared configuration.
+    /// Switches to a prepared configuration. Listeners and sources that it does not change keep running.
     async fn apply(&mut self, prepared: PreparedReload) -> Result<(), DaemonError> {
         let PreparedReload { loaded, sources, secrets, bound } = prepared;
-        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
+        let config = loaded.config.clone();
         for key in keys_for_next_start(&self.config, &config) {
             warn!(key, "changed key takes effect at the next start");
         }
@@ -156,60 +156,85 @@ impl Daemon {
             self.sync_deadline = Some(self.started + config.limits.sync_wait);
         }
         // Listeners stop before the table changes, because their views would refer to other clusters.
-        let removed: Vec<Listener> =
-            self.listeners.keys().filter(|listener| !self.keeps_listener(&config, listener)).cloned().collect();
-        let internal = removed.iter().filter(|listener| listener.policy.view.is_internal());
-        block_in_place(|| self.xdp.suspend(internal.map(|listener| listener.address).collect()));
-        let stopping = removed.iter().filter_map(|listener| self.listeners.remove(listener)).map(ActiveListener::stop);
-        futures::future::join_all(stopping).await;
+        self.stop_changed_listeners(&config).await;
+        self.stop_changed_clusters(&config).await?;
+        self.rebuild_table(loaded, sources).await?;
+        self.replace_secrets_watcher(secrets, &config).await;
+        if let Err(error) = configure_query_log(&self.query_log, &mut self.query_log_writer, config.query_log) {
+            warn!(error = error.to_string(), "query log thread not started, keeping the previous settings");
+        }
+        self.start_new_listeners(bound)
+    }
 
+    async fn stop_changed_listeners(&mut self, config: &Config) {
+        let changed: Vec<Listener> =
+            self.listeners.keys().filter(|listener| !self.keeps_listener(config, listener)).cloned().collect();
+        let internal = changed.iter().filter(|listener| listener.policy.view.is_internal());
+        block_in_place(|| self.xdp.suspend(internal.map(|listener| listener.address).collect()));
+        let stopping = changed.iter().filter_map(|listener| self.listeners.remove(listener)).map(ActiveListener::stop);
+        futures::future::join_all(stopping).await;
+    }
+
+    /// Stops the snapshot writer and the sources that `config` changes or removes. Deletes the snapshots of
+    /// clusters that are no longer registered.
+    async fn stop_changed_clusters(&mut self, config: &Arc<Config>) -> Result<(), DaemonError> {
         let changed: Vec<Label> =
-            self.sources.names().filter(|name| !self.keeps_source(&config, name)).cloned().collect();
+            self.sources.names().filter(|name| !self.keeps_source(config, name)).cloned().collect();
         self.sources.stop(&changed).await?;
         self.snapshot_task.abort().await;
         let is_removed = |old: &&ClusterConfig| old.is_registered() && config.find_cluster(&old.name).is_none();
         let removed = self.config.clusters.iter().filter(is_removed);
-        self.snapshot_task.delete_snapshots(&config, removed.map(|old| &old.name));
-        store_registrations(&config, &self.registrations);
+        self.snapshot_task.delete_snapshots(config, removed.map(|old| &old.name));
+        store_registrations(config, &self.registrations);
+        Ok(())
+    }
+
+    /// Stops the driver, builds the record table for the new configuration, and starts the driver again with the
+    /// new sources. From then on, the new configuration is the current one.
+    async fn rebuild_table(
+        &mut self,
+        loaded: LoadedConfig,
+        sources: Vec<(ClusterId, PreparedSource)>,
+    ) -> Result<(), DaemonError> {
+        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
         let (mut driver, queue) = self.driver_task.stop().await?;
-        // A geo map belongs to the clusters of one configuration, so the watcher must not publish another
-        // one.
+        // A geo map belongs to the clusters of one configuration, so the old watcher must not publish another one.
         self.location_watcher.stop().await;
         let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);
-        let listed = |config: &Config| config.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
-        if listed(&config) && self.config.cluster_secrets.is_some() && !listed(&self.config) {
+        let listed = |config: &Config| config.cluster_secrets.as_ref().map(|secrets| secrets.listed);
+        if (listed(&self.config), listed(&config)) == (Some(false), Some(true)) {
             // The first list of Secrets may contain clusters that only an earlier process knew.
             let is_new = |cluster: &ClusterConfig| self.config.find_cluster(&cluster.name).is_none();
             restore_snapshots(&config, &mut driver, is_new).await;
         }
-        self.admin_state.explainer.set_config(config.clone());
-        self.admin_state.control_plane.set_address(config.control_plane);
-        self.admin_state.hosts.set(config.admin_hosts.clone());
-        self.admin_state.dumper.set_config(config.clone(), zones.clone());
+        self.admin_state.config.store(Arc::new(ActiveConfig { config: config.clone(), zones }));
         let metrics = self.admin_state.metrics.clone();
         let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
         self.location_watcher = BackgroundTask::start(|stop| location_watcher.run(stop));
         self.sources.start(sources, &config, driver.handles());
         self.driver_task = DriverTask::start(driver, queue);
         self.snapshot_task.start(&config);
-        self.replace_secrets_watcher(secrets, &config).await;
-        self.config = config.clone();
-        self.zones = zones;
-        if let Err(error) = configure_query_log(&self.query_log, &mut self.query_log_writer, config.query_log) {
-            warn!(error = error.to_string(), "query log thread not started, keeping the previous settings");
+        self.config = config;
+        Ok(())
+    }
+
+    /// Serves the listeners that are not running, unless the server still waits for its clusters. `bound` are
+    /// those whose sockets are already open.
+    fn start_new_listeners(&mut self, bound: Vec<(Listener, BoundListener)>) -> Result<(), DaemonError> {
+        if self.sync_deadline.is_some() {
+            return Ok(());
         }
         for (listener, socket) in bound {
             self.serve(listener, socket);
         }
-        if self.sync_deadline.is_none() {
-            let missing =
-                config.listeners.iter().filter(|listener| !self.listeners.contains_key(&listener.without_xdp()));
-            for listener in missing.cloned().collect::<Vec<_>>() {
-                let socket = net::bind(&listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?;
-                self.serve(listener, socket);
+        let config = self.config.clone();
+        for listener in &config.listeners {
+            if !self.listeners.contains_key(&listener.without_xdp()) {
+                let socket = net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+                self.serve(listener.clone(), socket);
             }
-            self.xdp.configure(&config.listeners, Some(self.query_log.clone()));
         }
+        self.xdp.configure(&config.listeners, Some(self.query_log.clone()));
         Ok(())
     }
 
@@ -289,32 +314,7 @@ fn add_discovered(config: &mut Config, discovered: &DiscoveredPlaces, registrati
 
 /// Reports whether the source of a cluster can keep running with the new configuration.
 fn is_same_source(old: &ClusterConfig, new: &ClusterConfig) -> bool {
-    // All fields are listed, so that a new one needs a decision.
-    let ClusterConfig {
-        name,
-        source,
-        location_from_nodes,
-        export,
-        namespaces,
-        vote_namespace,
-        directive_namespace,
-        mcs,
-        hosts,
-        // A reload applies these without the source: the index and the table are built again.
-        region: _,
-        availability_zones: _,
-        network: _,
-        client_cidrs: _,
-        ingress: _,
-        weight: _,
-    } = old;
-    *name == new.name
-        && *source == new.source
-        && *location_from_nodes == new.location_from_nodes
-        && *export == new.export
-        && *namespaces == new.namespaces
-        && *vote_namespace == new.vote_namespace
-        && *directive_namespace == new.directive_namespace
-        && *mcs == new.mcs
-        && *hosts == new.hosts
+    // A reload applies these settings without the source: the index and the table are built again.
+    let ClusterConfig { region, availability_zones, network, client_cidrs, ingress, weight, .. } = old.clone();
+    *old == ClusterConfig { region, availability_zones, network, client_cidrs, ingress, weight, ..new.clone() }
 }

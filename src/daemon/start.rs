@@ -12,7 +12,6 @@ use signpost_core::answer::Transport;
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::Publisher;
 use signpost_core::table::TableReader;
-use signpost_core::zonefile::ZoneData;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -31,7 +30,8 @@ use super::tasks::{AdminTask, BackgroundTask, DriverTask, configure_query_log};
 use super::{
     Daemon, DaemonError, Driver, DriverStatus, LISTENERS, MAX_QUEUED_UPDATES, location_lookup, notify_supervisor,
 };
-use crate::admin::{self, AdminLimits, AdminState, AllowedHosts, Readiness};
+use crate::admin::{self, AdminLimits, AdminState, Readiness};
+use crate::config::{ActiveConfig, SharedConfig};
 use crate::dump::Dumper;
 use crate::explain::Explainer;
 use crate::metrics::Metrics;
@@ -90,7 +90,8 @@ impl Daemon {
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let limit_reports = Arc::new(LimitReports::new(metrics.clone()));
-        let admin_state = admin_state(&config, &zones, &reader, &inspector, metrics, &driver_status, &limit_reports);
+        let shared = ActiveConfig { config: config.clone(), zones }.share();
+        let admin_state = admin_state(shared, &reader, &inspector, metrics, &driver_status, &limit_reports);
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
         let mut snapshot_task = SnapshotTask::new(inspector.clone(), driver_status.dirty_clusters.clone());
@@ -117,7 +118,6 @@ impl Daemon {
             apply_discovered_at: None,
             discovery_pause_end: started,
             secrets_watcher,
-            zones,
             admin_state,
             limit_reports,
             query_log,
@@ -229,8 +229,7 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
 }
 
 fn admin_state(
-    config: &Arc<Config>,
-    zones: &Arc<Vec<ZoneData>>,
+    config: SharedConfig,
     reader: &TableReader,
     inspector: &InspectorClient,
     metrics: Arc<Metrics>,
@@ -246,8 +245,7 @@ fn admin_state(
             status
         })
     });
-    let state = AdminState {
-        hosts: Arc::new(AllowedHosts::new(config.admin_hosts.clone())),
+    AdminState {
         metrics,
         readiness: Readiness::new(),
         explainer: Explainer::new(
@@ -256,13 +254,12 @@ fn admin_state(
             inspector.clone().details_lookup(),
             location_lookup(),
         ),
-        dumper: Dumper::new(config.clone(), zones.clone(), reader.clone(), inspector.clone().service_catalog()),
+        dumper: Dumper::new(config.clone(), reader.clone(), inspector.clone().service_catalog()),
         status: Arc::new(status_lookup),
         control_plane: Arc::default(),
         directives: Arc::new(inspector.clone().directives_lookup()),
         overview: Arc::new(inspector.clone().overview()),
         changes: status.changes.clone(),
-    };
-    state.control_plane.set_address(config.control_plane);
-    state
+        config,
+    }
 }

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
@@ -20,21 +20,21 @@ use axum::response::{IntoResponse, Response};
 const MAX_SHOWN: usize = 100;
 
 /// Accepted names, besides `localhost` and IP addresses.
-#[derive(Debug, Default)]
-pub struct AllowedHosts(RwLock<Vec<String>>);
+pub struct AllowedHosts(Box<dyn Fn(&str) -> bool + Send + Sync>);
 
 /// Request for another server, according to its `Host` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct RefusedHost(String);
 
 impl AllowedHosts {
-    /// The names are in lower case and have no final dot.
+    /// Accepts fixed names, which must be in lower case and without a final dot.
     pub fn new(names: Vec<String>) -> AllowedHosts {
-        AllowedHosts(RwLock::new(names))
+        AllowedHosts::from_fn(move |name| names.iter().any(|known| known == name))
     }
 
-    pub fn set(&self, names: Vec<String>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = names;
+    /// Asks `accepts` for each request. It gets the name in lower case and without a final dot.
+    pub fn from_fn(accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> AllowedHosts {
+        AllowedHosts(Box::new(accepts))
     }
 
     /// Adds the check to all routes. `on_refusal` is called for each refused request.
@@ -76,7 +76,7 @@ impl AllowedHosts {
             return true;
         }
         let name = name.strip_suffix('.').unwrap_or(&name);
-        name == "localhost" || self.0.read().unwrap_or_else(PoisonError::into_inner).iter().any(|known| known == name)
+        name == "localhost" || (self.0)(name)
     }
 }
 
@@ -135,14 +135,14 @@ mod tests {
         ] {
             assert_eq!(check(&hosts, "/status", &[host]), Err(RefusedHost(host.to_owned())), "{host:?}");
         }
-        hosts.set(vec!["evil.example".to_owned()]);
+        let hosts = AllowedHosts::from_fn(|name| name == "evil.example");
         assert_eq!(check(&hosts, "/", &["evil.example"]), Ok(()));
         assert!(check(&hosts, "/", &["signpost.dns.svc"]).is_err());
     }
 
     #[test]
     fn every_host_of_a_request_is_checked() {
-        let hosts = AllowedHosts::default();
+        let hosts = AllowedHosts::new(Vec::new());
         assert_eq!(check(&hosts, "/", &[]), Ok(()), "HTTP/1.0 permits requests without a host");
         assert!(check(&hosts, "/", &["localhost", "evil.example"]).is_err());
         assert!(check(&hosts, "http://evil.example/", &["localhost"]).is_err());
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_response_names_the_key_and_a_part_of_the_host() {
         let long = "a".repeat(5000);
-        let refused = check(&AllowedHosts::default(), "/", &[&long]).unwrap_err();
+        let refused = check(&AllowedHosts::new(Vec::new()), "/", &[&long]).unwrap_err();
         assert!(refused.to_string().contains("`admin.hosts`") && refused.to_string().len() < 300, "{refused}");
         assert_eq!(refused.into_response().status(), StatusCode::MISDIRECTED_REQUEST);
     }
