@@ -47,6 +47,16 @@ pub fn dedup_paced<T: PartialEq>(items: &mut Vec<T>) {
     });
 }
 
+/// Returns the items sorted and without duplicates, and regularly yields the core to other threads.
+pub fn sorted_unique_paced<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+    // Keys from a list of an API server are already in this order.
+    if !paced(&items).is_sorted_by(|one, other| one < other) {
+        sort_paced(&mut items, Ord::cmp);
+        dedup_paced(&mut items);
+    }
+    items
+}
+
 /// Counts steps that are too short to read the clock after each one.
 #[derive(Default)]
 struct StepCounter(u32);

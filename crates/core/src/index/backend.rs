@@ -1,300 +1,62 @@
 //! Backend of a service in one cluster: the Service object joined with the EndpointSlices.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::packed::{
-    PackedAddresses, PackedBalancerNames, PackedBindings, PackedEndpoints, PackedEntry, PackedPorts, StoredEndpoint,
-    text,
-};
-use super::readiness_losses::EndpointState;
-use crate::model::probe_spec::ProbeSpec;
-use crate::model::{
-    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Endpoint, EndpointSlice, Exposure, Label, Moment,
-    Pod, Port, Protocol, Service, ServiceKey,
-};
+use super::stored::{Readiness, ReadinessRules, StoredEntry, StoredSlice};
+use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port};
 
-/// Service and EndpointSlices that a cluster has for one service key, decoded from their packed form.
-#[derive(Debug, PartialEq, Eq, Default)]
-pub(super) struct DecodedEntry<'a> {
-    /// Service object; `None` if the cluster has only EndpointSlices for the key.
-    pub service: Option<StoredService<'a>>,
-    /// EndpointSlices, ordered by object name.
-    pub slices: Vec<StoredSlice<'a>>,
-}
-
-/// Service object without its namespace and name.
-#[derive(Debug, PartialEq, Eq, Clone)]
-pub(super) struct StoredService<'a> {
-    pub exposure: Exposure,
-    pub is_headless: bool,
-    /// `spec.clusterIPs`; empty for a headless Service.
-    pub cluster_addresses: PackedAddresses<'a>,
-    pub ingress: PackedAddresses<'a>,
-    pub hostnames: PackedBalancerNames<'a>,
-    /// Time at which `ingress` and `hostnames` are removed. The Service has lost them, but they stay for a
-    /// grace period.
-    pub ingress_until: Option<Moment>,
-    pub ports: PackedPorts<'a>,
-    pub has_selector: bool,
-    pub slice_wait: SliceWait,
-    pub exported: bool,
-    pub sticky: bool,
-    pub ip_mode_proxy: bool,
-    pub overrides: AnnotationOverrides,
-    /// Probe settings in text form; empty: none.
-    pub probe: &'a str,
-    pub bindings: PackedBindings<'a>,
-}
-
-/// Readiness of a Service in one cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Readiness {
-    pub ready: bool,
-    /// Ports without a ready endpoint, if the Service is ready because of its other ports.
-    pub unready_ports: Vec<Port>,
-}
-
-/// Rules for the readiness of Services whose EndpointSlices or slice ports are missing. They follow from the
-/// cluster's [`SlicePolicy`](super::SlicePolicy) and its other objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ReadinessRules {
-    /// True if a Service with a selector is ready without slices.
-    pub without_slices: bool,
-    /// True if a Service without a selector is ready without slices. No controller creates them, so there is no
-    /// grace period: a deleted last slice means that the endpoints are gone. Patroni, for example, empties
-    /// its Endpoints while it has no leader, and Kubernetes then deletes their slice.
-    pub without_selector: bool,
-    /// True if a Service is ready although no slice has any of its ports.
-    pub without_ports: bool,
-    /// True if unready endpoints count as ready, see [`readiness_losses`](super::readiness_losses).
-    pub unready_endpoints: bool,
-}
-
-/// Grace period of a Service whose EndpointSlices are missing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SliceWait {
-    /// State without a grace period: the Service has slices or no selector, or the cluster's slices are not listed yet.
-    /// Next state when the slices of a Service with a selector are missing: `Until` if it was ready,
-    /// otherwise `Over`.
-    NotNeeded,
-    /// The Service still counts as ready, because its controller may not have created the slices yet.
-    /// Next state: `NotNeeded` when a slice arrives or the selector is removed, `Over` at this time.
-    Until(Moment),
-    /// The Service is not ready. Next state: `NotNeeded` when a slice arrives or the selector is removed.
-    Over,
-}
-
-/// EndpointSlice object without its namespace and service.
-#[derive(Debug, PartialEq, Eq, Clone)]
-pub(super) struct StoredSlice<'a> {
-    pub name: &'a [u8],
-    pub endpoints: PackedEndpoints<'a>,
-    pub ports: PackedPorts<'a>,
-}
-
-impl StoredService<'_> {
-    /// Decodes the Service object without its route.
-    pub fn to_service(&self, key: &ServiceKey) -> Service {
-        let ports: Vec<Port> = self.ports.iter().collect();
-        Service {
-            key: key.clone(),
-            exposure: self.exposure,
-            cluster_address: match self.is_headless {
-                true => ClusterAddress::Headless,
-                false => ClusterAddress::Virtual(self.cluster_addresses.iter().collect()),
-            },
-            ingress: self.ingress.iter().collect(),
-            hostnames: self.hostnames.iter().map(Arc::from).collect(),
-            has_selector: self.has_selector,
-            exported: self.exported,
-            sticky: self.sticky,
-            ip_mode_proxy: self.ip_mode_proxy,
-            overrides: self.overrides,
-            probe: parse_probe(self.probe, &ports),
-            bindings: self.bindings.to_vec(),
-            route: None,
-            ports,
-        }
-    }
-
-    /// Returns whether the Service is ready, given its slices.
-    ///
-    /// An endpoint only counts for the ports of its slice, because kube-proxy forwards no others. A slice lacks
-    /// a port if its pods have no container port with the name in `targetPort`. The records of headless
-    /// Services contain the pods and need no port.
-    ///
-    /// Two slices can contain the same address while a controller moves an endpoint between them. The
-    /// endpoint is then ready if one copy is both ready and serving. A wrong "ready" ends with the next
-    /// event, but a wrong "not ready" would remove the cluster from answers. Conditions from two copies are
-    /// not combined, because the result could be an endpoint that neither copy calls ready.
-    pub fn readiness<'a>(&self, slices: impl Iterator<Item = StoredSlice<'a>>, rules: ReadinessRules) -> Readiness {
-        let mut slices = slices.peekable();
-        if slices.peek().is_none() {
-            return Readiness { ready: self.is_ready_without_slices(rules), unready_ports: Vec::new() };
-        }
-        let mut incomplete = Vec::new();
-        let is_ready = |endpoint: StoredEndpoint<'_>| rules.unready_endpoints || endpoint.is_ready();
-        for slice in slices.filter(|slice| slice.endpoints.iter().any(is_ready)) {
-            // Kubernetes lists the ports in the order of the Service.
-            if self.is_headless || slice.ports.names().eq(self.ports.names()) {
-                return Readiness { ready: true, unready_ports: Vec::new() };
-            }
-            incomplete.push(slice.ports);
-        }
-        if incomplete.is_empty() { Readiness::default() } else { self.readiness_by_port(&incomplete, rules) }
-    }
-
-    /// Returns the readiness by the ports of the slices with a ready endpoint, which can differ from those of the
-    /// Service.
-    fn readiness_by_port(&self, slices: &[PackedPorts<'_>], rules: ReadinessRules) -> Readiness {
-        let served: BTreeSet<(Protocol, &[u8])> = slices.iter().flat_map(|ports| ports.names()).collect();
-        let ports = self.ports.iter().zip(self.ports.names());
-        let unready_ports: Vec<Port> = ports.filter(|(_, name)| !served.contains(name)).map(|(port, _)| port).collect();
-        if unready_ports.is_empty() || unready_ports.len() < self.ports.names().count() {
-            return Readiness { ready: true, unready_ports };
-        }
-        // Slices without a selector can have ports of another name: Cilium writes such slices for the Services
-        // of its ingress controller and forwards the traffic itself.
-        let has_own_ports = !self.has_selector && !served.is_empty();
-        Readiness { ready: rules.without_ports || has_own_ports, unready_ports: Vec::new() }
-    }
-
-    fn is_ready_without_slices(&self, rules: ReadinessRules) -> bool {
-        let within_grace = match self.slice_wait {
-            SliceWait::NotNeeded | SliceWait::Until(_) => true,
-            SliceWait::Over => false,
-        };
-        if self.has_selector { rules.without_slices || within_grace } else { rules.without_selector }
-    }
-
-    /// Reports whether `object`, as just received, equals the stored object.
-    pub fn equals(&self, object: &StoredService<'_>) -> bool {
-        let ingress_same = match self.ingress_until {
-            Some(_) => object.ingress.is_empty() && object.hostnames.is_empty(),
-            None => object.ingress == self.ingress && object.hostnames == self.hostnames,
-        };
-        ingress_same
-            && self.exposure == object.exposure
-            && self.is_headless == object.is_headless
-            && self.cluster_addresses == object.cluster_addresses
-            && self.ports == object.ports
-            && self.has_selector == object.has_selector
-            && self.exported == object.exported
-            && self.sticky == object.sticky
-            && self.ip_mode_proxy == object.ip_mode_proxy
-            && self.overrides == object.overrides
-            && self.probe == object.probe
-            && self.bindings == object.bindings
-    }
-}
-
-impl StoredSlice<'_> {
-    /// Decodes the EndpointSlice object.
-    pub fn to_slice(&self, key: &ServiceKey) -> EndpointSlice {
-        let endpoint = |stored: StoredEndpoint<'_>| Endpoint {
-            addresses: stored.addresses.iter().collect(),
-            hostname: stored.hostname.map(Label::from_valid),
-            ready: stored.ready,
-            serving: stored.serving,
-        };
-        EndpointSlice {
-            namespace: key.namespace.clone(),
-            name: text(self.name).into(),
-            service: key.name.clone(),
-            endpoints: self.endpoints.iter().map(endpoint).collect(),
-            ports: self.ports.iter().collect(),
-        }
-    }
-}
-
-/// Parses the text form of probe settings that were valid for these ports.
-fn parse_probe(text: &str, ports: &[Port]) -> Option<Arc<ProbeSpec>> {
-    let probe = Some(text).filter(|text| !text.is_empty())?;
-    ProbeSpec::parse(probe, ports).ok().map(Arc::new)
-}
-
-impl DecodedEntry<'_> {
-    /// Returns the readiness of the Service, see [`StoredService::readiness`]. Without a Service object, it is not
-    /// ready.
-    pub fn readiness(&self, rules: ReadinessRules) -> Readiness {
-        let service = self.service.as_ref();
-        service.map(|service| service.readiness(self.slices.iter().cloned(), rules)).unwrap_or_default()
-    }
-
-    pub fn endpoint_state(&self) -> EndpointState {
-        EndpointState::new(self.slices.iter().map(|slice| slice.endpoints))
-    }
-
-    pub fn is_headless(&self) -> bool {
-        self.service.as_ref().is_some_and(|service| service.is_headless)
-    }
-
-    /// Reports whether the Service has a selector but no EndpointSlice.
-    pub fn lacks_slices(&self) -> bool {
-        self.slices.is_empty() && self.service.as_ref().is_some_and(|service| service.has_selector)
-    }
-
-    /// Returns the position of the slice with this name, or the position at which to insert it.
-    pub fn position(&self, slice: &[u8]) -> Result<usize, usize> {
-        self.slices.binary_search_by(|known| known.name.cmp(slice))
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.service.is_none() && self.slices.is_empty()
-    }
-}
-
-/// Returns the backend that results from a cluster's decoded objects; `None` if they include no Service.
+/// Returns the backend that results from a cluster's objects; `None` if they include no Service.
 /// `spare` contains unused backends whose buffers are reused.
 pub(super) fn build_backend(
     spare: &mut Vec<ClusterBackend>,
     cluster: ClusterId,
-    entry: &PackedEntry,
+    entry: &StoredEntry<'_>,
     rules: ReadinessRules,
     export_created_at: Option<u64>,
 ) -> Option<ClusterBackend> {
-    let service = entry.service()?;
+    let service = entry.service.as_ref()?;
     let mut backend = spare.pop().unwrap_or_else(|| ClusterBackend::empty(cluster));
     backend.cluster = cluster;
     backend.exposure = service.exposure;
-    backend.cluster_address = match mem::replace(&mut backend.cluster_address, ClusterAddress::Headless) {
-        _ if service.is_headless => ClusterAddress::Headless,
-        ClusterAddress::Virtual(mut addresses) => {
-            addresses.clear();
-            addresses.extend(service.cluster_addresses.iter());
-            ClusterAddress::Virtual(addresses)
-        }
-        ClusterAddress::Headless => ClusterAddress::Virtual(service.cluster_addresses.iter().collect()),
-    };
+    let previous = mem::replace(&mut backend.cluster_address, ClusterAddress::Headless);
+    if let Some(stored) = &service.cluster_addresses {
+        let mut addresses = match previous {
+            ClusterAddress::Virtual(addresses) => addresses,
+            ClusterAddress::Headless => Vec::new(),
+        };
+        addresses.clear();
+        addresses.extend(stored.iter());
+        backend.cluster_address = ClusterAddress::Virtual(addresses);
+    }
     backend.ingress.clear();
     backend.ingress.extend(service.ingress.iter());
     backend.hostnames.clear();
     backend.hostnames.extend(service.hostnames.iter().map(Arc::from));
     backend.ports.clear();
-    backend.ports.extend(service.ports.iter());
-    let Readiness { ready, unready_ports } = service.readiness(entry.slices(), rules);
+    backend.ports.extend(service.ports.to_ports());
+    let Readiness { ready, unready_ports } = entry.readiness(rules);
     (backend.ready, backend.unready_ports) = (ready, unready_ports);
     backend.exported = service.exported;
     backend.export_created_at = export_created_at;
     backend.sticky = service.sticky;
     backend.ip_mode_proxy = service.ip_mode_proxy;
     backend.overrides = service.overrides;
-    backend.probe = parse_probe(service.probe, &backend.ports);
-    backend.bindings = service.bindings.to_vec();
+    backend.probe = service.probe();
+    backend.bindings = service.bindings.iter().collect();
     backend.pods.clear();
-    if service.is_headless {
-        backend.pods = pods(&entry.slices().collect::<Vec<_>>(), rules.unready_endpoints);
+    if service.is_headless() {
+        backend.pods = pods(&entry.slices.iter().collect::<Vec<_>>(), rules.unready_endpoints);
     }
     Some(backend)
 }
 
 /// Parts of a ready address or pod of a headless Service, merged from all slices that contain it.
 #[derive(Default)]
-struct MergedEndpoint<'a> {
-    hostname: Option<&'a [u8]>,
+struct MergedEndpoint {
+    hostname: Option<Label>,
     addresses: Vec<IpAddr>,
     /// Indexes of the port lists.
     port_lists: Vec<usize>,
@@ -310,28 +72,28 @@ fn pods(slices: &[StoredSlice<'_>], with_unready: bool) -> Vec<Pod> {
     // (number of pods) x (number of ports) steps for each change.
     let mut port_lists: Vec<Arc<[Port]>> = Vec::new();
     let mut previous = None;
-    let mut addresses: BTreeMap<IpAddr, MergedEndpoint<'_>> = BTreeMap::new();
+    let mut addresses: BTreeMap<IpAddr, MergedEndpoint> = BTreeMap::new();
     for slice in slices {
-        if previous.replace(slice.ports) != Some(slice.ports) {
-            port_lists.push(sorted_ports(slice.ports.iter().collect()));
+        if previous.replace(&slice.ports) != Some(&slice.ports) {
+            port_lists.push(sorted_ports(slice.ports.to_ports().collect()));
         }
         for endpoint in slice.endpoints.iter().filter(|e| with_unready || e.ready) {
-            for address in endpoint.addresses.iter() {
+            for address in endpoint.addresses {
                 let merged = addresses.entry(address).or_default();
-                merged.hostname = merged.hostname.or(endpoint.hostname);
+                merged.hostname = merged.hostname.take().or_else(|| endpoint.hostname.clone());
                 merged.port_lists.push(port_lists.len() - 1);
             }
         }
     }
-    let mut pods: BTreeMap<Label, MergedEndpoint<'_>> = BTreeMap::new();
+    let mut pods: BTreeMap<Label, MergedEndpoint> = BTreeMap::new();
     for (address, merged) in addresses {
-        let hostname = merged.hostname.map_or_else(|| address_label(address), Label::from_valid);
+        let hostname = merged.hostname.unwrap_or_else(|| address_label(address));
         let pod = pods.entry(hostname).or_default();
         // The map yields addresses in ascending order without duplicates.
         pod.addresses.push(address);
         pod.port_lists.extend(merged.port_lists);
     }
-    let finish = |(hostname, mut pod): (Label, MergedEndpoint<'_>)| {
+    let finish = |(hostname, mut pod): (Label, MergedEndpoint)| {
         pod.port_lists.sort_unstable();
         pod.port_lists.dedup();
         let ports = match pod.port_lists[..] {
@@ -365,13 +127,12 @@ fn address_label(address: IpAddr) -> Label {
 
 #[cfg(test)]
 mod tests {
-    use super::super::packed::PackedObject;
     use super::super::tests::slice;
     use super::*;
 
     fn format_pods(slices: &[&str]) -> Vec<String> {
-        let packed: Vec<PackedObject> = slices.iter().map(|text| PackedObject::from_slice(&slice(text))).collect();
-        let slices: Vec<StoredSlice<'_>> = packed.iter().map(PackedObject::as_slice).collect();
+        let slices: Vec<_> = slices.iter().map(|text| slice(text)).collect();
+        let slices: Vec<StoredSlice<'_>> = slices.iter().map(|slice| StoredSlice::new(slice, usize::MAX)).collect();
         let format = |pod: Pod| {
             let ports: Vec<u16> = pod.ports.iter().map(|port| port.number.get()).collect();
             format!("{} {:?} {ports:?}", pod.hostname, pod.addresses)

@@ -1,33 +1,33 @@
 //! Kubernetes objects of one cluster, and the services that change when these objects are updated.
 
-mod grace;
-mod kinds;
-mod large_entries;
-mod services;
-mod slices;
-
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
-pub use large_entries::MAX_SLICES;
+use serde::{Deserialize, Serialize};
 
-pub use self::grace::GraceMemory;
-use self::grace::GraceTimer;
-pub(super) use self::grace::INGRESS_GRACE;
-use super::backend::{DecodedEntry, Readiness, ReadinessRules, SliceWait, build_backend};
-use super::hosts::HostObjects;
+use super::backend::build_backend;
+use super::grace::{GracePeriods, RemainingTimes, SLICE_GRACE};
+use super::hosts::{HostObjects, StoredKey};
+use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
-use super::packed::{EntryKey, EntryTable, PREFETCH_BATCH, PackedEntry};
-use super::readiness_losses::{HoldChanges, ReadinessLosses};
-use super::{ClusterPolicy, LimitExceeded, ObjectKey, ObjectKind, ServiceObjects, SlicePolicy, Update, sorted_unique};
+use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
+use super::packed::{EntryKey, EntryTable, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
+use super::readiness_losses::{HoldChanges, ReadinessLosses, ReadinessMemory};
+use super::stored::{PackedList, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice};
 use crate::model::{
-    ClusterBackend, ClusterId, EndpointSlice, FederatedKey, Label, Moment, Service, ServiceExport, ServiceImport,
-    ServiceKey,
+    ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Service, ServiceExport,
+    ServiceImport, ServiceKey,
 };
-use crate::pacing::{paced, sort_paced, yield_if_due};
+use crate::pacing::{paced, sort_paced, sorted_unique_paced, yield_if_due};
+
+/// Maximum number of EndpointSlices of one service in a cluster. Kubernetes creates 200 slices for 20,000 endpoints,
+/// and twice as many for two address families.
+pub const MAX_SLICES: usize = 1_000;
+/// Maximum number of services that are remembered because they have too many endpoints or slices.
+const MAX_CUT_SERVICES: usize = 100;
 
 /// Kubernetes objects of one cluster.
 #[derive(Debug)]
@@ -38,16 +38,17 @@ pub(super) struct ClusterObjects {
     /// True for each [`ObjectKind`] that has been listed.
     listed: [bool; ObjectKind::ALL.len()],
     entries: EntryTable,
-    /// Reusable buffer for encoding entries.
-    buffer: Vec<u8>,
     /// Number of stored Services.
     service_count: usize,
     /// Number of stored EndpointSlices.
     slice_count: usize,
     /// Slices whose names do not reveal their service (see `service_of_slice_name`), with the name of the service.
     irregular_slices: BTreeMap<SliceKey, Label>,
-    /// Ends of grace periods: exactly one for each `SliceWait::Until` and each `ingress_until`.
-    deadlines: BTreeSet<(Moment, ServiceKey, GraceTimer)>,
+    /// Services with a selector that still count as ready without slices, because their controller may not have
+    /// created the slices yet.
+    slice_waits: GracePeriods<ServiceKey>,
+    /// LoadBalancers whose status has lost its ingress. During the grace period, the stored Service has the last one.
+    lost_addresses: GracePeriods<ServiceKey>,
     service_losses: LossGuard<ServiceKey>,
     slice_losses: LossGuard<SliceKey>,
     readiness_losses: ReadinessLosses,
@@ -61,67 +62,7 @@ pub(super) struct ClusterObjects {
     cut_services: BTreeSet<LimitExceeded>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct SliceKey {
-    namespace: Label,
-    name: Arc<str>,
-}
-
-/// State of one update of a cluster's objects while it is applied.
-struct PendingUpdate {
-    now: Moment,
-    /// Value of [`ClusterObjects::readiness_rules`] before the update.
-    rules: ReadinessRules,
-    /// True if the cluster had slices before the update. If not, all slices of a list are new, because a list
-    /// contains each slice once.
-    had_slices: bool,
-    /// True if the cluster is synced, so that its services are visible.
-    visible: bool,
-    changed: Vec<ServiceKey>,
-    /// Readiness before the update of each visible service whose slices change. A list can change several
-    /// slices of one service, and only the final result counts. The first service is stored separately,
-    /// because most updates change no other.
-    previous_readiness: (Option<(ServiceKey, Readiness)>, HashMap<ServiceKey, Readiness, FixedState>),
-    /// Limit because of which the last object or part of an object was ignored.
-    limit_exceeded: Option<LimitExceeded>,
-    /// Slices of large entries, which are written at the end of a list. `None` for other updates.
-    deferred: Option<Vec<EndpointSlice>>,
-}
-
-/// Services that an update of a cluster's objects changed, and other results of the update.
-pub(super) struct ClusterChanges {
-    /// Visible services that changed; `readiness` contains those of which only the readiness changed. See
-    /// [`IndexChanges`](super::IndexChanges).
-    pub services: Vec<FederatedKey>,
-    pub readiness: Vec<(ServiceKey, bool)>,
-    pub limit_exceeded: Option<LimitExceeded>,
-}
-
-impl PendingUpdate {
-    fn mark_changed(&mut self, key: &ServiceKey) {
-        if self.visible {
-            self.changed.push(key.clone());
-        }
-    }
-
-    fn mark_all_changed(&mut self, keys: impl IntoIterator<Item = ServiceKey>) {
-        keys.into_iter().for_each(|key| self.mark_changed(&key));
-    }
-
-    /// Reports whether the service was ready before the update. `readiness` is that before the current step.
-    fn was_ready(&mut self, key: &ServiceKey, readiness: Readiness) -> bool {
-        if !self.visible {
-            return readiness.ready;
-        }
-        let (first, others) = &mut self.previous_readiness;
-        match first {
-            None => first.insert((key.clone(), readiness)).1.ready,
-            Some((first, previous)) if first == key => previous.ready,
-            Some(_) => others.entry(key.clone()).or_insert(readiness).ready,
-        }
-    }
-}
-
+/// Construction and read access.
 impl ClusterObjects {
     /// Returns an empty cluster. `seed` randomizes the hashes of its service keys.
     pub fn new(policy: ClusterPolicy, seed: u64) -> ClusterObjects {
@@ -130,11 +71,11 @@ impl ClusterObjects {
             max_endpoints: usize::MAX,
             listed: [false; ObjectKind::ALL.len()],
             entries: EntryTable::new(seed),
-            buffer: Vec::new(),
             service_count: 0,
             slice_count: 0,
             irregular_slices: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
+            slice_waits: GracePeriods::default(),
+            lost_addresses: GracePeriods::default(),
             service_losses: LossGuard::new(),
             slice_losses: LossGuard::new(),
             readiness_losses: ReadinessLosses::default(),
@@ -177,14 +118,16 @@ impl ClusterObjects {
 
     /// Reports whether the cluster has this Service with a ready endpoint.
     pub fn is_ready(&self, key: &ServiceKey) -> bool {
-        let rules = self.rules_for(key, self.readiness_rules());
-        self.entry(&EntryKey::new(key)).is_some_and(|entry| entry.readiness(rules).ready)
+        self.readiness(key).ready
+    }
+
+    fn readiness(&self, key: &ServiceKey) -> Readiness {
+        self.entries.read(&EntryKey::new(key)).readiness(self.readiness_rules(key))
     }
 
     /// Returns the backend of one Service, without its ServiceExport.
     pub fn backend(&self, id: ClusterId, key: &ServiceKey) -> Option<ClusterBackend> {
-        let rules = self.rules_for(key, self.readiness_rules());
-        build_backend(&mut Vec::new(), id, self.entry(&EntryKey::new(key))?, rules, None)
+        build_backend(&mut Vec::new(), id, &self.entries.read(&EntryKey::new(key)), self.readiness_rules(key), None)
     }
 
     pub fn has_exports(&self) -> bool {
@@ -214,14 +157,14 @@ impl ClusterObjects {
     }
 
     pub fn service_objects(&self, key: &ServiceKey) -> Option<ServiceObjects> {
-        let DecodedEntry { service, slices } = self.entries.get(&EntryKey::new(key))?.read();
+        let entry = self.entries.get(&EntryKey::new(key))?.read();
         Some(ServiceObjects {
-            slices_overdue: service.as_ref().is_some_and(|service| service.slice_wait == SliceWait::Over),
-            service: service.map(|service| Service {
+            slices_overdue: entry.lacks_slices() && !self.awaits_slices(key),
+            service: entry.service.as_ref().map(|service| Service {
                 route: self.hosts.service_route(key).map(Box::new),
                 ..service.to_service(key)
             }),
-            slices: slices.iter().map(|slice| slice.to_slice(key)).collect(),
+            slices: entry.slices.iter().map(|slice| slice.to_slice(key)).collect(),
         })
     }
 
@@ -242,6 +185,7 @@ impl ClusterObjects {
         self.imports.keys()
     }
 
+    /// Returns the number of stored Services and that of stored EndpointSlices.
     pub fn counts(&self) -> (usize, usize) {
         (self.service_count, self.slice_count)
     }
@@ -261,13 +205,152 @@ impl ClusterObjects {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        let grace_period = self.deadlines.first().map(|(at, _, _)| *at);
-        grace_period.into_iter().chain(self.readiness_losses.next_deadline()).chain(self.hosts.next_deadline()).min()
+        let ends = [self.slice_waits.next_end(), self.lost_addresses.next_end()];
+        ends.into_iter().chain([self.readiness_losses.next_deadline(), self.hosts.next_deadline()]).flatten().min()
     }
 
     /// Returns the number of services that count as ready because of a mass loss of readiness.
     pub fn held_readiness(&self) -> usize {
         self.readiness_losses.held_count()
+    }
+
+    /// Returns the number of held deletions of a kind, and the time at which to request a list.
+    pub fn held(&self, kind: ObjectKind) -> Option<(usize, Moment)> {
+        match kind.indexed()? {
+            IndexedKind::Service => self.service_losses.held(),
+            IndexedKind::EndpointSlice => self.slice_losses.held(),
+            IndexedKind::ServiceExport => self.exports.held(),
+            IndexedKind::ServiceImport => self.imports.held(),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.held(kind),
+        }
+    }
+
+    /// Returns the limits because of which objects or endpoints are ignored since the last lists.
+    pub fn exceeded_limits(&self) -> impl Iterator<Item = LimitExceeded> {
+        let kinds = ObjectKind::ALL.into_iter().filter(|kind| self.is_cut[*kind as usize]);
+        kinds.map(LimitExceeded::Objects).chain(self.cut_services.iter().cloned())
+    }
+
+    /// Returns the number of stored objects of a kind.
+    pub fn count(&self, kind: ObjectKind) -> usize {
+        let Some(indexed) = kind.indexed() else { return 0 };
+        match indexed {
+            IndexedKind::Service => self.service_count,
+            IndexedKind::EndpointSlice => self.slice_count,
+            IndexedKind::ServiceExport => self.exports.len(),
+            IndexedKind::ServiceImport => self.imports.len(),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.count(kind),
+        }
+    }
+
+    /// Returns the keys of all stored objects of a kind.
+    fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
+        let Some(indexed) = kind.indexed() else { return Vec::new() };
+        match indexed {
+            IndexedKind::Service => self.service_keys().map(|service| ObjectKey::from(&service)).collect(),
+            IndexedKind::EndpointSlice => {
+                let mut keys = Vec::with_capacity(self.slice_count);
+                for entry in paced(self.entries.iter()) {
+                    let namespace = entry.service_key().namespace;
+                    keys.extend(entry.read().slices.iter().map(|slice| ObjectKey::new(&namespace, &slice.name.into())));
+                }
+                keys
+            }
+            IndexedKind::ServiceExport => self.exports.keys().map(ObjectKey::from).collect(),
+            IndexedKind::ServiceImport => self.imports.keys().map(ObjectKey::from).collect(),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.keys(kind),
+        }
+    }
+
+    /// Reports whether a version of the object is stored.
+    fn contains(&self, object: &Object) -> bool {
+        match object {
+            Object::Service(service) => self.has_service(&service.key),
+            Object::Slice(slice) => self.owner(&SliceKey::new(slice)).is_some(),
+            Object::Export(export) => self.exports.get(&export.key).is_some(),
+            Object::Import(import) => self.imports.get(&import.key).is_some(),
+            Object::Route(_) | Object::Gateway(_) => self.hosts.contains(object.kind(), &object.key()),
+            Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => false,
+        }
+    }
+
+    pub fn has_service(&self, key: &ServiceKey) -> bool {
+        self.entries.get(&EntryKey::new(key)).is_some_and(PackedEntry::has_service)
+    }
+
+    /// Returns the name of the service that a stored slice belongs to.
+    fn owner(&self, key: &SliceKey) -> Option<Label> {
+        if let Some(owner) = self.irregular_slices.get(key) {
+            return Some(owner.clone());
+        }
+        let service = Label::parse(service_of_slice_name(&key.name)?).ok()?;
+        let entry = self.entries.read(&EntryKey::from_labels(&key.namespace, &service));
+        entry.slices.iter().any(|slice| slice.name == &*key.name).then_some(service)
+    }
+
+    /// Returns the rules for the readiness of a service.
+    pub fn readiness_rules(&self, key: &ServiceKey) -> ReadinessRules {
+        self.rules_if(self.slice_count > 0, key)
+    }
+
+    /// Returns the rules that apply to a service if the cluster has any EndpointSlice, or if it has none.
+    fn rules_if(&self, has_slices: bool, key: &ServiceKey) -> ReadinessRules {
+        // In manifests, no controller creates slices and their ports, so their absence means nothing.
+        let is_optional = self.policy.slices == SlicePolicy::Optional;
+        ReadinessRules {
+            without_slices: (is_optional && !has_slices) || self.awaits_slices(key),
+            without_selector: is_optional,
+            without_ports: is_optional,
+            unready_endpoints: self.readiness_losses.is_held(key),
+        }
+    }
+
+    /// Reports whether it is too early to count the slices of a service as missing.
+    fn awaits_slices(&self, key: &ServiceKey) -> bool {
+        !self.listed[ObjectKind::EndpointSlice as usize] || self.slice_waits.contains_key(key)
+    }
+
+    /// Returns the keys of the Services that have a selector but no EndpointSlice. It reads all entries.
+    fn services_without_slices(&self) -> Vec<ServiceKey> {
+        paced(self.entries.iter()).filter(|entry| entry.read().lacks_slices()).map(PackedEntry::service_key).collect()
+    }
+}
+
+/// Updates of any kind.
+impl ClusterObjects {
+    /// Removes new objects from `update` if its cluster would have more than `limit` objects of the kind. The
+    /// stored ones stay, so that nobody can displace a service by creating others. Returns the exceeded limit.
+    pub fn limit_objects(&mut self, update: &mut Update, limit: usize) -> Option<LimitExceeded> {
+        let kind = update.kind();
+        let is_exceeded = match update {
+            Update::Apply(object) => self.count(kind) >= limit && !self.contains(object),
+            Update::Delete(..) => false,
+            Update::Reset { objects, keep, .. } => {
+                self.is_cut[kind as usize] = false;
+                let is_exceeded = objects.len() > limit && kind.indexed().is_some();
+                if is_exceeded {
+                    // The source may have cut the list, so objects that it lacks are not deleted.
+                    let is_partial = objects.len() + keep.len() >= limit.saturating_mul(LIST_FACTOR);
+                    let known = if is_partial {
+                        keep.extend(self.object_keys(kind));
+                        self.count(kind)
+                    } else {
+                        paced(objects.iter()).filter(|object| self.contains(object)).count()
+                    };
+                    let mut room = limit.saturating_sub(known);
+                    objects.retain(|object| {
+                        yield_if_due();
+                        let is_known = self.contains(object);
+                        let is_used = is_known || room > 0;
+                        room -= usize::from(is_used && !is_known);
+                        is_used
+                    });
+                }
+                is_exceeded
+            }
+        };
+        self.is_cut[kind as usize] |= is_exceeded;
+        is_exceeded.then_some(LimitExceeded::Objects(kind))
     }
 
     pub fn apply(&mut self, update: Update, now: Moment) -> ClusterChanges {
@@ -277,17 +360,16 @@ impl ClusterObjects {
             Update::Delete(kind, key) => self.delete(kind, &key, &mut pending),
             Update::Reset { kind, objects, keep } => self.reset(kind, objects, keep, &mut pending),
         }
-        let rules = self.readiness_rules();
-        if pending.rules != rules {
-            self.mark_services_without_slices(&mut pending);
+        if self.policy.slices == SlicePolicy::Optional && pending.had_slices != (self.slice_count > 0) {
+            // The cluster received its first slice or lost its last one, which decides about these services.
+            pending.mark_all_changed(self.services_without_slices().into_iter().filter(|key| !self.awaits_slices(key)));
         }
         let hold_changes = self.readiness_losses.update(now);
         self.apply_hold_changes(hold_changes, &mut pending);
         let mut readiness = Vec::new();
         let (first, others) = pending.previous_readiness;
         for (key, before) in first.into_iter().chain(others) {
-            let entry = self.entries.get(&EntryKey::new(&key));
-            let now = entry.map(|entry| entry.readiness(self.rules_for(&key, rules))).unwrap_or_default();
+            let now = self.readiness(&key);
             // The readiness of single ports changes the records, not only their state.
             if now.unready_ports != before.unready_ports {
                 pending.changed.push(key);
@@ -296,7 +378,7 @@ impl ClusterObjects {
             }
             yield_if_due();
         }
-        let services = sorted_unique(pending.changed);
+        let services = sorted_unique_paced(pending.changed);
         readiness.retain(|(key, _)| services.binary_search(key).is_err());
         sort_paced(&mut readiness, Ord::cmp);
         let services = self.with_changed_hosts(services, &readiness);
@@ -313,48 +395,73 @@ impl ClusterObjects {
             hosts.extend(changed.flat_map(|key| self.hosts.names_of_service(key)));
         }
         let mut keys: Vec<FederatedKey> = services.into_iter().map(FederatedKey::Service).collect();
-        keys.extend(sorted_unique(hosts).into_iter().map(FederatedKey::Host));
+        keys.extend(sorted_unique_paced(hosts).into_iter().map(FederatedKey::Host));
         keys
     }
 
     fn begin_update(&self, now: Moment) -> PendingUpdate {
-        let rules = self.readiness_rules();
-        let (changed, previous_readiness) = (Vec::new(), (None, HashMap::default()));
-        let (had_slices, visible) = (self.slice_count > 0, self.is_synced());
-        PendingUpdate {
-            now,
-            rules,
-            had_slices,
-            visible,
-            changed,
-            previous_readiness,
-            limit_exceeded: None,
-            deferred: None,
+        PendingUpdate { now, had_slices: self.slice_count > 0, visible: self.is_synced(), ..PendingUpdate::default() }
+    }
+
+    /// Adds or replaces an object.
+    fn put(&mut self, object: Object, pending: &mut PendingUpdate) {
+        match object {
+            Object::Service(service) => self.apply_service(&service, pending),
+            Object::Slice(slice) => self.apply_slices(&[slice], pending),
+            Object::Export(ServiceExport { key, created_at }) => {
+                if self.exports.put(key.clone(), created_at) {
+                    pending.mark_changed(&key);
+                }
+            }
+            Object::Import(import) => {
+                let key = import.key.clone();
+                if self.imports.put(key.clone(), Arc::new(import)) {
+                    pending.mark_changed(&key);
+                }
+            }
+            Object::Route(_) | Object::Gateway(_) => self.hosts.put(object, pending.now),
+            // Other modules store these objects.
+            Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => {}
         }
     }
 
-    /// Returns the rules for Services with missing slices or slice ports. In manifests, no controller creates
-    /// them, so their absence means nothing.
-    pub fn readiness_rules(&self) -> ReadinessRules {
-        match self.policy.slices {
-            SlicePolicy::Expected => ReadinessRules {
-                without_slices: false,
-                without_selector: false,
-                without_ports: false,
-                unready_endpoints: false,
-            },
-            SlicePolicy::Optional => ReadinessRules {
-                without_slices: self.slice_count == 0,
-                without_selector: true,
-                without_ports: true,
-                unready_endpoints: false,
-            },
+    fn delete(&mut self, kind: ObjectKind, key: &ObjectKey, pending: &mut PendingUpdate) {
+        let Some(indexed) = kind.indexed() else { return };
+        match indexed {
+            IndexedKind::Service => self.delete_service(key, pending),
+            IndexedKind::EndpointSlice => self.delete_slice(key, pending),
+            IndexedKind::ServiceExport => pending.mark_all_changed(self.exports.delete(key, pending.now)),
+            IndexedKind::ServiceImport => pending.mark_all_changed(self.imports.delete(key, pending.now)),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.delete(kind, key, pending.now),
         }
     }
 
-    /// Returns the rules for one service, which differ from `rules` during a mass loss of readiness.
-    pub fn rules_for(&self, key: &ServiceKey, rules: ReadinessRules) -> ReadinessRules {
-        ReadinessRules { unready_endpoints: self.readiness_losses.is_held(key), ..rules }
+    /// Applies a complete list, see [`Update::Reset`].
+    fn reset(&mut self, kind: ObjectKind, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
+        let Some(indexed) = kind.indexed() else { return };
+        match indexed {
+            IndexedKind::Service => self.reset_services(objects, keep, pending),
+            IndexedKind::EndpointSlice => {
+                self.cut_services.clear();
+                self.reset_slices(objects, keep, pending);
+                if !self.listed[kind as usize] {
+                    // Before the first list of slices, no slice counts as missing.
+                    for key in paced(self.services_without_slices()) {
+                        self.slice_waits.insert(key, pending.now + SLICE_GRACE);
+                    }
+                }
+            }
+            IndexedKind::ServiceExport => {
+                let objects = objects.into_iter().filter_map(export);
+                pending.mark_all_changed(self.exports.reset(objects, &keep, pending.now));
+            }
+            IndexedKind::ServiceImport => {
+                let objects = objects.into_iter().filter_map(import);
+                pending.mark_all_changed(self.imports.reset(objects, &keep, pending.now));
+            }
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.reset(kind, objects, keep, pending.now),
+        }
+        self.listed[kind as usize] = true;
     }
 
     /// Records the previous readiness of services that a mass loss of readiness holds or releases.
@@ -362,22 +469,13 @@ impl ClusterObjects {
         let HoldChanges { held, released } = changes;
         for (keys, unready_endpoints) in [(held, false), (released, true)] {
             for key in keys {
-                let Some(entry) = self.entries.get(&EntryKey::new(&key)) else { continue };
-                pending.was_ready(&key, entry.readiness(ReadinessRules { unready_endpoints, ..pending.rules }));
+                let entry = self.entries.read(&EntryKey::new(&key));
+                let rules = ReadinessRules { unready_endpoints, ..self.rules_if(pending.had_slices, &key) };
+                pending.was_ready(&key, entry.readiness(rules));
                 if entry.is_headless() {
                     pending.mark_changed(&key);
                 }
                 yield_if_due();
-            }
-        }
-    }
-
-    /// Marks the services whose readiness changes because the cluster received its first slice or lost its
-    /// last one. It checks every service, but only clusters with [`SlicePolicy::Optional`] need it.
-    fn mark_services_without_slices(&self, pending: &mut PendingUpdate) {
-        for entry in self.entries.iter() {
-            if entry.read().service.is_some_and(|service| service.slice_wait == SliceWait::Over) {
-                pending.mark_changed(&entry.service_key());
             }
         }
     }
@@ -402,8 +500,501 @@ impl ClusterObjects {
     }
 }
 
-pub(super) fn service_key(key: &ObjectKey) -> Option<ServiceKey> {
-    Some(ServiceKey { namespace: Label::parse(&key.namespace).ok()?, name: Label::parse(&key.name).ok()? })
+/// Updates of Services.
+impl ClusterObjects {
+    fn apply_service(&mut self, service: &Service, pending: &mut PendingUpdate) {
+        let key = &service.key;
+        self.service_losses.mark_present(key);
+        self.hosts.set_service_route(key, service.route.as_deref().filter(|_| self.policy.needs_hosts));
+        let entry_key = EntryKey::new(key);
+        let mut entry = self.entries.read(&entry_key);
+        let mut new = StoredService::new(service);
+        // A LoadBalancer that loses its ingress keeps the last one for a grace period.
+        let lost = entry.service.as_ref().filter(|old| {
+            [old.exposure, new.exposure] == [Exposure::LoadBalancer; 2] && old.has_ingress() && !new.has_ingress()
+        });
+        if let Some(old) = lost {
+            (new.ingress, new.hostnames) = (old.ingress.clone(), old.hostnames.clone());
+        }
+        let is_grace_changed = self.lost_addresses.track_addresses(key, lost.is_some(), pending.now);
+        if !is_grace_changed && entry.service.as_ref() == Some(&new) {
+            return;
+        }
+        let is_new = entry.service.is_none();
+        let was_ready = is_new || entry.readiness(self.rules_if(pending.had_slices, key)).ready;
+        let may_wait = was_ready && !entry.lacks_slices();
+        entry.service = Some(new);
+        let lacks_slices = entry.lacks_slices();
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+        self.service_count += usize::from(is_new);
+        self.update_slice_wait(key, lacks_slices, may_wait, pending.now);
+        pending.mark_changed(key);
+    }
+
+    fn delete_service(&mut self, key: &ObjectKey, pending: &mut PendingUpdate) {
+        let Some(key) = key.to_service_key() else { return };
+        if self.has_service(&key) && self.service_losses.allow_deletion(&key, self.service_count, pending.now) {
+            self.remove_service(&key, pending);
+        }
+    }
+
+    /// Removes the Service and ends its grace periods. Its slices stay until they are deleted themselves.
+    fn remove_service(&mut self, key: &ServiceKey, pending: &mut PendingUpdate) {
+        let entry_key = EntryKey::new(key);
+        let mut entry = self.entries.read(&entry_key);
+        if entry.service.take().is_none() {
+            return;
+        }
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+        self.slice_waits.remove(key);
+        self.lost_addresses.remove(key);
+        self.hosts.set_service_route(key, None);
+        self.service_count -= 1;
+        pending.mark_changed(key);
+    }
+
+    fn reset_services(&mut self, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
+        let services = objects.into_iter().filter_map(|object| match object {
+            Object::Service(service) => Some(service),
+            _ => None,
+        });
+        let services = sort_keep_last(services.collect(), |a, b| a.key.cmp(&b.key));
+        let missing = if self.service_count == 0 {
+            Vec::new()
+        } else {
+            let mut listed: HashSet<(&[u8], &[u8]), FixedState> = paced(&services)
+                .map(|service| (service.key.namespace.as_bytes(), service.key.name.as_bytes()))
+                .collect();
+            listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
+            let entries = self.entries_with_service().filter(|entry| !listed.contains(&entry.labels()));
+            // Reserved at once: growing would copy the whole list without a pause.
+            let mut missing = Vec::with_capacity(self.service_count);
+            missing.extend(entries.map(|entry| KeyedEntry::new(0, entry)));
+            sort_by_key(&mut missing);
+            paced(&missing).map(KeyedEntry::service_key).collect()
+        };
+        let gone = self.service_losses.allow_missing(missing, self.service_count, pending.now);
+        pending.changed.reserve(services.len() + gone.len());
+        let key = |service: &Service| EntryKey::new(&service.key);
+        self.apply_all(services, key, |cluster, service| cluster.apply_service(&service, pending));
+        self.apply_all(gone, EntryKey::new, |cluster, key| cluster.remove_service(&key, pending));
+    }
+}
+
+/// Updates of EndpointSlices.
+impl ClusterObjects {
+    /// Adds or replaces slices of one service, which are sorted by name.
+    fn apply_slices(&mut self, slices: &[EndpointSlice], pending: &mut PendingUpdate) {
+        let Some(first) = slices.first() else { return };
+        let owner = ServiceKey { namespace: first.namespace.clone(), name: first.service.clone() };
+        let mut is_known = vec![false; slices.len()];
+        let (mut count, mut room) = (0, self.max_endpoints);
+        for stored in self.entries.read(&EntryKey::new(&owner)).slices.iter() {
+            count += 1;
+            match slices.binary_search_by_key(&stored.name, |slice| &slice.name) {
+                Ok(at) => is_known[at] = true,
+                Err(_) => room = room.saturating_sub(stored.endpoint_count),
+            }
+        }
+        // New slices may have belonged to other services. The first list, with up to a million slices, needs no search.
+        if pending.had_slices {
+            let new = slices.iter().zip(&is_known).filter(|(_, is_known)| !**is_known);
+            self.remove_slices(new.map(|(slice, _)| SliceKey::new(slice)), pending);
+        }
+        let mut accepted = Vec::new();
+        for (slice, is_known) in paced(slices).zip(is_known) {
+            let key = SliceKey::new(slice);
+            self.slice_losses.mark_present(&key);
+            if !is_known {
+                if count >= MAX_SLICES {
+                    self.record_cut(LimitExceeded::Slices(owner.clone()), pending);
+                    continue;
+                }
+                count += 1;
+                self.slice_count += 1;
+                if service_of_slice_name(&key.name) != Some(owner.name.as_str()) {
+                    self.irregular_slices.insert(key, owner.name.clone());
+                }
+            }
+            // The first endpoints are used. If the slice was ignored, its old endpoints would stay in use.
+            if slice.endpoints.len() > room {
+                self.record_cut(LimitExceeded::Endpoints(owner.clone()), pending);
+            }
+            accepted.push(StoredSlice::new(slice, room));
+            room = room.saturating_sub(slice.endpoints.len());
+        }
+        self.edit_slices(&owner, accepted, &[], pending);
+    }
+
+    /// Records a limit because of which a slice or its endpoints are ignored.
+    fn record_cut(&mut self, limit: LimitExceeded, pending: &mut PendingUpdate) {
+        if self.cut_services.len() < MAX_CUT_SERVICES {
+            self.cut_services.insert(limit.clone());
+        }
+        pending.limit_exceeded = Some(limit);
+    }
+
+    fn delete_slice(&mut self, key: &ObjectKey, pending: &mut PendingUpdate) {
+        let Ok(namespace) = Label::parse(&key.namespace) else { return };
+        let key = SliceKey { namespace, name: key.name.clone() };
+        if self.owner(&key).is_some() && self.slice_losses.allow_deletion(&key, self.slice_count, pending.now) {
+            self.remove_slices([key], pending);
+        }
+    }
+
+    /// Removes stored slices. The entry of each service is written once.
+    fn remove_slices(&mut self, keys: impl IntoIterator<Item = SliceKey>, pending: &mut PendingUpdate) {
+        let mut names: BTreeMap<ServiceKey, Vec<Arc<str>>> = BTreeMap::new();
+        for key in keys {
+            let Some(owner) = self.owner(&key) else { continue };
+            self.irregular_slices.remove(&key);
+            self.slice_count -= 1;
+            names.entry(ServiceKey { namespace: key.namespace, name: owner }).or_default().push(key.name);
+            yield_if_due();
+        }
+        for (owner, mut names) in names {
+            names.sort_unstable();
+            self.edit_slices(&owner, Vec::new(), &names, pending);
+            yield_if_due();
+        }
+    }
+
+    fn reset_slices(&mut self, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
+        let slices = objects.into_iter().filter_map(|object| match object {
+            Object::Slice(slice) => Some(slice),
+            _ => None,
+        });
+        let mut slices = sort_keep_last(slices.collect(), |a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
+        let missing = if self.slice_count == 0 {
+            Vec::new()
+        } else {
+            let mut listed: HashSet<(&[u8], &[u8]), FixedState> =
+                paced(&slices).map(|slice| (slice.namespace.as_bytes(), slice.name.as_bytes())).collect();
+            listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
+            self.slices_missing_in(&listed)
+        };
+        let gone = self.slice_losses.allow_missing(missing, self.slice_count, pending.now);
+        let key = |slice: &EndpointSlice| EntryKey::from_labels(&slice.namespace, &slice.service);
+        // The slices of a service are applied together. Writing its entry again for each of thousands of slices would
+        // take quadratic time and delay the updates of all clusters.
+        sort_paced(&mut slices, |a, b| (&a.namespace, &a.service, &a.name).cmp(&(&b.namespace, &b.service, &b.name)));
+        let mut group: Vec<EndpointSlice> = Vec::new();
+        self.apply_all(slices, key, |cluster, slice| {
+            if group.last().is_some_and(|last| last.service != slice.service || last.namespace != slice.namespace) {
+                cluster.apply_slices(&group, pending);
+                group.clear();
+            }
+            group.push(slice);
+        });
+        self.apply_slices(&group, pending);
+        self.remove_slices(gone, pending);
+    }
+
+    /// Returns the stored slices that a new list does not contain, in ascending order.
+    fn slices_missing_in(&self, listed: &HashSet<(&[u8], &[u8]), FixedState>) -> Vec<SliceKey> {
+        let mut missing = Vec::new();
+        for entry in paced(self.entries.iter()) {
+            let (namespace, _) = entry.labels();
+            for slice in entry.read().slices.iter() {
+                if !listed.contains(&(namespace, slice.name.as_bytes())) {
+                    missing.push(SliceKey { namespace: Label::from_valid(namespace), name: slice.name.into() });
+                }
+            }
+        }
+        sort_paced(&mut missing, Ord::cmp);
+        missing
+    }
+
+    /// Adds or replaces the slices `added` of one service, and removes those with the sorted names `removed`.
+    ///
+    /// If the service is not headless, answers only depend on its readiness. It is compared at the end of the update,
+    /// so that most pod changes need no new answers.
+    fn edit_slices(
+        &mut self,
+        key: &ServiceKey,
+        added: Vec<StoredSlice<'_>>,
+        removed: &[Arc<str>],
+        pending: &mut PendingUpdate,
+    ) {
+        let entry_key = EntryKey::new(key);
+        let old = self.entries.read(&entry_key);
+        let mut slices = added;
+        slices
+            .extend(old.slices.iter().filter(|slice| removed.binary_search_by_key(&slice.name, |name| name).is_err()));
+        // The sort is stable, so an added slice comes before its old version and replaces it.
+        slices.sort_by_key(|slice| slice.name);
+        slices.dedup_by_key(|slice| slice.name);
+        let slices = PackedList::new(slices);
+        if slices == old.slices {
+            return;
+        }
+        let was_ready = pending.was_ready(key, old.readiness(self.rules_if(pending.had_slices, key)));
+        let (old_state, may_wait) = (old.endpoint_state(), was_ready && !old.lacks_slices());
+        let new = StoredEntry { service: old.service.clone(), slices };
+        if new.is_headless() {
+            pending.mark_changed(key);
+        }
+        self.readiness_losses.record(key, old_state, new.endpoint_state(), pending.visible, pending.now);
+        let lacks_slices = new.lacks_slices();
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &new));
+        self.update_slice_wait(key, lacks_slices, may_wait, pending.now);
+    }
+
+    /// Removes the last endpoints of each service that has more than [`max_endpoints`](Self::max_endpoints).
+    pub fn remove_excess_endpoints(&mut self, now: Moment) {
+        let count = |entry: &PackedEntry| entry.read().slices.iter().map(|slice| slice.endpoint_count).sum::<usize>();
+        let too_large = paced(self.entries.iter()).filter(|entry| count(entry) > self.max_endpoints);
+        let keys: Vec<ServiceKey> = too_large.map(PackedEntry::service_key).collect();
+        let mut pending = self.begin_update(now);
+        for key in keys {
+            let Some(objects) = self.service_objects(&key) else { continue };
+            self.apply_slices(&objects.slices, &mut pending);
+        }
+    }
+}
+
+/// Grace periods.
+impl ClusterObjects {
+    /// Ends the grace periods and holds that are over. Returns the services and host names that change.
+    pub fn tick(&mut self, now: Moment) -> Vec<FederatedKey> {
+        let mut pending = self.begin_update(now);
+        let overdue = self.slice_waits.remove_ended(now);
+        pending.mark_all_changed(paced(overdue).filter(|key| !self.readiness_rules(key).without_slices));
+        for key in paced(self.lost_addresses.remove_ended(now)) {
+            let entry_key = EntryKey::new(&key);
+            let mut entry = self.entries.read(&entry_key);
+            let service = entry.service.as_mut().expect("removing a Service ends its grace periods");
+            (service.ingress, service.hostnames) = Default::default();
+            self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+            pending.mark_changed(&key);
+        }
+        let HoldChanges { held, released } = self.readiness_losses.update(now);
+        pending.mark_all_changed(held.into_iter().chain(released));
+        self.service_losses.expire(now);
+        self.slice_losses.expire(now);
+        self.exports.expire(now);
+        self.imports.expire(now);
+        self.hosts.tick(now);
+        self.with_changed_hosts(sorted_unique_paced(pending.changed), &[])
+    }
+
+    /// Starts or ends the grace period for missing slices, after a change of a Service's selector or slices.
+    ///
+    /// `may_wait` means that the Service is new, or that it was ready and lacked no slices before the change. Only
+    /// such a Service stays ready for [`SLICE_GRACE`]: no Service becomes ready by losing a slice.
+    fn update_slice_wait(&mut self, key: &ServiceKey, lacks_slices: bool, may_wait: bool, now: Moment) {
+        if !lacks_slices {
+            self.slice_waits.remove(key);
+        } else if may_wait && !self.awaits_slices(key) {
+            self.slice_waits.insert(key.clone(), now + SLICE_GRACE);
+        }
+    }
+
+    /// Ends the grace period for missing slices of these services.
+    pub fn end_slice_waits(&mut self, keys: &[ServiceKey]) {
+        for key in keys {
+            self.slice_waits.remove(key);
+        }
+    }
+
+    /// Returns the state that the cluster's objects do not contain, for the next process.
+    pub fn grace_memory(&self, now: Moment) -> GraceMemory {
+        GraceMemory {
+            slice_waits: self.slice_waits.remaining_times(now),
+            lost_addresses: self.lost_addresses.remaining_times(now),
+            hosts: self.hosts.grace_periods(now),
+            readiness: self.readiness_losses.memory(now),
+        }
+    }
+
+    /// Continues the grace periods of the process whose objects were restored. Returns the services that change.
+    pub fn restore_grace(&mut self, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
+        let GraceMemory { slice_waits, lost_addresses, hosts, readiness } = memory;
+        for (key, remaining) in slice_waits {
+            if self.slice_waits.contains_key(&key) {
+                self.slice_waits.insert(key, now + remaining);
+            }
+        }
+        for (key, remaining) in lost_addresses {
+            if self.has_service(&key) {
+                self.lost_addresses.insert(key, now + remaining);
+            }
+        }
+        hosts.into_iter().for_each(|(key, remaining)| self.hosts.restore_grace_period(key, now + remaining));
+        let held = self.readiness_losses.restore(readiness, now);
+        self.with_changed_hosts(held, &[])
+    }
+}
+
+/// Grace periods and held readiness of one cluster with their remaining times, for the next process.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GraceMemory {
+    slice_waits: RemainingTimes<ServiceKey>,
+    lost_addresses: RemainingTimes<ServiceKey>,
+    /// Gateways and Ingresses that have lost their addresses.
+    hosts: RemainingTimes<StoredKey>,
+    readiness: ReadinessMemory,
+}
+
+/// Service and EndpointSlices that a cluster has for one service key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceObjects {
+    /// Service object; `None`: the cluster has only EndpointSlices for the key.
+    pub service: Option<Service>,
+    /// True if the Service is not ready, because it has a selector but has had no EndpointSlice for too long.
+    pub slices_overdue: bool,
+    pub slices: Vec<EndpointSlice>,
+}
+
+/// Rule for the readiness of Services that have no EndpointSlice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SlicePolicy {
+    /// Policy for API servers: a Service without slices is not ready, because kube-proxy forwards nothing. With
+    /// a selector, this applies after 30 s, so that its controller has time to create the slices.
+    Expected,
+    /// Policy for manifests: a Service without slices is ready if it has no selector, or if the whole cluster has no
+    /// EndpointSlices.
+    Optional,
+}
+
+/// Settings of a cluster that affect the interpretation of its objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClusterPolicy {
+    pub slices: SlicePolicy,
+    /// True if the cluster can have services. If false, it is synced without any list.
+    pub has_services: bool,
+    /// True if a ServiceExport also exports its Service to zones with the schema `federation`.
+    pub honor_service_exports: bool,
+    /// True if the cluster is synced only after a list of ServiceExports.
+    pub needs_exports: bool,
+    /// True if the cluster is synced only after a list of ServiceImports.
+    pub needs_imports: bool,
+    /// True if the cluster is synced only after lists of routes, Gateways and Ingresses.
+    pub needs_hosts: bool,
+}
+
+impl From<SlicePolicy> for ClusterPolicy {
+    fn from(slices: SlicePolicy) -> ClusterPolicy {
+        ClusterPolicy {
+            slices,
+            has_services: true,
+            honor_service_exports: false,
+            needs_exports: false,
+            needs_imports: false,
+            needs_hosts: false,
+        }
+    }
+}
+
+impl ClusterPolicy {
+    /// Reports whether a cluster is synced only after a list of this kind.
+    #[inline]
+    fn needs(self, kind: ObjectKind) -> bool {
+        kind.indexed().is_some_and(|kind| match kind {
+            IndexedKind::Service | IndexedKind::EndpointSlice => self.has_services,
+            IndexedKind::ServiceExport => self.needs_exports,
+            IndexedKind::ServiceImport => self.needs_imports,
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.needs_hosts,
+        })
+    }
+}
+
+/// Limit because of which an object or a part of it is ignored.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LimitExceeded {
+    /// Number of objects of this kind in a cluster.
+    Objects(ObjectKind),
+    /// Number of endpoints of this service in a cluster.
+    Endpoints(ServiceKey),
+    /// Number of EndpointSlices of this service in a cluster, see [`MAX_SLICES`].
+    Slices(ServiceKey),
+}
+
+/// Namespace and name of an EndpointSlice.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct SliceKey {
+    namespace: Label,
+    name: Arc<str>,
+}
+
+impl SliceKey {
+    fn new(slice: &EndpointSlice) -> SliceKey {
+        SliceKey { namespace: slice.namespace.clone(), name: slice.name.clone() }
+    }
+}
+
+/// State of one update of a cluster's objects while it is applied.
+#[derive(Default)]
+struct PendingUpdate {
+    now: Moment,
+    /// True if the cluster had slices before the update. If not, all slices of a list are new, because a list
+    /// contains each slice once.
+    had_slices: bool,
+    /// True if the cluster is synced, so that its services are visible.
+    visible: bool,
+    changed: Vec<ServiceKey>,
+    /// Readiness before the update of each visible service whose slices change. A list can change several
+    /// slices of one service, and only the final result counts. The first service is stored separately,
+    /// because most updates change no other.
+    previous_readiness: (Option<(ServiceKey, Readiness)>, HashMap<ServiceKey, Readiness, FixedState>),
+    /// Limit because of which the last object or part of an object was ignored.
+    limit_exceeded: Option<LimitExceeded>,
+}
+
+/// Services that an update of a cluster's objects changed, and other results of the update.
+pub(super) struct ClusterChanges {
+    /// Visible services that changed; `readiness` contains those of which only the readiness changed. See
+    /// [`IndexChanges`](super::IndexChanges).
+    pub services: Vec<FederatedKey>,
+    pub readiness: Vec<(ServiceKey, bool)>,
+    pub limit_exceeded: Option<LimitExceeded>,
+}
+
+impl PendingUpdate {
+    fn mark_changed(&mut self, key: &ServiceKey) {
+        if self.visible {
+            self.changed.push(key.clone());
+        }
+    }
+
+    fn mark_all_changed(&mut self, keys: impl IntoIterator<Item = ServiceKey>) {
+        keys.into_iter().for_each(|key| self.mark_changed(&key));
+    }
+
+    /// Reports whether the service was ready before the update. `readiness` is that before the current step.
+    fn was_ready(&mut self, key: &ServiceKey, readiness: Readiness) -> bool {
+        if !self.visible {
+            return readiness.ready;
+        }
+        let (first, others) = &mut self.previous_readiness;
+        match first {
+            None => first.insert((key.clone(), readiness)).1.ready,
+            Some((first, previous)) if first == key => previous.ready,
+            Some(_) => others.entry(key.clone()).or_insert(readiness).ready,
+        }
+    }
+}
+
+/// Returns the service name that Kubernetes used to generate a slice's name: `orders-x7k2p` belongs to
+/// `orders`. This avoids a map from a million slices to their services; slices with other names are in
+/// [`ClusterObjects::irregular_slices`].
+fn service_of_slice_name(slice: &str) -> Option<&str> {
+    slice.rsplit_once('-').map(|(service, _)| service)
+}
+
+fn export(object: Object) -> Option<(ServiceKey, u64)> {
+    match object {
+        Object::Export(ServiceExport { key, created_at }) => Some((key, created_at)),
+        _ => None,
+    }
+}
+
+fn import(object: Object) -> Option<(ServiceKey, Arc<ServiceImport>)> {
+    match object {
+        Object::Import(import) => Some((import.key.clone(), Arc::new(import))),
+        _ => None,
+    }
 }
 
 /// Sorts the objects. If a list contains an object twice, only the last state of the object remains.

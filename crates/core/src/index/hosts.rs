@@ -13,7 +13,6 @@ mod owners;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::time::Duration;
 
 use foldhash::quality::FixedState;
 use serde::{Deserialize, Serialize};
@@ -21,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
 use self::store::{Reference, RouteStore};
-use super::cluster::INGRESS_GRACE;
+use super::grace::{GracePeriods, RemainingTimes};
 use super::losses::LossGuard;
 use super::{IndexedKind, Object, ObjectKey, ObjectKind};
 use crate::model::{
@@ -37,11 +36,9 @@ pub(super) struct HostObjects {
     /// Number of stored objects of each [`ObjectKind`].
     counts: [usize; ObjectKind::ALL.len()],
     losses: BTreeMap<ObjectKind, LossGuard<ObjectKey>>,
-    /// Gateways and Ingresses whose status has lost its addresses, with the end of their grace period. Until then, the
-    /// stored object has the last addresses and is not ready.
-    lost_addresses: BTreeMap<StoredKey, Moment>,
-    /// Content of `lost_addresses`, ordered by time.
-    deadlines: BTreeSet<(Moment, StoredKey)>,
+    /// Gateways and Ingresses whose status has lost its addresses. During the grace period, the stored object has
+    /// the last addresses and is not ready.
+    lost_addresses: GracePeriods<StoredKey>,
     /// Host names that have changed since the last call of [`take_changed`](HostObjects::take_changed).
     changed: Vec<HostName>,
 }
@@ -78,8 +75,7 @@ impl HostObjects {
             gateways: Gateways::new(),
             counts: [0; ObjectKind::ALL.len()],
             losses: BTreeMap::new(),
-            lost_addresses: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
+            lost_addresses: GracePeriods::default(),
             changed: Vec::new(),
         }
     }
@@ -99,7 +95,7 @@ impl HostObjects {
                 let old = self.routes.get(&route.key);
                 let key = StoredKey::Route(route.key.clone());
                 let is_changed =
-                    self.keep_addresses(key, old.as_ref().map(|old| &old.addresses), &mut route.addresses, now);
+                    self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut route.addresses, now);
                 if is_changed || old.as_ref() != Some(&route) {
                     self.set_route(&route.key.clone(), Some(route));
                 }
@@ -108,7 +104,7 @@ impl HostObjects {
                 let old = self.gateways.get(&gateway.key).cloned();
                 let key = StoredKey::Gateway(gateway.key.clone());
                 let is_changed =
-                    self.keep_addresses(key, old.as_ref().map(|old| &old.addresses), &mut gateway.addresses, now);
+                    self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut gateway.addresses, now);
                 if is_changed || old.as_ref() != Some(&gateway) {
                     self.set_gateway(&gateway.key.clone(), Some(gateway));
                 }
@@ -152,10 +148,7 @@ impl HostObjects {
     /// Ends the grace periods that are over.
     pub fn tick(&mut self, now: Moment) {
         self.losses.values_mut().for_each(|losses| losses.expire(now));
-        let due: Vec<StoredKey> =
-            self.deadlines.iter().take_while(|(at, _)| *at <= now).map(|(_, key)| key.clone()).collect();
-        for key in paced(due) {
-            self.end_grace(&key);
+        for key in paced(self.lost_addresses.remove_ended(now)) {
             let addresses = GatewayAddresses::default();
             match &key {
                 StoredKey::Route(key) => {
@@ -170,8 +163,8 @@ impl HostObjects {
     }
 
     /// Returns the objects that have lost their addresses, with the rest of their grace periods.
-    pub fn grace_periods(&self, now: Moment) -> Vec<(StoredKey, Duration)> {
-        self.lost_addresses.iter().map(|(key, end)| (key.clone(), *end - now)).collect()
+    pub fn grace_periods(&self, now: Moment) -> RemainingTimes<StoredKey> {
+        self.lost_addresses.remaining_times(now)
     }
 
     /// Continues a grace period of an earlier process. The stored object has its last addresses.
@@ -181,9 +174,7 @@ impl HostObjects {
             StoredKey::Route(key) => self.set_route(key, self.routes.get(key)),
             StoredKey::Gateway(key) => self.set_gateway(key, self.gateways.get(key).cloned()),
         }
-        self.end_grace(&key);
-        self.lost_addresses.insert(key.clone(), end);
-        self.deadlines.insert((end, key));
+        self.lost_addresses.insert(key, end);
     }
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.
@@ -194,29 +185,21 @@ impl HostObjects {
     /// Puts the `old` addresses into an object that has lost them. Reports whether a grace period starts or ends.
     fn keep_addresses(
         &mut self,
-        key: StoredKey,
+        key: &StoredKey,
         old: Option<&GatewayAddresses>,
         new: &mut GatewayAddresses,
         now: Moment,
     ) -> bool {
-        let Some(old) = old.filter(|old| new.is_empty() && !old.is_empty()) else { return self.end_grace(&key) };
-        new.clone_from(old);
-        let starts = !self.lost_addresses.contains_key(&key);
-        if starts {
-            self.lost_addresses.insert(key.clone(), now + INGRESS_GRACE);
-            self.deadlines.insert((now + INGRESS_GRACE, key));
+        let lost = old.filter(|old| new.is_empty() && !old.is_empty());
+        if let Some(lost) = lost {
+            new.clone_from(lost);
         }
-        starts
-    }
-
-    /// Reports whether the object had a grace period.
-    fn end_grace(&mut self, key: &StoredKey) -> bool {
-        self.lost_addresses.remove(key).is_some_and(|at| self.deadlines.remove(&(at, key.clone())))
+        self.lost_addresses.track_addresses(key, lost.is_some(), now)
     }
 
     fn remove(&mut self, kind: ObjectKind, key: &ObjectKey) {
         let Some(key) = StoredKey::new(kind, key) else { return };
-        self.end_grace(&key);
+        self.lost_addresses.remove(&key);
         match &key {
             StoredKey::Route(key) => self.set_route(key, None),
             StoredKey::Gateway(key) => self.set_gateway(key, None),
@@ -323,6 +306,6 @@ impl HostObjects {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.deadlines.first().map(|(at, _)| *at)
+        self.lost_addresses.next_end()
     }
 }

@@ -4,9 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use foldhash::quality::FixedState;
 
-use super::ObjectKey;
-use super::cluster::service_key;
 use super::losses::LossGuard;
+use super::object::ObjectKey;
 use crate::model::{Moment, ServiceKey};
 
 /// ServiceExports or ServiceImports of one cluster, by the key of their service.
@@ -59,8 +58,7 @@ impl<T: PartialEq> McsObjects<T> {
 
     /// Deletes an object and returns its key, unless the object is unknown or the deletion is held.
     pub fn delete(&mut self, key: &ObjectKey, now: Moment) -> Option<ServiceKey> {
-        // Keys that are not valid labels are never stored.
-        let key = service_key(key).filter(|key| self.objects.contains_key(key))?;
+        let key = key.to_service_key().filter(|key| self.objects.contains_key(key))?;
         self.losses.allow_deletion(&key, self.objects.len(), now).then(|| {
             self.objects.remove(&key);
             key
@@ -76,7 +74,7 @@ impl<T: PartialEq> McsObjects<T> {
         now: Moment,
     ) -> Vec<ServiceKey> {
         let listed: Vec<(ServiceKey, T)> = listed.collect();
-        let keep: Vec<ServiceKey> = keep.iter().filter_map(service_key).collect();
+        let keep: Vec<ServiceKey> = keep.iter().filter_map(ObjectKey::to_service_key).collect();
         let known: HashSet<&ServiceKey, FixedState> = listed.iter().map(|(key, _)| key).chain(&keep).collect();
         let mut missing: Vec<ServiceKey> = self.keys().filter(|key| !known.contains(key)).cloned().collect();
         missing.sort();

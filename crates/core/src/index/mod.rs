@@ -11,14 +11,13 @@ pub use self::kind::{
     ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store, VOTE_LABEL,
 };
 pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
-use crate::model::{
-    ClusterId, EndpointSlice, FederatedKey, HostName, Moment, Service, ServiceExport, ServiceImport, ServiceKey,
-};
-use crate::pacing::{dedup_paced, paced, sort_paced};
+use crate::model::{ClusterId, FederatedKey, HostName, Moment, ServiceExport, ServiceImport, ServiceKey};
+use crate::pacing::sorted_unique_paced;
 use crate::settings::Config;
 
 mod backend;
 mod cluster;
+mod grace;
 mod hosts;
 mod kind;
 mod losses;
@@ -27,10 +26,11 @@ mod object;
 mod packed;
 mod readiness_losses;
 mod services;
+mod stored;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{GraceMemory, MAX_SLICES};
+pub use cluster::{ClusterPolicy, GraceMemory, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
 pub use losses::LossGuard;
 pub use services::AllServices;
 
@@ -138,7 +138,7 @@ impl Index {
     /// Ends the grace periods and holds of services that are over at `now`.
     pub fn tick(&mut self, now: Moment) -> IndexChanges {
         let services = self.clusters.iter_mut().flat_map(|cluster| cluster.tick(now)).collect();
-        IndexChanges { services: sorted_unique(services), ..IndexChanges::default() }
+        IndexChanges { services: sorted_unique_paced(services), ..IndexChanges::default() }
     }
 
     /// Returns the time of the next call of [`Index::tick`].
@@ -274,56 +274,6 @@ impl Index {
     }
 }
 
-/// Service and EndpointSlices that a cluster has for one service key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceObjects {
-    /// Service object; `None`: the cluster has only EndpointSlices for the key.
-    pub service: Option<Service>,
-    /// True if the Service is not ready, because it has a selector but has had no EndpointSlice for too long.
-    pub slices_overdue: bool,
-    pub slices: Vec<EndpointSlice>,
-}
-
-/// Rule for the readiness of Services that have no EndpointSlice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SlicePolicy {
-    /// Policy for API servers: a Service without slices is not ready, because kube-proxy forwards nothing. With
-    /// a selector, this applies after 30 s, so that its controller has time to create the slices.
-    Expected,
-    /// Policy for manifests: a Service without slices is ready if it has no selector, or if the whole cluster has no
-    /// EndpointSlices.
-    Optional,
-}
-
-/// Settings of a cluster that affect the interpretation of its objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClusterPolicy {
-    pub slices: SlicePolicy,
-    /// True if the cluster can have services. If false, it is synced without any list.
-    pub has_services: bool,
-    /// True if a ServiceExport also exports its Service to zones with the schema `federation`.
-    pub honor_service_exports: bool,
-    /// True if the cluster is synced only after a list of ServiceExports.
-    pub needs_exports: bool,
-    /// True if the cluster is synced only after a list of ServiceImports.
-    pub needs_imports: bool,
-    /// True if the cluster is synced only after lists of routes, Gateways and Ingresses.
-    pub needs_hosts: bool,
-}
-
-impl From<SlicePolicy> for ClusterPolicy {
-    fn from(slices: SlicePolicy) -> ClusterPolicy {
-        ClusterPolicy {
-            slices,
-            has_services: true,
-            honor_service_exports: false,
-            needs_exports: false,
-            needs_imports: false,
-            needs_hosts: false,
-        }
-    }
-}
-
 /// Effect of an update or of the passage of time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IndexChanges {
@@ -350,17 +300,6 @@ impl IndexChanges {
     }
 }
 
-/// Limit because of which an object or a part of it is ignored.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LimitExceeded {
-    /// Number of objects of this kind in a cluster.
-    Objects(ObjectKind),
-    /// Number of endpoints of this service in a cluster.
-    Endpoints(ServiceKey),
-    /// Number of EndpointSlices of this service in a cluster, see [`MAX_SLICES`].
-    Slices(ServiceKey),
-}
-
 /// Merges two sorted lists without duplicates into one.
 fn merge_sorted(one: Vec<FederatedKey>, other: Vec<FederatedKey>) -> Vec<FederatedKey> {
     let mut all = Vec::with_capacity(one.len().max(other.len()));
@@ -376,13 +315,4 @@ fn merge_sorted(one: Vec<FederatedKey>, other: Vec<FederatedKey>) -> Vec<Federat
     all.extend(one);
     all.extend(other);
     all
-}
-
-fn sorted_unique<K: Ord>(mut keys: Vec<K>) -> Vec<K> {
-    // Keys from a list are already in this order.
-    if !paced(&keys).is_sorted_by(|one, other| one < other) {
-        sort_paced(&mut keys, Ord::cmp);
-        dedup_paced(&mut keys);
-    }
-    keys
 }

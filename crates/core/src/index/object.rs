@@ -76,13 +76,13 @@ impl Object {
 
     pub fn key(&self) -> ObjectKey {
         match self {
-            Object::Service(service) => ObjectKey::from_service_key(&service.key),
+            Object::Service(service) => ObjectKey::from(&service.key),
             Object::Slice(slice) => ObjectKey::new(&slice.namespace, &slice.name),
-            Object::Export(export) => ObjectKey::from_service_key(&export.key),
-            Object::Import(import) => ObjectKey::from_service_key(&import.key),
+            Object::Export(export) => ObjectKey::from(&export.key),
+            Object::Import(import) => ObjectKey::from(&import.key),
             Object::Route(route) => ObjectKey::new(&route.key.namespace, &route.key.name),
             Object::Gateway(gateway) => ObjectKey::new(&gateway.key.namespace, &gateway.key.name),
-            Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from_service_key(key),
+            Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from(key),
             Object::Load(LoadReport { service: None, .. }) => {
                 ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
             }
@@ -104,7 +104,14 @@ impl ObjectKey {
         ObjectKey { namespace: namespace.as_str().into(), name: name.clone() }
     }
 
-    fn from_service_key(key: &ServiceKey) -> ObjectKey {
+    /// Returns `None` if the namespace or the name is not a valid label, so that no service can have this key.
+    pub(super) fn to_service_key(&self) -> Option<ServiceKey> {
+        Some(ServiceKey { namespace: Label::parse(&self.namespace).ok()?, name: Label::parse(&self.name).ok()? })
+    }
+}
+
+impl From<&ServiceKey> for ObjectKey {
+    fn from(key: &ServiceKey) -> ObjectKey {
         ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() }
     }
 }

@@ -4,45 +4,20 @@
 //! clusters are three million entries. As structs with vectors, they would mostly consist of pointers,
 //! capacities and allocator overhead.
 //!
-//! ```text
-//! entry     = length of the key (1 byte), key, sized(service or nothing), sized(slice)...
-//! key       = namespace, 0, name, 0
-//! service   = flags, [end of the ingress grace period], [end of the slice grace period], [rare],
-//!             [sized(sized(hostname)...)], sized(cluster address...), sized(ingress address...),
-//!             sized(port...)
-//! rare      = flags (including "not exported", "sticky" and "ip mode proxy"), [weight], [ttl], [load],
-//!             [sized(probe)], [sized(service bindings, encoded by postcard)]
-//! slice     = sized(name), sized(endpoint...), sized(port...)
-//! endpoint  = flags, [sized(hostname)], sized(address...)
-//! address   = 4 or 6, the bytes of the address
-//! port      = length of the name and protocol (1 byte), number, name
-//! sized(x)  = length of x (7 bits per byte, lowest bits first), x
-//! ```
-//!
-//! Packed keys sort like [`ServiceKey`]s, because labels contain no byte 0.
+//! An entry is the pair of its key and a [`StoredEntry`], encoded with postcard. The key consists of the namespace and
+//! the name, each followed by a byte 0. Such keys sort like [`ServiceKey`]s, because labels contain no byte 0.
 
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
-use std::ops::Range;
 
 use foldhash::quality::FixedState;
 use hashbrown::HashTable;
+use serde::Deserialize;
 
-use self::bytes::{PackedReader, items, write_sized};
-use self::objects::{
-    HEADLESS, MIN_ENDPOINT_SIZE, SLICE_WAIT, SLICE_WAIT_OVER, read_service, read_slice, write_service, write_slice,
-};
-pub(super) use self::objects::{
-    PackedAddresses, PackedBalancerNames, PackedBindings, PackedEndpoints, PackedObject, PackedPorts, StoredEndpoint,
-};
-use super::backend::{DecodedEntry, Readiness, ReadinessRules, StoredService, StoredSlice};
-use super::readiness_losses::EndpointState;
+use super::stored::StoredEntry;
 use crate::memory::prefetch;
 use crate::model::{Label, ServiceKey};
 use crate::pacing::sort_paced;
-
-mod bytes;
-mod objects;
 
 /// Entries of one cluster by their keys.
 #[derive(Debug)]
@@ -79,11 +54,11 @@ impl EntryTable {
     }
 
     /// Decodes the entry of a key. The result is empty if there is none.
-    pub fn read(&self, key: &EntryKey) -> DecodedEntry<'_> {
+    pub fn read(&self, key: &EntryKey) -> StoredEntry<'_> {
         self.get(key).map(PackedEntry::read).unwrap_or_default()
     }
 
-    /// Replaces the entry of a key with the result of [`PackedEntry::write`]; `None` removes it.
+    /// Replaces the entry of a key with the result of [`PackedEntry::new`]; `None` removes it.
     pub fn put(&mut self, key: &EntryKey, entry: Option<PackedEntry>) {
         let key_hash = self.hash(key);
         let EntryTable { table, hash } = self;
@@ -129,19 +104,12 @@ impl EntryKey {
     }
 
     pub fn from_labels(namespace: &Label, name: &Label) -> EntryKey {
-        EntryKey::from_bytes(namespace.as_bytes(), name.as_bytes()).expect("labels have at most 63 bytes")
-    }
-
-    /// Returns the key; `None` if a part is too long for a label. Other invalid labels give a key that no entry has.
-    pub fn from_bytes(namespace: &[u8], name: &[u8]) -> Option<EntryKey> {
-        if namespace.len() > MAX_LABEL_LENGTH || name.len() > MAX_LABEL_LENGTH {
-            return None;
-        }
+        let (namespace, name) = (namespace.as_bytes(), name.as_bytes());
         let mut bytes = [0; 2 * (MAX_LABEL_LENGTH + 1)];
         bytes[..namespace.len()].copy_from_slice(namespace);
         let at = namespace.len() + 1;
         bytes[at..at + name.len()].copy_from_slice(name);
-        Some(EntryKey { bytes, length: at + name.len() + 1 })
+        EntryKey { bytes, length: at + name.len() + 1 }
     }
 
     fn bytes(&self) -> &[u8] {
@@ -153,25 +121,18 @@ impl EntryKey {
 #[derive(Debug)]
 pub(super) struct PackedEntry(Box<[u8]>);
 
+/// Size in bytes of the buffer in which an entry is encoded. Most entries are smaller.
+const USUAL_ENTRY_SIZE: usize = 256;
+
 impl PackedEntry {
-    /// Encodes an entry; `None` if it is empty. `out` is a reusable buffer, because the result must not have
-    /// spare capacity.
-    pub fn write(key: &EntryKey, decoded: &DecodedEntry<'_>, out: &mut Vec<u8>) -> Option<PackedEntry> {
-        if decoded.is_empty() {
+    /// Encodes an entry; `None` if it has neither a Service nor slices.
+    pub fn new(key: &EntryKey, entry: &StoredEntry<'_>) -> Option<PackedEntry> {
+        if entry.service.is_none() && entry.slices.is_empty() {
             return None;
         }
-        out.clear();
-        out.push(key.length as u8);
-        out.extend_from_slice(key.bytes());
-        write_sized(out, |out| {
-            if let Some(service) = &decoded.service {
-                write_service(out, service);
-            }
-        });
-        for slice in &decoded.slices {
-            write_sized(out, |out| write_slice(out, slice));
-        }
-        Some(PackedEntry(out.as_slice().into()))
+        let encoded = postcard::to_extend(&(key.bytes(), entry), Vec::with_capacity(USUAL_ENTRY_SIZE));
+        // A copy has the exact size. Shrinking the vector would leave gaps in the heap.
+        Some(PackedEntry(encoded.expect("stored types can be encoded").as_slice().into()))
     }
 
     /// Prefetches the bytes of the entry without waiting for them. Most entries fit into three cache lines.
@@ -182,96 +143,13 @@ impl PackedEntry {
         }
     }
 
-    pub fn read(&self) -> DecodedEntry<'_> {
-        DecodedEntry { service: self.service(), slices: self.slices().collect() }
-    }
-
-    pub fn service(&self) -> Option<StoredService<'_>> {
-        let service = self.content().sized();
-        (!service.is_empty()).then(|| read_service(service))
-    }
-
-    pub fn slices(&self) -> impl Iterator<Item = StoredSlice<'_>> {
-        items(self.packed_slices(), |bytes| read_slice(bytes.sized()))
-    }
-
-    /// Returns the readiness of the Service, see [`StoredService::readiness`]. Without a Service, it is not ready.
-    pub fn readiness(&self, rules: ReadinessRules) -> Readiness {
-        self.service().map(|service| service.readiness(self.slices(), rules)).unwrap_or_default()
-    }
-
-    pub fn endpoint_state(&self) -> EndpointState {
-        EndpointState::new(self.slices().map(|slice| slice.endpoints))
-    }
-
-    pub fn is_headless(&self) -> bool {
-        self.has_any_flag(HEADLESS)
-    }
-
-    /// Reports whether the Service should have EndpointSlices but has none.
-    pub fn is_missing_slices(&self) -> bool {
-        self.has_any_flag(SLICE_WAIT | SLICE_WAIT_OVER)
-    }
-
-    /// Reports whether the Service has at least one of these flags.
-    fn has_any_flag(&self, flags: u8) -> bool {
-        self.content().sized().first().is_some_and(|service| service & flags != 0)
-    }
-
-    /// Returns the position of the slice with this name. The range is empty if there is no such slice, and
-    /// starts where it belongs.
-    pub fn slice_range(&self, name: &str) -> Range<usize> {
-        let mut rest = PackedReader(self.packed_slices());
-        loop {
-            let start = self.0.len() - rest.0.len();
-            if rest.is_empty() {
-                return start..start;
-            }
-            let slice = rest.sized();
-            match PackedReader(slice).sized().cmp(name.as_bytes()) {
-                Ordering::Less => {}
-                Ordering::Equal => return start..self.0.len() - rest.0.len(),
-                Ordering::Greater => return start..start,
-            }
-        }
-    }
-
-    /// Reports whether `range`, the result of [`slice_range`](PackedEntry::slice_range), contains exactly this slice.
-    pub fn contains_slice(&self, range: &Range<usize>, slice: &PackedObject) -> bool {
-        !range.is_empty() && PackedReader(&self.0[range.clone()]).sized() == slice.0
-    }
-
-    /// Returns the entry with `slice` at `range`, the result of [`slice_range`](PackedEntry::slice_range).
-    /// The Service must not be [missing slices](PackedEntry::is_missing_slices).
-    pub fn with_slice(&self, range: Range<usize>, slice: &PackedObject, out: &mut Vec<u8>) -> PackedEntry {
-        out.clear();
-        out.extend_from_slice(&self.0[..range.start]);
-        write_sized(out, |out| out.extend_from_slice(&slice.0));
-        out.extend_from_slice(&self.0[range.end..]);
-        PackedEntry(out.as_slice().into())
-    }
-
-    /// Returns the entry without its Service; `None` if nothing remains.
-    pub fn without_service(&self, out: &mut Vec<u8>) -> Option<PackedEntry> {
-        let slices = self.packed_slices();
-        if slices.is_empty() {
-            return None;
-        }
-        out.clear();
-        out.extend_from_slice(&self.0[..1 + usize::from(self.0[0])]);
-        write_sized(out, |_| {});
-        out.extend_from_slice(slices);
-        Some(PackedEntry(out.as_slice().into()))
-    }
-
-    fn packed_slices(&self) -> &[u8] {
-        let mut content = self.content();
-        content.sized();
-        content.0
+    pub fn read(&self) -> StoredEntry<'_> {
+        self.decode::<(&[u8], _)>().1
     }
 
     pub fn has_service(&self) -> bool {
-        !self.content().sized().is_empty()
+        // The Service is the first field after the key, and `()` skips its decoding.
+        self.decode::<(&[u8], Option<()>)>().1.is_some()
     }
 
     /// Returns namespace and name.
@@ -284,22 +162,13 @@ impl PackedEntry {
         ServiceKey { namespace: Label::from_valid(namespace), name: Label::from_valid(name) }
     }
 
-    /// Returns an upper limit for the number of endpoints in all slices.
-    pub fn max_endpoints(&self) -> usize {
-        self.size() / MIN_ENDPOINT_SIZE
+    fn key(&self) -> &[u8] {
+        self.decode()
     }
 
-    /// Returns the size in octets.
-    pub fn size(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn key(&self) -> &[u8] {
-        &self.0[1..1 + usize::from(self.0[0])]
-    }
-
-    fn content(&self) -> PackedReader<'_> {
-        PackedReader(&self.0[1 + usize::from(self.0[0])..])
+    /// Decodes the entry or its first fields.
+    fn decode<'a, T: Deserialize<'a>>(&'a self) -> T {
+        postcard::from_bytes(&self.0).expect("the index has encoded the entry")
     }
 }
 
@@ -355,11 +224,6 @@ fn labels(key: &[u8]) -> (&[u8], &[u8]) {
     let mut labels = key.split(|byte| *byte == 0);
     let mut next = || labels.next().expect("a key has two labels");
     (next(), next())
-}
-
-/// Converts bytes of an entry to text.
-pub(super) fn text(bytes: &[u8]) -> &str {
-    std::str::from_utf8(bytes).expect("packed text is valid UTF-8")
 }
 
 #[cfg(test)]

@@ -13,13 +13,13 @@
 //! * A held service is released when it has a ready endpoint or no endpoint at all, and after [`MAX_HOLD`].
 //! * The mass loss ends when the held services no longer outnumber the ready ones. It releases all of them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::packed::PackedEndpoints;
+use super::grace::{GracePeriods, RemainingTimes};
+use super::stored::EndpointState;
 use crate::model::{Moment, ServiceKey};
 
 /// Time for which a lost service counts towards a mass loss. Kubernetes needs about 40 s to notice that nodes are
@@ -35,28 +35,6 @@ const MIN_MASS_LOSS: usize = 10;
 /// whose nodes are really gone.
 const MAX_HOLD: Duration = Duration::from_secs(3_600);
 
-/// State of a service's endpoints in all its EndpointSlices.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum EndpointState {
-    NoEndpoint,
-    Unready,
-    Ready,
-}
-
-impl EndpointState {
-    /// Returns the state of the endpoints of these slices.
-    pub fn new<'a>(slices: impl Iterator<Item = PackedEndpoints<'a>>) -> EndpointState {
-        let mut state = EndpointState::NoEndpoint;
-        for endpoint in slices.flat_map(PackedEndpoints::iter) {
-            if endpoint.is_ready() {
-                return EndpointState::Ready;
-            }
-            state = EndpointState::Unready;
-        }
-        state
-    }
-}
-
 /// Lost services of one cluster. See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct ReadinessLosses {
@@ -70,13 +48,17 @@ pub(super) struct ReadinessLosses {
     held: LostServices,
 }
 
+/// Lost services, each with the time of its loss plus [`MAX_HOLD`]. The loss itself can precede the start of this
+/// process, which a [`Moment`] cannot express.
+type LostServices = GracePeriods<ServiceKey>;
+
 /// Lost services for the next process, each with the time until [`MAX_HOLD`] after its loss.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ReadinessMemory {
-    recent: Vec<(ServiceKey, Duration)>,
-    earlier: Vec<(ServiceKey, Duration)>,
-    held: Vec<(ServiceKey, Duration)>,
+    recent: RemainingTimes<ServiceKey>,
+    earlier: RemainingTimes<ServiceKey>,
+    held: RemainingTimes<ServiceKey>,
 }
 
 /// Services whose effective readiness changes, because a mass loss begins, ends or has lasted for too long.
@@ -87,7 +69,7 @@ pub(super) struct HoldChanges {
 }
 
 impl ReadinessLosses {
-    /// Records a change of a service's endpoints. `visible`: the cluster is synced, so that the service can be lost.
+    /// Records a change of a service's endpoints. A service can be lost only if it is `visible`: its cluster is synced.
     pub fn record(
         &mut self,
         key: &ServiceKey,
@@ -104,7 +86,7 @@ impl ReadinessLosses {
         match (before, after) {
             (EndpointState::Ready, EndpointState::Unready) if visible => {
                 let lost = if self.held.is_empty() { &mut self.recent } else { &mut self.held };
-                lost.insert(key, now);
+                lost.insert(key.clone(), now + MAX_HOLD);
                 self.earlier.remove(key);
             }
             (_, EndpointState::Unready) => {}
@@ -116,31 +98,31 @@ impl ReadinessLosses {
         }
     }
 
-    /// Applies the rules for the begin and the end of a mass loss. Call it after each update.
+    /// Applies the rules for the start and the end of a mass loss. Call it after each update.
     pub fn update(&mut self, now: Moment) -> HoldChanges {
-        for key in self.recent.remove_older_than(WINDOW, now) {
-            self.earlier.insert(&key, now);
+        for key in remove_older_than(&mut self.recent, WINDOW, now) {
+            self.earlier.insert(key, now + MAX_HOLD);
         }
-        self.earlier.remove_older_than(MAX_START, now);
-        let mut changes = HoldChanges { held: Vec::new(), released: self.held.remove_older_than(MAX_HOLD, now) };
+        remove_older_than(&mut self.earlier, MAX_START, now);
+        let mut changes = HoldChanges { held: Vec::new(), released: remove_older_than(&mut self.held, MAX_HOLD, now) };
         if !self.held.is_empty() && self.held.len() <= self.ready_count {
-            changes.released.extend(self.held.times.keys().cloned());
+            changes.released.extend(self.held.keys().cloned());
             // They still count towards another mass loss.
             self.recent = mem::take(&mut self.held);
-            self.recent.remove_older_than(WINDOW, now);
+            remove_older_than(&mut self.recent, WINDOW, now);
         }
         if self.held.is_empty() && self.recent.len() >= MIN_MASS_LOSS && self.recent.len() > self.ready_count {
             self.held = mem::take(&mut self.recent);
-            for key in mem::take(&mut self.earlier).times.into_keys() {
-                self.held.insert(&key, now);
+            for key in mem::take(&mut self.earlier).keys() {
+                self.held.insert(key.clone(), now + MAX_HOLD);
             }
-            changes.held.extend(self.held.times.keys().cloned());
+            changes.held.extend(self.held.keys().cloned());
         }
         changes
     }
 
     pub fn is_held(&self, key: &ServiceKey) -> bool {
-        !self.held.is_empty() && self.held.times.contains_key(key)
+        self.held.contains_key(key)
     }
 
     /// Returns the number of held services, which is 0 unless there is a mass loss.
@@ -150,65 +132,25 @@ impl ReadinessLosses {
 
     /// Returns the time at which the next held service is released.
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.held.by_time.first().map(|(hold_end, _)| *hold_end)
+        self.held.next_end()
     }
 
     pub fn memory(&self, now: Moment) -> ReadinessMemory {
-        let list = |lost: &LostServices| lost.times.iter().map(|(key, end)| (key.clone(), *end - now)).collect();
-        ReadinessMemory { recent: list(&self.recent), earlier: list(&self.earlier), held: list(&self.held) }
+        let [recent, earlier, held] = [&self.recent, &self.earlier, &self.held].map(|lost| lost.remaining_times(now));
+        ReadinessMemory { recent, earlier, held }
     }
 
     /// Adds the lost services of an earlier process. Returns those that are held.
     pub fn restore(&mut self, memory: ReadinessMemory, now: Moment) -> Vec<ServiceKey> {
         let ReadinessMemory { recent, earlier, held } = memory;
         for (lost, list) in [(&mut self.recent, recent), (&mut self.earlier, earlier), (&mut self.held, held)] {
-            list.iter().for_each(|(key, remaining)| lost.insert_until(key, now + *remaining));
+            list.into_iter().for_each(|(key, remaining)| lost.insert(key, now + remaining));
         }
-        self.held.times.keys().cloned().collect()
+        self.held.keys().cloned().collect()
     }
 }
 
-/// Lost services, each with the time of its loss plus [`MAX_HOLD`]. The loss itself can precede the start of this
-/// process, which a [`Moment`] cannot express.
-#[derive(Debug, Default)]
-struct LostServices {
-    times: BTreeMap<ServiceKey, Moment>,
-    by_time: BTreeSet<(Moment, ServiceKey)>,
-}
-
-impl LostServices {
-    fn len(&self) -> usize {
-        self.times.len()
-    }
-
-    fn is_empty(&self) -> bool {
-        self.times.is_empty()
-    }
-
-    fn insert(&mut self, key: &ServiceKey, now: Moment) {
-        self.insert_until(key, now + MAX_HOLD);
-    }
-
-    fn insert_until(&mut self, key: &ServiceKey, hold_end: Moment) {
-        self.remove(key);
-        self.times.insert(key.clone(), hold_end);
-        self.by_time.insert((hold_end, key.clone()));
-    }
-
-    fn remove(&mut self, key: &ServiceKey) {
-        if let Some((key, hold_end)) = self.times.remove_entry(key) {
-            self.by_time.remove(&(hold_end, key));
-        }
-    }
-
-    /// Removes and returns the services that were lost at least `age` ago.
-    fn remove_older_than(&mut self, age: Duration, now: Moment) -> Vec<ServiceKey> {
-        let mut removed = Vec::new();
-        while self.by_time.first().is_some_and(|(hold_end, _)| *hold_end + age <= now + MAX_HOLD) {
-            let (_, key) = self.by_time.pop_first().expect("the loop condition found a service");
-            self.times.remove(&key);
-            removed.push(key);
-        }
-        removed
-    }
+/// Removes and returns the services that were lost at least `age` ago.
+fn remove_older_than(lost: &mut LostServices, age: Duration, now: Moment) -> Vec<ServiceKey> {
+    lost.remove_ended(now + MAX_HOLD.saturating_sub(age))
 }

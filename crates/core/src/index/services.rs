@@ -1,13 +1,13 @@
 //! Federated services, joined from the objects of all synced clusters: for given keys or for all services.
 
+use super::Index;
 use super::backend::build_backend;
 use super::cluster::ClusterObjects;
 use super::hosts::HostRules;
 use super::packed::{EntryKey, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
-use super::{Index, sorted_unique};
 use crate::memory::prefetch;
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, HostName, ServiceKey};
-use crate::pacing::paced;
+use crate::pacing::{paced, sorted_unique_paced};
 
 /// Number of entries between the entry in use and the entry that is prefetched into the processor's cache.
 const PREFETCH_DISTANCE: usize = 24;
@@ -98,8 +98,8 @@ impl<'a> AllServices<'a> {
         sort_by_key(&mut entries);
         let is_only_imported = |key: &&ServiceKey| !clusters.iter().any(|(_, cluster)| cluster.has_service(key));
         let imported = clusters.iter().flat_map(|(_, cluster)| cluster.import_keys()).filter(is_only_imported);
-        let imported = sorted_unique(imported.cloned().collect());
-        let hosts = sorted_unique(clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names()).collect());
+        let imported = sorted_unique_paced(imported.cloned().collect());
+        let hosts = sorted_unique_paced(clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names()).collect());
         AllServices { clusters, entries, imported, hosts, host_rules }
     }
 
@@ -192,7 +192,7 @@ impl<'a> ServiceJoiner<'a> {
             let (id, state) = clusters[index];
             let export_created_at = if *has_exports { state.export_created_at(key) } else { None };
             if let Some(mut backend) =
-                build_backend(spare, id, entry, state.rules_for(key, state.readiness_rules()), export_created_at)
+                build_backend(spare, id, &entry.read(), state.readiness_rules(key), export_created_at)
             {
                 backend.exported |= state.policy.honor_service_exports && export_created_at.is_some();
                 service.backends.push(backend);

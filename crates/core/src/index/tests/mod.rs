@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::model::{AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Label, Load, Port, Protocol};
+use crate::model::{
+    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, Port, Protocol, Service,
+};
 
 mod exports;
 mod hosts;

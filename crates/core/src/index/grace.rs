@@ -1,0 +1,95 @@
+//! Grace periods, during which an object keeps its readiness or its addresses although their source is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::time::Duration;
+
+use crate::model::Moment;
+use crate::pacing::paced;
+
+/// Time for which a ready Service stays ready without the EndpointSlices that its selector requires. A
+/// healthy controller creates them in less than a second, and a minute without endpoints would be too long.
+pub(super) const SLICE_GRACE: Duration = Duration::from_secs(30);
+/// Time for which a LoadBalancer, Gateway or Ingress keeps the last addresses of its status after it lost them. Cloud
+/// controllers clear the status while they replace a load balancer, and the old one usually still works.
+const ADDRESS_GRACE: Duration = Duration::from_secs(300);
+
+/// Running grace periods, at most one for each key.
+#[derive(Debug)]
+pub(super) struct GracePeriods<K> {
+    ends: BTreeMap<K, Moment>,
+    /// Content of `ends`, ordered by time.
+    by_end: BTreeSet<(Moment, K)>,
+}
+
+/// Keys of grace periods with the time that is left. Another process can continue them with its own clock.
+pub(super) type RemainingTimes<K> = Vec<(K, Duration)>;
+
+impl<K> Default for GracePeriods<K> {
+    fn default() -> Self {
+        GracePeriods { ends: BTreeMap::new(), by_end: BTreeSet::new() }
+    }
+}
+
+impl<K: Ord + Clone> GracePeriods<K> {
+    pub fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    pub fn contains_key(&self, key: &K) -> bool {
+        self.ends.contains_key(key)
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.ends.keys()
+    }
+
+    /// Returns the earliest end of a period.
+    pub fn next_end(&self) -> Option<Moment> {
+        self.by_end.first().map(|(end, _)| *end)
+    }
+
+    pub fn remaining_times(&self, now: Moment) -> RemainingTimes<K> {
+        self.ends.iter().map(|(key, end)| (key.clone(), *end - now)).collect()
+    }
+
+    /// Starts the period of a key, or moves its end.
+    pub fn insert(&mut self, key: K, end: Moment) {
+        self.remove(&key);
+        self.ends.insert(key.clone(), end);
+        self.by_end.insert((end, key));
+    }
+
+    /// Ends the period of a key early. Reports whether the key had one.
+    pub fn remove(&mut self, key: &K) -> bool {
+        self.ends.remove_entry(key).is_some_and(|(key, end)| self.by_end.remove(&(end, key)))
+    }
+
+    /// Removes the periods that end at or before `time`, and returns their keys.
+    pub fn remove_ended(&mut self, time: Moment) -> Vec<K> {
+        let remove_next = || {
+            self.next_end().filter(|end| *end <= time)?;
+            let (_, key) = self.by_end.pop_first()?;
+            self.ends.remove(&key);
+            Some(key)
+        };
+        paced(iter::from_fn(remove_next)).collect()
+    }
+
+    /// Records whether the latest version of an object lacks the addresses that are stored for it. [`ADDRESS_GRACE`]
+    /// counts from the first such version. Reports whether the period starts or ends.
+    pub fn track_addresses(&mut self, key: &K, are_lost: bool, now: Moment) -> bool {
+        if !are_lost {
+            return self.remove(key);
+        }
+        let starts = !self.contains_key(key);
+        if starts {
+            self.insert(key.clone(), now + ADDRESS_GRACE);
+        }
+        starts
+    }
+}

@@ -1,0 +1,323 @@
+//! Services and EndpointSlices as the index stores them, and the readiness that follows from them.
+//!
+//! These types are encoded with postcard. Their lists stay encoded until they are iterated, so reading a stored object
+//! allocates nothing.
+
+use std::borrow::{Borrow, Cow};
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::model::probe_spec::ProbeSpec;
+use crate::model::{
+    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service,
+    ServiceBinding, ServiceKey,
+};
+
+/// Service and EndpointSlices that a cluster has for one service key.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredEntry<'a> {
+    /// Service object; `None` if the cluster has only EndpointSlices for the key.
+    #[serde(borrow)]
+    pub service: Option<StoredService<'a>>,
+    /// EndpointSlices, ordered by object name.
+    pub slices: PackedList<'a, StoredSlice<'a>>,
+}
+
+impl StoredEntry<'_> {
+    pub fn is_headless(&self) -> bool {
+        self.service.as_ref().is_some_and(StoredService::is_headless)
+    }
+
+    /// Reports whether the Service has a selector but no EndpointSlice.
+    pub fn lacks_slices(&self) -> bool {
+        self.slices.is_empty() && self.service.as_ref().is_some_and(|service| service.has_selector)
+    }
+
+    /// Returns the best state of an endpoint in all slices.
+    pub fn endpoint_state(&self) -> EndpointState {
+        self.slices.iter().map(|slice| slice.state).max().unwrap_or(EndpointState::NoEndpoint)
+    }
+
+    /// Returns whether the Service is ready, given its slices. Without a Service object, the entry is not ready.
+    ///
+    /// An endpoint only counts for the ports of its slice, because kube-proxy forwards no others. A slice lacks
+    /// a port if its pods have no container port with the name in `targetPort`. The records of headless
+    /// Services contain the pods and need no port.
+    ///
+    /// Two slices can contain the same address while a controller moves an endpoint between them. The
+    /// endpoint is then ready if one copy is both ready and serving. A wrong "ready" ends with the next
+    /// event, but a wrong "not ready" would remove the cluster from answers. Conditions from two copies are
+    /// not combined, because the result could be an endpoint that neither copy calls ready.
+    pub fn readiness(&self, rules: ReadinessRules) -> Readiness {
+        let Some(service) = &self.service else { return Readiness::default() };
+        if self.slices.is_empty() {
+            let ready = if service.has_selector { rules.without_slices } else { rules.without_selector };
+            return Readiness { ready, unready_ports: Vec::new() };
+        }
+        let required = if rules.unready_endpoints { EndpointState::Unready } else { EndpointState::Ready };
+        let mut incomplete = Vec::new();
+        for slice in self.slices.iter().filter(|slice| slice.state >= required) {
+            // Kubernetes lists the ports in the order of the Service.
+            if service.is_headless() || slice.ports.names().eq(service.ports.names()) {
+                return Readiness { ready: true, unready_ports: Vec::new() };
+            }
+            incomplete.push(slice.ports);
+        }
+        if incomplete.is_empty() { Readiness::default() } else { service.readiness_by_port(&incomplete, rules) }
+    }
+}
+
+/// Readiness of a Service in one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Readiness {
+    pub ready: bool,
+    /// Ports without a ready endpoint, if the Service is ready because of its other ports.
+    pub unready_ports: Vec<Port>,
+}
+
+/// Rules for the readiness of Services whose EndpointSlices or slice ports are missing. They follow from the
+/// cluster's [`SlicePolicy`](super::SlicePolicy), its other objects and its grace periods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ReadinessRules {
+    /// True if a Service with a selector is ready without slices.
+    pub without_slices: bool,
+    /// True if a Service without a selector is ready without slices. No controller creates them, so there is no
+    /// grace period: a deleted last slice means that the endpoints are gone. Patroni, for example, empties
+    /// its Endpoints while it has no leader, and Kubernetes then deletes their slice.
+    pub without_selector: bool,
+    /// True if a Service is ready although no slice has any of its ports.
+    pub without_ports: bool,
+    /// True if unready endpoints count as ready, see [`readiness_losses`](super::readiness_losses).
+    pub unready_endpoints: bool,
+}
+
+/// [`Service`] without its key and its route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredService<'a> {
+    pub exposure: Exposure,
+    /// `spec.clusterIPs`; `None` for a headless Service.
+    #[serde(borrow)]
+    pub cluster_addresses: Option<PackedList<'a, IpAddr>>,
+    pub ingress: PackedList<'a, IpAddr>,
+    pub hostnames: PackedList<'a, &'a str>,
+    pub ports: PackedList<'a, StoredPort<'a>>,
+    pub has_selector: bool,
+    pub exported: bool,
+    pub sticky: bool,
+    pub ip_mode_proxy: bool,
+    pub overrides: AnnotationOverrides,
+    /// Probe settings in text form; empty: the defaults.
+    #[serde(borrow)]
+    probe: Cow<'a, str>,
+    pub bindings: PackedList<'a, ServiceBinding>,
+}
+
+impl<'a> StoredService<'a> {
+    pub fn new(service: &'a Service) -> StoredService<'a> {
+        StoredService {
+            exposure: service.exposure,
+            cluster_addresses: match &service.cluster_address {
+                ClusterAddress::Virtual(addresses) => Some(PackedList::new(addresses)),
+                ClusterAddress::Headless => None,
+            },
+            ingress: PackedList::new(&service.ingress),
+            hostnames: PackedList::new(service.hostnames.iter().map(|name| &**name)),
+            ports: PackedList::new(service.ports.iter().map(StoredPort::new)),
+            has_selector: service.has_selector,
+            exported: service.exported,
+            sticky: service.sticky,
+            ip_mode_proxy: service.ip_mode_proxy,
+            overrides: service.overrides,
+            probe: service.probe.as_ref().map(ToString::to_string).unwrap_or_default().into(),
+            bindings: PackedList::new(&service.bindings),
+        }
+    }
+
+    /// Decodes the Service object without its route.
+    pub fn to_service(&self, key: &ServiceKey) -> Service {
+        Service {
+            key: key.clone(),
+            exposure: self.exposure,
+            cluster_address: match &self.cluster_addresses {
+                Some(addresses) => ClusterAddress::Virtual(addresses.iter().collect()),
+                None => ClusterAddress::Headless,
+            },
+            ingress: self.ingress.iter().collect(),
+            hostnames: self.hostnames.iter().map(Arc::from).collect(),
+            ports: self.ports.to_ports().collect(),
+            has_selector: self.has_selector,
+            exported: self.exported,
+            sticky: self.sticky,
+            ip_mode_proxy: self.ip_mode_proxy,
+            overrides: self.overrides,
+            probe: self.probe(),
+            bindings: self.bindings.iter().collect(),
+            route: None,
+        }
+    }
+
+    pub fn is_headless(&self) -> bool {
+        self.cluster_addresses.is_none()
+    }
+
+    /// Reports whether the load balancer has an address or a host name.
+    pub fn has_ingress(&self) -> bool {
+        !self.ingress.is_empty() || !self.hostnames.is_empty()
+    }
+
+    /// Returns the probe settings; `None`: the defaults.
+    pub fn probe(&self) -> Option<Arc<ProbeSpec>> {
+        let text = Some(&self.probe).filter(|text| !text.is_empty())?;
+        // The stored text has the number of its port, so parsing needs no port names.
+        ProbeSpec::parse_for_route(text).ok().map(Arc::new)
+    }
+
+    /// Returns the readiness by the ports of the slices with a ready endpoint, which can differ from those of the
+    /// Service.
+    fn readiness_by_port(&self, slices: &[PackedList<'_, StoredPort<'_>>], rules: ReadinessRules) -> Readiness {
+        let served: BTreeSet<(Protocol, &[u8])> = slices.iter().flat_map(|ports| ports.names()).collect();
+        let ports = self.ports.to_ports().zip(self.ports.names());
+        let unready_ports: Vec<Port> = ports.filter(|(_, name)| !served.contains(name)).map(|(port, _)| port).collect();
+        if unready_ports.is_empty() || unready_ports.len() < self.ports.names().count() {
+            return Readiness { ready: true, unready_ports };
+        }
+        // Slices without a selector can have ports of another name: Cilium writes such slices for the Services
+        // of its ingress controller and forwards the traffic itself.
+        let has_own_ports = !self.has_selector && !served.is_empty();
+        Readiness { ready: rules.without_ports || has_own_ports, unready_ports: Vec::new() }
+    }
+}
+
+/// [`EndpointSlice`] without its namespace and service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredSlice<'a> {
+    pub name: &'a str,
+    /// Best state among `endpoints`. With this field and the count, only headless Services need to decode endpoints.
+    state: EndpointState,
+    pub endpoint_count: usize,
+    pub endpoints: PackedList<'a, Endpoint>,
+    pub ports: PackedList<'a, StoredPort<'a>>,
+}
+
+impl<'a> StoredSlice<'a> {
+    /// Packs a slice with its first `max_endpoints` endpoints.
+    pub fn new(slice: &'a EndpointSlice, max_endpoints: usize) -> StoredSlice<'a> {
+        let endpoints = &slice.endpoints[..slice.endpoints.len().min(max_endpoints)];
+        let state = |endpoint: &Endpoint| match endpoint.ready && endpoint.serving {
+            true => EndpointState::Ready,
+            false => EndpointState::Unready,
+        };
+        StoredSlice {
+            name: &slice.name,
+            state: endpoints.iter().map(state).max().unwrap_or(EndpointState::NoEndpoint),
+            endpoint_count: endpoints.len(),
+            endpoints: PackedList::new(endpoints),
+            ports: PackedList::new(slice.ports.iter().map(StoredPort::new)),
+        }
+    }
+
+    /// Decodes the EndpointSlice object of the service `key`.
+    pub fn to_slice(&self, key: &ServiceKey) -> EndpointSlice {
+        EndpointSlice {
+            namespace: key.namespace.clone(),
+            name: self.name.into(),
+            service: key.name.clone(),
+            endpoints: self.endpoints.iter().collect(),
+            ports: self.ports.to_ports().collect(),
+        }
+    }
+}
+
+/// State of the endpoints of a slice or a service, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum EndpointState {
+    NoEndpoint,
+    Unready,
+    Ready,
+}
+
+/// [`Port`] whose name is not validated again when it is read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredPort<'a> {
+    /// Name of the port; empty if it has none.
+    name: &'a [u8],
+    protocol: Protocol,
+    number: NonZeroU16,
+}
+
+impl<'a> StoredPort<'a> {
+    fn new(port: &'a Port) -> StoredPort<'a> {
+        let name = port.name.as_ref().map(Label::as_bytes).unwrap_or_default();
+        StoredPort { name, protocol: port.protocol, number: port.number }
+    }
+}
+
+impl<'a> PackedList<'a, StoredPort<'a>> {
+    pub fn to_ports(&'a self) -> impl Iterator<Item = Port> {
+        self.iter().map(|StoredPort { name, protocol, number }| Port {
+            name: (!name.is_empty()).then(|| Label::from_valid(name)),
+            protocol,
+            number,
+        })
+    }
+
+    /// Returns the protocol and the name of each port. They link the ports of a slice to those of its Service.
+    fn names(&'a self) -> impl Iterator<Item = (Protocol, &'a [u8])> {
+        self.iter().map(|port| (port.protocol, port.name))
+    }
+}
+
+/// List of encoded items. It borrows the bytes from which it was decoded, and can be skipped or compared as a whole.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct PackedList<'a, T>(Cow<'a, [u8]>, PhantomData<T>);
+
+/// Bytes that are reserved for each item of a new list. Most addresses, ports and endpoints are smaller.
+const USUAL_ITEM_SIZE: usize = 24;
+
+impl<'a, T: Serialize + Deserialize<'a>> PackedList<'a, T> {
+    pub fn new(items: impl IntoIterator<Item: Borrow<T>>) -> Self {
+        let items = items.into_iter();
+        let bytes = Vec::with_capacity(items.size_hint().0 * USUAL_ITEM_SIZE);
+        let append = |bytes, item: &T| postcard::to_extend(item, bytes).expect("stored types can be encoded");
+        PackedList(items.fold(bytes, |bytes, item| append(bytes, item.borrow())).into(), PhantomData)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn iter(&'a self) -> impl Iterator<Item = T> {
+        let mut rest = &*self.0;
+        std::iter::from_fn(move || {
+            if rest.is_empty() {
+                return None;
+            }
+            let item;
+            (item, rest) = postcard::take_from_bytes(rest).expect("the list has encoded its items");
+            Some(item)
+        })
+    }
+}
+
+impl<T> Default for PackedList<'_, T> {
+    fn default() -> Self {
+        PackedList(Cow::default(), PhantomData)
+    }
+}
+
+impl<T> Serialize for PackedList<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de: 'a, 'a, T> Deserialize<'de> for PackedList<'a, T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(|bytes| PackedList(bytes.into(), PhantomData))
+    }
+}
