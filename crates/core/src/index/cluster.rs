@@ -62,6 +62,9 @@ pub(super) struct ClusterObjects {
     cut_services: BTreeSet<LimitExceeded>,
 }
 
+/// Objects of a cluster, with the cluster's id.
+pub(super) type ClusterRef<'a> = (ClusterId, &'a ClusterObjects);
+
 /// Construction and read access.
 impl ClusterObjects {
     /// Returns an empty cluster. `seed` randomizes the hashes of its service keys.

@@ -21,8 +21,9 @@ use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
 use self::store::{Reference, RouteStore};
 use super::grace::{GracePeriods, RemainingTimes};
+use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
-use super::{IndexedKind, Object, ObjectKey, ObjectKind};
+use super::object::{Object, ObjectKey};
 use crate::model::{
     Gateway, GatewayAddresses, GatewayKey, HostName, Label, Moment, Route, RouteKey, RouteKind, ServiceKey,
 };

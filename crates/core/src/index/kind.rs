@@ -4,11 +4,8 @@
 //! kind's [`KindSpec`]. For a new kind, add a line to `object_kinds!`, its description, and a variant of
 //! [`Object`](super::Object). The compiler then asks for its conversion and its storage.
 
-use self::hosts::{GATEWAY, GRPC_ROUTE, HTTP_ROUTE, INGRESS, LISTENER_SET, TLS_ROUTE};
 use crate::model::{GatewayKind, Label, RouteKind};
 use crate::settings::{ClusterConfig, ExportRule, Namespaces};
-
-mod hosts;
 
 /// Defines [`ObjectKind`] together with [`ObjectKind::ALL`], so that this list cannot lack a kind.
 macro_rules! object_kinds {
@@ -121,6 +118,27 @@ impl ObjectKind {
             (KindScope::ExportedNamespaces, Namespaces::Only(list)) => list.iter().collect(),
             (KindScope::VoteNamespace, _) => cluster.vote_namespace.iter().collect(),
             (KindScope::DirectiveNamespace, _) => cluster.directive_namespace.iter().collect(),
+        }
+    }
+}
+
+impl From<RouteKind> for ObjectKind {
+    fn from(kind: RouteKind) -> ObjectKind {
+        match kind {
+            RouteKind::Http => ObjectKind::HttpRoute,
+            RouteKind::Grpc => ObjectKind::GrpcRoute,
+            RouteKind::Tls => ObjectKind::TlsRoute,
+            RouteKind::Ingress => ObjectKind::Ingress,
+            RouteKind::Service => ObjectKind::Service,
+        }
+    }
+}
+
+impl From<GatewayKind> for ObjectKind {
+    fn from(kind: GatewayKind) -> ObjectKind {
+        match kind {
+            GatewayKind::Gateway => ObjectKind::Gateway,
+            GatewayKind::ListenerSet => ObjectKind::ListenerSet,
         }
     }
 }
@@ -338,6 +356,69 @@ const DIRECTIVE: KindSpec = KindSpec {
     is_read: |cluster| cluster.directive_namespace.is_some() || !cluster.source.is_api_server(),
 };
 
+const HTTP_ROUTE: KindSpec = KindSpec {
+    name: "HTTPRoute",
+    plural: "HTTPRoutes",
+    label: "httproute",
+    group: &GATEWAY_GROUP,
+    resource: "httproutes",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Hosts,
+    store: Store::Index(IndexedKind::Route(RouteKind::Http)),
+    is_read: |cluster| has_services(cluster) && cluster.hosts,
+};
+
+const GRPC_ROUTE: KindSpec = KindSpec {
+    name: "GRPCRoute",
+    plural: "GRPCRoutes",
+    label: "grpcroute",
+    group: &GATEWAY_GROUP,
+    resource: "grpcroutes",
+    store: Store::Index(IndexedKind::Route(RouteKind::Grpc)),
+    ..HTTP_ROUTE
+};
+
+const TLS_ROUTE: KindSpec = KindSpec {
+    name: "TLSRoute",
+    plural: "TLSRoutes",
+    label: "tlsroute",
+    group: &GATEWAY_GROUP,
+    resource: "tlsroutes",
+    store: Store::Index(IndexedKind::Route(RouteKind::Tls)),
+    ..HTTP_ROUTE
+};
+
+const INGRESS: KindSpec = KindSpec {
+    name: "Ingress",
+    plural: "Ingresses",
+    label: "ingress",
+    group: &NETWORKING_GROUP,
+    resource: "ingresses",
+    store: Store::Index(IndexedKind::Route(RouteKind::Ingress)),
+    ..HTTP_ROUTE
+};
+
+const GATEWAY: KindSpec = KindSpec {
+    name: "Gateway",
+    plural: "Gateways",
+    label: "gateway",
+    group: &GATEWAY_GROUP,
+    resource: "gateways",
+    store: Store::Index(IndexedKind::Gateway(GatewayKind::Gateway)),
+    ..HTTP_ROUTE
+};
+
+const LISTENER_SET: KindSpec = KindSpec {
+    name: "ListenerSet",
+    plural: "ListenerSets",
+    label: "listenerset",
+    group: &GATEWAY_GROUP,
+    resource: "listenersets",
+    store: Store::Index(IndexedKind::Gateway(GatewayKind::ListenerSet)),
+    ..HTTP_ROUTE
+};
+
 const CORE_GROUP: ApiGroup = ApiGroup {
     versions: &["v1"],
     other_kinds: &[
@@ -364,6 +445,20 @@ const COORDINATION_GROUP: ApiGroup = ApiGroup { versions: &["coordination.k8s.io
 const SIGNPOST_GROUP: ApiGroup = ApiGroup { versions: &["signpost.dev/v1alpha1"], other_kinds: &[] };
 const MCS_GROUP: ApiGroup =
     ApiGroup { versions: &["multicluster.x-k8s.io/v1beta1", "multicluster.x-k8s.io/v1alpha1"], other_kinds: &[] };
+/// Each kind exists in some of these versions, depending on the release of the Gateway API.
+const GATEWAY_GROUP: ApiGroup = ApiGroup {
+    versions: &[
+        "gateway.networking.k8s.io/v1",
+        "gateway.networking.k8s.io/v1beta1",
+        "gateway.networking.k8s.io/v1alpha3",
+        "gateway.networking.k8s.io/v1alpha2",
+    ],
+    other_kinds: &["BackendLBPolicy", "BackendTLSPolicy", "GatewayClass", "ReferenceGrant", "TCPRoute", "UDPRoute"],
+};
+const NETWORKING_GROUP: ApiGroup = ApiGroup {
+    versions: &["networking.k8s.io/v1"],
+    other_kinds: &["IPAddress", "IngressClass", "NetworkPolicy", "ServiceCIDR"],
+};
 const MCS_API: &str = "the Multi-Cluster Services API";
 
 fn has_services(cluster: &ClusterConfig) -> bool {

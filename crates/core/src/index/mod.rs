@@ -1,17 +1,18 @@
 //! Index of the Kubernetes objects of all clusters. It determines which federated services change when a
 //! cluster's objects change.
 
-use std::cmp::Ordering;
 use std::mem;
 
-use cluster::{ClusterChanges, ClusterObjects};
+use cluster::{ClusterChanges, ClusterObjects, ClusterRef};
 use hosts::HostRules;
 
 pub use self::kind::{
     ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store, VOTE_LABEL,
 };
 pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
-use crate::model::{ClusterId, FederatedKey, HostName, Moment, ServiceExport, ServiceImport, ServiceKey};
+use crate::model::{
+    ClusterId, FederatedKey, FederatedService, HostName, Moment, ServiceExport, ServiceImport, ServiceKey,
+};
 use crate::pacing::sorted_unique_paced;
 use crate::settings::Config;
 
@@ -146,6 +147,34 @@ impl Index {
         self.clusters.iter().filter_map(ClusterObjects::next_deadline).min()
     }
 
+    /// Returns the service with the backends of all synced clusters; `None` if no cluster has it.
+    pub fn service(&self, key: &FederatedKey) -> Option<FederatedService> {
+        let mut found = None;
+        self.services(std::slice::from_ref(key), |_, service| found = service.cloned());
+        found
+    }
+
+    /// Calls `each` with the result of [`Index::service`] for each key. This is much faster than single
+    /// calls, because it reuses buffers and prefetches the next entries.
+    pub fn services<'k>(
+        &self,
+        keys: &'k [FederatedKey],
+        each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
+    ) {
+        services::join_keys(&self.visible(), &self.host_rules, keys, each);
+    }
+
+    /// Returns all services. This needs no lookup per service, which would be most of the work.
+    pub fn all_services(&self) -> AllServices<'_> {
+        AllServices::new(self.visible(), &self.host_rules)
+    }
+
+    /// Returns the keys of the services and host names in all synced clusters, in ascending order without duplicates.
+    pub fn keys(&self) -> Vec<FederatedKey> {
+        self.all_services().keys()
+    }
+
+    /// Returns the deletions that wait for a confirming list, for each cluster and kind that has any.
     pub fn held_deletions(&self) -> Vec<HeldDeletions> {
         let mut all = Vec::new();
         for (cluster, state) in self.numbered() {
@@ -268,7 +297,12 @@ impl Index {
         self.clusters[cluster.index()].counts()
     }
 
-    fn numbered(&self) -> impl Iterator<Item = (ClusterId, &ClusterObjects)> {
+    /// Returns the synced clusters.
+    fn visible(&self) -> Vec<ClusterRef<'_>> {
+        self.numbered().filter(|(_, state)| state.is_synced()).collect()
+    }
+
+    fn numbered(&self) -> impl Iterator<Item = ClusterRef<'_>> {
         // The configuration assigns a 16-bit ClusterId to each cluster, so the range is long enough.
         (0..=u16::MAX).map(ClusterId).zip(&self.clusters)
     }
@@ -277,7 +311,7 @@ impl Index {
 /// Effect of an update or of the passage of time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IndexChanges {
-    /// Services and host names whose [`FederatedService`](crate::model::FederatedService) may have changed, in ascending
+    /// Services and host names whose [`FederatedService`] may have changed, in ascending
     /// order without duplicates.
     pub services: Vec<FederatedKey>,
     /// Services not in `services` of which only the readiness in the updated cluster changed, with the new
@@ -294,25 +328,9 @@ pub struct IndexChanges {
 impl IndexChanges {
     /// Moves the services in `readiness` to `services`, for callers that treat all changes alike.
     pub fn merge_readiness(mut self) -> IndexChanges {
-        let ready_changed = self.readiness.drain(..).map(|(key, _)| key.into()).collect();
-        self.services = merge_sorted(self.services, ready_changed);
+        self.services.extend(self.readiness.drain(..).map(|(key, _)| key.into()));
+        // The stable sort merges the two sorted parts in linear time.
+        self.services.sort();
         self
     }
-}
-
-/// Merges two sorted lists without duplicates into one.
-fn merge_sorted(one: Vec<FederatedKey>, other: Vec<FederatedKey>) -> Vec<FederatedKey> {
-    let mut all = Vec::with_capacity(one.len().max(other.len()));
-    let (mut one, mut other) = (one.into_iter().peekable(), other.into_iter().peekable());
-    while let (Some(a), Some(b)) = (one.peek(), other.peek()) {
-        let next = match a.cmp(b) {
-            Ordering::Less => one.next(),
-            Ordering::Greater => other.next(),
-            Ordering::Equal => other.next().and(one.next()),
-        };
-        all.extend(next);
-    }
-    all.extend(one);
-    all.extend(other);
-    all
 }

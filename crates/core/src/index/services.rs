@@ -1,77 +1,49 @@
 //! Federated services, joined from the objects of all synced clusters: for given keys or for all services.
 
-use super::Index;
 use super::backend::build_backend;
-use super::cluster::ClusterObjects;
+use super::cluster::ClusterRef;
 use super::hosts::HostRules;
 use super::packed::{EntryKey, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
 use crate::memory::prefetch;
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, HostName, ServiceKey};
+use crate::model::{ClusterBackend, FederatedKey, FederatedService, HostName, ServiceKey};
 use crate::pacing::{paced, sorted_unique_paced};
 
 /// Number of entries between the entry in use and the entry that is prefetched into the processor's cache.
 const PREFETCH_DISTANCE: usize = 24;
 
-/// Cluster with its id.
-pub(super) type ClusterRef<'a> = (ClusterId, &'a ClusterObjects);
-
-impl Index {
-    /// Returns the service with the backends of all synced clusters; `None` if no cluster has it.
-    pub fn service(&self, key: &FederatedKey) -> Option<FederatedService> {
-        let mut found = None;
-        self.services(std::slice::from_ref(key), |_, service| found = service.cloned());
-        found
-    }
-
-    /// Calls `each` with the result of [`Index::service`] for each key. This is much faster than single
-    /// calls, because it reuses buffers and prefetches the next entries.
-    pub fn services<'k>(
-        &self,
-        keys: &'k [FederatedKey],
-        mut each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
-    ) {
-        let visible = self.visible();
-        let mut joiner = ServiceJoiner::new(&visible);
-        let mut hashes = Vec::new();
-        let mut prefetch = |keys: &[FederatedKey]| {
-            hashes.clear();
-            for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
-                hashes.extend(visible.iter().map(|(_, state)| state.hash(&key)));
-            }
-            hashes.iter().zip(visible.iter().cycle()).for_each(|(hash, (_, state))| state.prefetch(*hash));
-        };
-        let mut next_batches = keys.chunks(PREFETCH_BATCH);
-        next_batches.next().into_iter().for_each(&mut prefetch);
-        for keys in keys.chunks(PREFETCH_BATCH) {
-            next_batches.next().into_iter().for_each(&mut prefetch);
-            for key in keys {
-                let service_key = match key {
-                    FederatedKey::Service(service_key) => service_key,
-                    FederatedKey::Host(host) => {
-                        each(key, self.host_rules.join(host, &visible).as_ref());
-                        continue;
-                    }
-                };
-                let entry_key = EntryKey::new(service_key);
-                let entries = visible.iter().enumerate();
-                let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entry(&entry_key)?)));
-                each(key, joiner.join(service_key, entries));
-            }
+/// Calls `each` with every key and its service in the `visible` clusters, or with `None` if no cluster has it.
+pub(super) fn join_keys<'k>(
+    visible: &[ClusterRef<'_>],
+    host_rules: &HostRules,
+    keys: &'k [FederatedKey],
+    mut each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
+) {
+    let mut joiner = ServiceJoiner::new(visible);
+    let mut hashes = Vec::new();
+    let mut prefetch = |keys: &[FederatedKey]| {
+        hashes.clear();
+        for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
+            hashes.extend(visible.iter().map(|(_, state)| state.hash(&key)));
         }
-    }
-
-    /// Returns all services. This needs no lookup per service, which would be most of the work.
-    pub fn all_services(&self) -> AllServices<'_> {
-        AllServices::new(self.visible(), &self.host_rules)
-    }
-
-    /// Returns the keys of the services and host names in all synced clusters, in ascending order without duplicates.
-    pub fn keys(&self) -> Vec<FederatedKey> {
-        self.all_services().keys()
-    }
-
-    fn visible(&self) -> Vec<ClusterRef<'_>> {
-        self.numbered().filter(|(_, state)| state.is_synced()).collect()
+        hashes.iter().zip(visible.iter().cycle()).for_each(|(hash, (_, state))| state.prefetch(*hash));
+    };
+    let mut next_batches = keys.chunks(PREFETCH_BATCH);
+    next_batches.next().into_iter().for_each(&mut prefetch);
+    for keys in keys.chunks(PREFETCH_BATCH) {
+        next_batches.next().into_iter().for_each(&mut prefetch);
+        for key in keys {
+            let service_key = match key {
+                FederatedKey::Service(service_key) => service_key,
+                FederatedKey::Host(host) => {
+                    each(key, host_rules.join(host, visible).as_ref());
+                    continue;
+                }
+            };
+            let entry_key = EntryKey::new(service_key);
+            let entries = visible.iter().enumerate();
+            let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entry(&entry_key)?)));
+            each(key, joiner.join(service_key, entries));
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //! failure of an application or Gateway never passes a name to another namespace.
 
 use super::backend::BackendBuilder;
-use crate::index::services::ClusterRef;
+use crate::index::cluster::ClusterRef;
 use crate::model::{ClaimFault, ClaimProblem, ClusterId, FederatedService, HostName, Label, Route};
 use crate::names::Name;
 use crate::settings::{ClaimRule, Claimant, Config, Namespaces, Schema, check_claim};
