@@ -1,6 +1,21 @@
 //! Zone files with the static data of a zone: parser and checks. Errors and warnings state the line.
+//!
+//! # Why the parser is our own
+//!
+//! The zone file reader of the crate `domain` (0.12.3) does not read the files that operators have:
+//!
+//! * It refuses times with units, such as `$TTL 1h`. Of 82 zone files in the repositories of NSD and gdnsd that load
+//!   here, it refuses 44 for this reason.
+//! * It takes `@` in record data for a label instead of the origin. It refuses UTF-8 in texts, names of algorithms in
+//!   DS records, and some of the SVCB examples in RFC 9460 appendix D.
+//! * It lacks `$GENERATE` and eleven of our record types, and does not check data in the form of RFC 3597.
+//! * Its errors name neither the field nor its value, and often state the following line.
+//!
+//! The reader has no hooks for extensions, so the lexer and the directives would have to stay. The crate's record types
+//! alone could replace only parts of `rdata`, `svcb` and `types`, and would need an adapter for our tokens.
 
-mod check;
+mod builder;
+mod delegation;
 mod generate;
 mod location;
 mod parser;
@@ -13,11 +28,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-pub use check::{DelegationError, check_delegations};
+pub use delegation::{DelegationError, check_delegations};
 pub use parser::{ReadFile, load, parse};
 pub use types::{type_name, type_number};
 
 use crate::names::Name;
+use crate::wire::rtype;
 
 /// Maximum size in bytes of a zone file together with all files that it includes. Static data is written by
 /// hand, and 100,000 records have about 5 MB.
@@ -75,22 +91,27 @@ impl ZoneData {
 
     /// Reports whether a child zone is delegated at `owner`.
     pub fn is_delegation(&self, owner: &Name) -> bool {
-        *owner != self.apex && self.set(owner, types::NS).is_some()
+        *owner != self.apex && self.set(owner, rtype::NS).is_some()
     }
 }
 
 /// Error that makes a zone file unusable.
+pub type ZoneFileError = InFile<ZoneFileFault>;
+/// Warning about data that is served as written, but is probably a mistake.
+pub type ZoneWarning = InFile<WarningKind>;
+
+/// Error or warning with its place in a zone file or an included file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneFileError {
+pub struct InFile<T> {
     pub file: PathBuf,
-    /// Line, counted from 1; `None` if the error concerns the whole file.
+    /// Line, counted from 1; `None` if the whole file is concerned.
     pub line: Option<u32>,
-    pub reason: ZoneFileFault,
+    pub reason: T,
 }
 
 impl std::error::Error for ZoneFileError {}
 
-impl fmt::Display for ZoneFileError {
+impl<T: fmt::Display> fmt::Display for InFile<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             Some(line) => write!(f, "{}:{line}: {}", self.file.display(), self.reason),
@@ -99,6 +120,7 @@ impl fmt::Display for ZoneFileError {
     }
 }
 
+/// Reason why a zone file is unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ZoneFileFault {
     #[error("the zone file can't be read ({why}); name an existing, readable file")]
@@ -198,23 +220,7 @@ pub enum ZoneFileFault {
     Wildcard { owner: Name, rtype: String },
 }
 
-/// Warning about data that is served as written, but is probably a mistake.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneWarning {
-    pub file: PathBuf,
-    pub line: Option<u32>,
-    pub kind: WarningKind,
-}
-
-impl fmt::Display for ZoneWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.line {
-            Some(line) => write!(f, "{}:{line}: {}", self.file.display(), self.kind),
-            None => write!(f, "{}: {}", self.file.display(), self.kind),
-        }
-    }
-}
-
+/// Reason for a [`ZoneWarning`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WarningKind {
     #[error("the {rtype} record of {owner} is listed twice; one is dropped")]

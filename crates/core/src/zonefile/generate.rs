@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 use std::iter::StepBy;
 use std::ops::RangeInclusive;
 
-use super::rdata::number;
-use super::text::Token;
+use super::text::{Token, number};
 
 /// Largest width of a number in digits. A label has at most 63 octets.
 const MAX_WIDTH: usize = 63;

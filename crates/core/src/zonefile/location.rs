@@ -1,6 +1,6 @@
 //! Data of LOC records (RFC 1876).
 
-use super::rdata::number;
+use super::text::number;
 
 /// Length of the data in wire format, in octets.
 pub(super) const LENGTH: usize = 16;

@@ -1,18 +1,19 @@
 //! Parser of zone files: directives, included files, and the fields before a record's data.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use super::builder::{LocatedFault, Position, SOA_MINIMUM, ZoneBuilder, soa_number};
 use super::rdata::encode;
 use super::text::{self, EntryReader, Token, ZoneFileEntry, shortened};
-use super::types::{self, parse_type, type_name};
+use super::types::parse_type;
 use super::{
-    MAX_INCLUDE_DEPTH, MAX_INCLUDED_FILES, MAX_RECORDS, MAX_SET_OCTETS, MAX_TTL, MAX_WARNINGS, MAX_ZONE_FILE_SIZE,
-    WarningKind, ZoneData, ZoneFileError, ZoneFileFault, ZoneWarning, check, generate,
+    MAX_INCLUDE_DEPTH, MAX_INCLUDED_FILES, MAX_RECORDS, MAX_TTL, MAX_ZONE_FILE_SIZE, WarningKind, ZoneData,
+    ZoneFileError, ZoneFileFault, generate,
 };
 use crate::names::Name;
+use crate::wire::rtype;
 
 /// Function that returns the start of a file, up to a number of bytes.
 pub type ReadFile = fn(&Path, u64) -> Result<Vec<u8>, ZoneFileFault>;
@@ -33,16 +34,12 @@ pub fn parse(text: &str, apex: &Name, file: &Path) -> Result<ZoneData, ZoneFileE
     parse_with_includes(text, apex, file, |_, _| Err(ZoneFileFault::NotAFile))
 }
 
-/// The names of included files are relative to the directory of `file`.
+/// Parses the text of `file`. The names of included files are relative to its directory.
 fn parse_with_includes(text: &str, apex: &Name, file: &Path, read: ReadFile) -> Result<ZoneData, ZoneFileError> {
     let mut parser = ZoneParser::new(apex, file, text.len() as u64, read);
     let result = parser.read_file(text, 0);
-    let ZoneParser { sets, warnings, files, .. } = parser;
-    result.and_then(|()| check::check_zone(apex, sets, warnings, &files)).map_err(|(at, reason)| ZoneFileError {
-        file: files[at.file].clone(),
-        line: at.line,
-        reason,
-    })
+    let ZoneParser { zone, files, .. } = parser;
+    result.and_then(|()| zone.finish(&files)).map_err(|(at, reason)| at.locate(reason, &files))
 }
 
 /// Reads a file of at most `limit` bytes. Errors in its text have a line.
@@ -57,73 +54,18 @@ fn read_text(read: ReadFile, path: &Path, limit: u64) -> Result<String, (Option<
     })
 }
 
-/// Place in the zone file or in an included file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
-    /// Index of the file, in the order in which the files were opened. The zone file has the index 0.
-    pub file: usize,
-    /// Line, counted from 1; `None` for the whole file.
-    pub line: Option<u32>,
-}
-
-impl Position {
-    pub const WHOLE_ZONE: Position = Position { file: 0, line: None };
-}
-
-/// Fault with its place.
-pub(super) type LocatedFault = (Position, ZoneFileFault);
-
-/// RRset while the file is parsed.
-pub(super) struct ParsedSet {
-    /// Place of the first record.
-    pub at: Position,
-    pub ttl: u32,
-    pub rdatas: BTreeSet<Vec<u8>>,
-    octets: usize,
-    pub mixed_ttl: bool,
-}
-
-pub(super) type ParsedSets = BTreeMap<Name, BTreeMap<u16, ParsedSet>>;
-
-/// Warnings that the parser has found so far, limited to [`MAX_WARNINGS`].
-#[derive(Default)]
-pub(super) struct WarningList {
-    list: Vec<(Position, WarningKind)>,
-    more: usize,
-}
-
-impl WarningList {
-    pub fn push(&mut self, at: Position, kind: WarningKind) {
-        if self.list.len() < MAX_WARNINGS {
-            self.list.push((at, kind));
-        } else {
-            self.more += 1;
-        }
-    }
-
-    pub fn into_list(mut self, files: &[PathBuf]) -> Vec<ZoneWarning> {
-        self.list.sort_by_key(|(at, _)| *at);
-        if self.more > 0 {
-            self.list.push((Position::WHOLE_ZONE, WarningKind::More { count: self.more }));
-        }
-        let warnings = self.list.into_iter();
-        warnings.map(|(at, kind)| ZoneWarning { file: files[at.file].clone(), line: at.line, kind }).collect()
-    }
-}
-
 /// State of the parser between two entries of the file.
 struct ZoneParser<'a> {
     read: ReadFile,
-    apex: &'a Name,
+    zone: ZoneBuilder<'a>,
     origin: Name,
+    /// Owner of the previous record.
     owner: Option<Name>,
     /// TTL from `$TTL`, or from the SOA's minimum.
     default_ttl: Option<u32>,
     /// TTL of the latest record that contained one.
     last_ttl: Option<u32>,
     records: usize,
-    sets: ParsedSets,
-    warnings: WarningList,
     /// The zone file and all included files.
     files: Vec<PathBuf>,
     /// Number of `$INCLUDE` directives around the current entry.
@@ -144,14 +86,12 @@ impl<'a> ZoneParser<'a> {
     fn new(apex: &'a Name, file: &Path, size: u64, read: ReadFile) -> Self {
         ZoneParser {
             read,
-            apex,
+            zone: ZoneBuilder::new(apex),
             origin: apex.clone(),
             owner: None,
             default_ttl: None,
             last_ttl: None,
             records: 0,
-            sets: BTreeMap::new(),
-            warnings: WarningList::default(),
             files: vec![file.to_path_buf()],
             include_depth: 0,
             remaining_size: MAX_ZONE_FILE_SIZE.saturating_sub(size),
@@ -160,9 +100,8 @@ impl<'a> ZoneParser<'a> {
 
     fn read_file(&mut self, text: &str, file: usize) -> Result<(), LocatedFault> {
         let mut entries = EntryReader::new(text);
-        let mut entry = ZoneFileEntry::default();
         let at = |(line, reason)| (Position { file, line: Some(line) }, reason);
-        while entries.next_into(&mut entry).map_err(at)? {
+        while let Some(entry) = entries.next_entry().map_err(at)? {
             let first = entry.tokens[0];
             if entry.inherits_owner || first.quoted || !first.raw.starts_with('$') {
                 self.add_record(&entry, file).map_err(at)?;
@@ -257,8 +196,7 @@ impl<'a> ZoneParser<'a> {
         let template = generate::template(owner, &tokens[3..head.data], &tokens[head.data..]);
         for number in range {
             let text = generate::substitute(&template, number).ok_or_else(bad)?;
-            let mut entry = ZoneFileEntry::default();
-            EntryReader::starting_at(&text, line).next_into(&mut entry)?;
+            let entry = EntryReader::starting_at(&text, line).next_entry()?.ok_or_else(bad)?;
             self.add_record(&entry, file)?;
         }
         Ok(())
@@ -283,12 +221,12 @@ impl<'a> ZoneParser<'a> {
         })?;
         let at = Position { file, line: Some(line) };
         let ttl = self.resolve_ttl(&head, &data, at).map_err(|reason| (line, reason))?;
-        self.add_to_set(owner, head.rtype, ttl, data, at).map_err(|reason| (line, reason))
+        self.zone.add(owner, head.rtype, ttl, data, at).map_err(|reason| (line, reason))
     }
 
     fn parse_owner(&self, token: &Token<'_>) -> Result<Name, ZoneFileFault> {
         let owner = text::parse_name(token, &self.origin)?;
-        let zone = self.apex;
+        let zone = self.zone.apex;
         if owner.is_at_or_below(zone) {
             return Ok(owner);
         }
@@ -343,55 +281,12 @@ impl<'a> ZoneParser<'a> {
         if let Some(ttl) = head.ttl.or(self.default_ttl).or(self.last_ttl) {
             return Ok(ttl);
         }
-        if head.rtype != types::SOA {
+        if head.rtype != rtype::SOA {
             return Err(ZoneFileFault::NoTtl);
         }
-        let minimum = check::soa_number(data, check::SOA_MINIMUM);
+        let minimum = soa_number(data, SOA_MINIMUM);
         self.default_ttl = Some(minimum);
-        self.warnings.push(at, WarningKind::TtlFromMinimum { ttl: minimum });
+        self.zone.warnings.push(at, WarningKind::TtlFromMinimum { ttl: minimum });
         Ok(minimum)
-    }
-
-    fn add_to_set(
-        &mut self,
-        owner: Name,
-        rtype: u16,
-        ttl: u32,
-        data: Vec<u8>,
-        at: Position,
-    ) -> Result<(), ZoneFileFault> {
-        let name = || type_name(rtype);
-        if rtype == types::SOA && owner != *self.apex {
-            return Err(ZoneFileFault::SoaBelowApex { owner, zone: self.apex.clone() });
-        }
-        let wildcard = owner.labels().next() == Some(b"*");
-        if wildcard && matches!(rtype, types::NS | types::DNAME | types::DS) {
-            return Err(ZoneFileFault::Wildcard { owner, rtype: name() });
-        }
-        let set = self.sets.entry(owner.clone()).or_default().entry(rtype).or_insert_with(|| ParsedSet {
-            at,
-            ttl,
-            rdatas: BTreeSet::new(),
-            octets: 0,
-            mixed_ttl: false,
-        });
-        if set.ttl != ttl {
-            set.ttl = set.ttl.min(ttl);
-            set.mixed_ttl = true;
-        }
-        let octets = 12 + data.len();
-        if !set.rdatas.insert(data) {
-            self.warnings.push(at, WarningKind::Duplicate { owner, rtype: name() });
-            return Ok(());
-        }
-        set.octets += octets;
-        if set.octets > MAX_SET_OCTETS {
-            return Err(ZoneFileFault::LongSet { owner, rtype: name() });
-        }
-        let single = matches!(rtype, types::SOA | types::CNAME | types::DNAME);
-        if single && set.rdatas.len() > 1 {
-            return Err(ZoneFileFault::Single { owner, rtype: name() });
-        }
-        Ok(())
     }
 }

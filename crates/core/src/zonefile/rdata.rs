@@ -7,7 +7,7 @@ use std::slice;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::text::{self, Token, shortened};
+use super::text::{self, Token, number, shortened};
 use super::types::{RdataField, RdataFormat, format_of, type_name, type_number};
 use super::{MAX_TTL, ZoneFileFault, location, svcb};
 use crate::names::Name;
@@ -279,11 +279,6 @@ fn is_type_bitmap(mut octets: &[u8]) -> bool {
         (previous, octets) = (Some(*window), rest);
     }
     octets.is_empty()
-}
-
-/// Parses decimal digits. `str::parse` alone would also accept `+1`.
-pub(super) fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
-    if text.bytes().all(|b| b.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 fn number_or_mnemonic(text: &str, mnemonics: &[(&str, u16)]) -> Option<u16> {

@@ -7,8 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::rdata::number;
-use super::text::{Token, parse_string, shortened, unescape};
+use super::text::{Token, number, parse_string, shortened, unescape};
 
 const MANDATORY: u16 = 0;
 const ALPN: u16 = 1;

@@ -381,7 +381,7 @@ fn suspicious_data_causes_warnings() {
     assert_eq!((many.len(), &*many[MAX_WARNINGS]), (MAX_WARNINGS + 1, "x.zone: 4 more warnings"));
 
     let zone = good("@ SOA a. b. 1 1 1 1 77\n@ NS a.\nx 5 A 192.0.2.1\ny A 192.0.2.1\n");
-    assert_eq!(zone.warnings[0].kind, WarningKind::TtlFromMinimum { ttl: 77 });
+    assert_eq!(zone.warnings[0].reason, WarningKind::TtlFromMinimum { ttl: 77 });
     assert_eq!((zone.soa.ttl, zone.set(&name("y.example.com"), 1).unwrap().ttl), (77, 77));
     let zone = good(&format!("{HEAD}a 9 A 192.0.2.1\na 8 A 192.0.2.2\n"));
     assert_eq!(zone.set(&name("a.example.com"), 1).unwrap().ttl, 8);

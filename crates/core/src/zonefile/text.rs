@@ -20,11 +20,10 @@ pub(super) struct EntryReader<'a> {
 }
 
 /// Entry of a zone file: one line, or several lines in parentheses.
-#[derive(Debug, Default)]
 pub(super) struct ZoneFileEntry<'a> {
-    pub line: u32,
     /// True if the entry starts with white space, so its owner is that of the previous entry.
     pub inherits_owner: bool,
+    /// Words and strings, at least one.
     pub tokens: Vec<Token<'a>>,
 }
 
@@ -39,20 +38,16 @@ impl<'a> EntryReader<'a> {
         EntryReader { text, at: 0, line }
     }
 
-    /// Reads the next entry that is not empty into `entry`. Returns false at the end of the file.
-    pub fn next_into(&mut self, entry: &mut ZoneFileEntry<'a>) -> Result<bool, (u32, ZoneFileFault)> {
-        loop {
-            if self.at >= self.text.len() {
-                return Ok(false);
-            }
-            entry.tokens.clear();
-            entry.line = self.line;
-            entry.inherits_owner = matches!(self.peek(), Some(b' ' | b'\t'));
-            self.read_entry(&mut entry.tokens)?;
-            if !entry.tokens.is_empty() {
-                return Ok(true);
+    /// Returns the next entry that is not empty, or `None` at the end of the file.
+    pub fn next_entry(&mut self) -> Result<Option<ZoneFileEntry<'a>>, (u32, ZoneFileFault)> {
+        while let Some(first) = self.peek() {
+            let mut tokens = Vec::new();
+            self.read_entry(&mut tokens)?;
+            if !tokens.is_empty() {
+                return Ok(Some(ZoneFileEntry { inherits_owner: matches!(first, b' ' | b'\t'), tokens }));
             }
         }
+        Ok(None)
     }
 
     fn peek(&self) -> Option<u8> {
@@ -232,6 +227,11 @@ pub(super) fn parse_name(token: &Token<'_>, origin: &Name) -> Result<Name, ZoneF
 /// Decodes the octets of a character string of any length.
 pub(super) fn parse_string(token: &Token<'_>) -> Result<Vec<u8>, ZoneFileFault> {
     unescape(token.raw).map(|o| o.map(|(byte, _)| byte)).collect()
+}
+
+/// Parses decimal digits. `str::parse` alone would also accept `+1`.
+pub(super) fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
+    if text.bytes().all(|b| b.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 /// Parses a time in seconds, or with the units of RFC 2308, for example `1h30m`, `2D` or `1w`.

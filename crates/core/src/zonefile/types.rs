@@ -2,14 +2,7 @@
 
 use super::ZoneFileFault;
 use super::text::shortened;
-
-pub(super) const A: u16 = 1;
-pub(super) const NS: u16 = 2;
-pub(super) const CNAME: u16 = 5;
-pub(super) const SOA: u16 = 6;
-pub(super) const AAAA: u16 = 28;
-pub(super) const DNAME: u16 = 39;
-pub(super) const DS: u16 = 43;
+use crate::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
 
 /// Field of a record's data. The comments describe the text; the wire format follows from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
