@@ -4,8 +4,6 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 
-use super::TableReader;
-
 /// Cache of answers that must never be older than the table.
 pub trait ChangeObserver: Send + Sync {
     /// Invalidates all answers. The table's writer calls this before and after each change, so it must be fast.
@@ -21,6 +19,12 @@ pub(super) struct Observers(Arc<ArcSwap<Vec<Weak<dyn ChangeObserver>>>>);
 pub(super) struct Change(Observers);
 
 impl Observers {
+    pub fn add(&self, observer: Weak<dyn ChangeObserver>) {
+        self.0.rcu(|observers| {
+            observers.iter().chain([&observer]).filter(|known| known.strong_count() > 0).cloned().collect::<Vec<_>>()
+        });
+    }
+
     pub fn begin_change(&self) -> Change {
         self.notify();
         Change(self.clone())
@@ -34,14 +38,5 @@ impl Observers {
 impl Drop for Change {
     fn drop(&mut self) {
         self.0.notify();
-    }
-}
-
-impl TableReader {
-    /// Notifies an observer of all changes, for as long as it exists.
-    pub fn observe(&self, observer: Weak<dyn ChangeObserver>) {
-        self.observers.0.rcu(|observers| {
-            observers.iter().chain([&observer]).filter(|known| known.strong_count() > 0).cloned().collect::<Vec<_>>()
-        });
     }
 }

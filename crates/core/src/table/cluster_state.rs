@@ -4,9 +4,11 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use arc_swap::ArcSwap;
 
-use super::survivors::SurvivingServices;
+use super::entry::{CandidateEntry, ServiceEntry, flag};
+use super::map;
 use crate::load::Shedding;
-use crate::model::Label;
+use crate::model::{Label, ServiceKey};
+use crate::names::NameLabels;
 use crate::settings::{ClusterConfig, Namespaces};
 
 /// State of a cluster as a whole.
@@ -17,16 +19,17 @@ pub(crate) struct ClusterState {
     pub(super) synced: AtomicBool,
     pub(super) from_snapshot: AtomicBool,
     pub(super) namespaces: Namespaces,
-    /// Bits of the cluster's [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`] and `MASS_LOSS` (`survivors.rs`), or
-    /// 0 in normal operation.
+    /// Bits of the cluster's [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`] and [`MASS_LOSS`], or 0
+    /// in normal operation.
     pub(super) impairments: AtomicU16,
-    /// Services that still exist while `MASS_LOSS` is set.
+    /// Services that still exist while [`MASS_LOSS`] is set.
     pub(super) survivors: ArcSwap<SurvivingServices>,
 }
 
 /// Bit of [`ClusterState::impairments`]: the cluster's API server is unresponsive.
 pub(super) const UNRESPONSIVE: u16 = 1 << 9;
-
+/// Bit of [`ClusterState::impairments`]: the cluster lost most of its services, and not all entries are updated yet.
+pub(super) const MASS_LOSS: u16 = 1 << 10;
 /// Bit of [`ClusterState::impairments`]: most services of the cluster became unready at once. Like an overloaded
 /// cluster, it is listed behind all others.
 pub(super) const MASS_UNREADY: u16 = 1 << 11;
@@ -60,5 +63,46 @@ impl ClusterState {
     #[inline]
     pub fn is_unresponsive(&self) -> bool {
         self.impairments.load(Ordering::Relaxed) & UNRESPONSIVE != 0
+    }
+
+    #[inline]
+    pub(super) fn has_mass_loss(&self) -> bool {
+        // `Acquire` makes the list visible that was stored before this bit.
+        self.impairments.load(Ordering::Acquire) & MASS_LOSS != 0
+    }
+
+    /// Reports whether the cluster lost the candidate's service, even if the entry still has the candidate.
+    #[inline]
+    pub fn has_lost(&self, candidate: CandidateEntry, entry: ServiceEntry<'_>) -> bool {
+        // An import is no backend of the cluster.
+        self.has_mass_loss() && !candidate.has(flag::IMPORT) && self.has_lost_service(entry)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn has_lost_service(&self, entry: ServiceEntry<'_>) -> bool {
+        !self.survivors.load().contains(entry)
+    }
+}
+
+/// Maximum number of services in [`SurvivingServices`].
+pub const MAX_SURVIVING_SERVICES: usize = 256;
+
+/// Services that a cluster still has after it lost most of them, sorted and without duplicates.
+///
+/// Until the entries of all lost services are rewritten, this short list decides which candidates of the cluster exist.
+/// In the benchmark `cluster_loss`, answers are correct after 0.24 s with the list and after 1.3 s without it. The
+/// target is 1 s.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SurvivingServices(pub Vec<ServiceKey>);
+
+impl SurvivingServices {
+    /// Reports whether the entry's service is one of them.
+    fn contains(&self, entry: ServiceEntry<'_>) -> bool {
+        let mut labels = NameLabels::new(map::entry_key(entry.octets()).name);
+        let (name, namespace) = (labels.next(), labels.next());
+        let compare =
+            |key: &ServiceKey| (Some(key.namespace.as_bytes()), Some(key.name.as_bytes())).cmp(&(namespace, name));
+        self.0.binary_search_by(compare).is_ok()
     }
 }

@@ -55,6 +55,7 @@ mod bindings;
 mod candidate;
 mod encoder;
 mod pods;
+mod port_comparison;
 mod ports;
 
 use std::net::IpAddr;
@@ -66,7 +67,6 @@ pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
 pub(crate) use pods::{Host, PodList};
 pub(crate) use ports::{PortEntry, PortList};
-pub(super) use ports::{REPEATED_NUMBER, REPEATED_PORT};
 
 use super::AnswerLimits;
 use super::map::{entry_name, name_end};

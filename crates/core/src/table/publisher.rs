@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use arc_swap::ArcSwap;
 
 use super::changes::{Change, Observers};
-use super::cluster_state::{MASS_UNREADY, SHEDDING, UNRESPONSIVE};
+use super::cluster_state::{
+    MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SurvivingServices, UNRESPONSIVE,
+};
 use super::compile::Compiler;
 use super::entry::RuntimeState;
 use super::exports::Exports;
@@ -16,7 +18,7 @@ use super::{
     AnswerTable, GeoMap, GeoMapPublisher, Omission, RuntimeOverrides, ServiceEntry, TableReader, Zone, hash_key, map,
 };
 use crate::load::Shedding;
-use crate::model::{ClusterId, FederatedKey, FederatedService};
+use crate::model::{ClusterId, FederatedKey, FederatedService, ServiceKey};
 use crate::names::{Name, NameError, write_service_name};
 use crate::settings::Config;
 use crate::zonefile::ZoneData;
@@ -31,7 +33,7 @@ use crate::zonefile::ZoneData;
 /// ```
 pub struct Publisher {
     config: Arc<Config>,
-    pub(super) table: Arc<AnswerTable>,
+    table: Arc<AnswerTable>,
     names: NameWriter,
     /// Shared with all readers.
     reader: TableReader,
@@ -69,7 +71,7 @@ impl Publisher {
     }
 
     /// Notifies the caches of answers. A method that can change an answer holds the guard until the change is complete.
-    pub(super) fn begin_change(&self) -> Change {
+    fn begin_change(&self) -> Change {
         self.reader.observers.begin_change()
     }
 
@@ -220,7 +222,7 @@ impl Publisher {
     }
 
     /// Updates the number of reasons for the full path when a reason of a cluster changes from `before` to `now`.
-    pub(super) fn count_full_path_reason(&mut self, before: bool, now: bool) {
+    fn count_full_path_reason(&mut self, before: bool, now: bool) {
         match (before, now) {
             (false, true) => self.table.full_path_reasons.fetch_add(1, Ordering::Release),
             (true, false) => self.table.full_path_reasons.fetch_sub(1, Ordering::Release),
@@ -245,8 +247,43 @@ impl Publisher {
         self.set_impairments(cluster, MASS_UNREADY, if unready { MASS_UNREADY } else { 0 });
     }
 
+    /// Limits a cluster's services to `survivors`, at most [`MAX_SURVIVING_SERVICES`]. No entry is rewritten.
+    /// `None` ends this when all entries are up to date.
+    pub fn set_surviving_services(&mut self, cluster: ClusterId, survivors: Option<Vec<ServiceKey>>) {
+        let _change = self.begin_change();
+        let cluster_state = &self.table.cluster_states[cluster.index()];
+        let (before, now) = (cluster_state.has_mass_loss(), survivors.is_some());
+        if let Some(mut survivors) = survivors {
+            debug_assert!(survivors.len() <= MAX_SURVIVING_SERVICES);
+            survivors.sort();
+            survivors.dedup();
+            cluster_state.survivors.store(SurvivingServices(survivors).into());
+        }
+        self.set_impairments(cluster, MASS_LOSS, if now { MASS_LOSS } else { 0 });
+        self.count_full_path_reason(before, now);
+    }
+
+    /// Adds a service that was published with a backend in this cluster. Call it after each publication.
+    fn add_survivor(&mut self, cluster: ClusterId, key: &FederatedKey) {
+        let cluster_state = &self.table.cluster_states[cluster.index()];
+        if !cluster_state.has_mass_loss() {
+            return;
+        }
+        // The list cannot contain host names.
+        let Some(key) = key.as_service() else { return self.set_surviving_services(cluster, None) };
+        let survivors = cluster_state.survivors.load_full();
+        let Err(index) = survivors.0.binary_search(key) else { return };
+        // The list is full. From now on, answers are correct once their entries are updated.
+        if survivors.0.len() >= MAX_SURVIVING_SERVICES {
+            return self.set_surviving_services(cluster, None);
+        }
+        let mut survivors = SurvivingServices::clone(&survivors);
+        survivors.0.insert(index, key.clone());
+        cluster_state.survivors.store(survivors.into());
+    }
+
     /// Replaces the bits in `mask` of the cluster's impairments.
-    pub(super) fn set_impairments(&mut self, cluster: ClusterId, mask: u16, bits: u16) {
+    fn set_impairments(&mut self, cluster: ClusterId, mask: u16, bits: u16) {
         let impairments = &self.table.cluster_states[cluster.index()].impairments;
         let before = impairments.load(Ordering::Relaxed);
         let after = before & !mask | bits;

@@ -1,12 +1,12 @@
 //! Reading side of the table.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 
-use super::changes::Observers;
+use super::changes::{ChangeObserver, Observers};
 use super::map::NameKey;
 use super::namespaces::decode_namespace;
 use super::{
@@ -26,6 +26,11 @@ pub struct TableReader {
 }
 
 impl TableReader {
+    /// Notifies an observer of all changes, for as long as it exists.
+    pub fn observe(&self, observer: Weak<dyn ChangeObserver>) {
+        self.observers.add(observer);
+    }
+
     /// Calls `read` with the published table, usually for a batch of queries. Replaced entries stay in memory
     /// until `read` returns, so it must not wait.
     pub fn with<T>(&self, read: impl FnOnce(&PinnedTable<'_>) -> T) -> T {

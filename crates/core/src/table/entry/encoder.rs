@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::bindings::append_bindings;
 use super::candidate::ingress_flag;
+use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, WITH_BINDINGS};
 use super::{
     ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES, PORTS_AT,
@@ -15,7 +16,6 @@ use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
 use crate::names::Name;
 use crate::table::map::{NameKey, append_head, name_end};
-use crate::table::port_comparison::PortComparison;
 
 /// Data from which a candidate (usually a cluster that has the service) is encoded.
 pub(in crate::table) struct CandidateParts<'a> {

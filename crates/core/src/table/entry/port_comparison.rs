@@ -1,8 +1,8 @@
-//! Comparison of the ports of one list, for the flags in a service's entry (`entry.rs`).
+//! Comparison of the ports of one list, for the flags in a service's entry.
 
 use std::borrow::Borrow;
 
-use super::entry::{REPEATED_NUMBER, REPEATED_PORT};
+use super::ports::{REPEATED_NUMBER, REPEATED_PORT};
 use crate::model::Port;
 
 /// Flags of the ports of one list. The buffers are reused for the next list.
