@@ -83,7 +83,7 @@ fn measure(services: u32) -> Result<(), Box<dyn Error>> {
         "format": snapshot::FORMAT,
         "cluster": "c",
         "written": "2026-01-01T00:00:00Z",
-        "rules": {"manifests": false, "export": "all", "namespaces": "all"},
+        "scope": {"manifests": false, "export": "all", "namespaces": "all"},
         "uid": null,
         "versions": [],
     }))?;

@@ -4,7 +4,7 @@
 //! line is a JSON object:
 //!
 //! ```text
-//! {"head":{"format":1,"cluster":"cluster-1","written":"2026-11-29T05:00:00Z",...}}
+//! {"header":{"format":1,"cluster":"cluster-1","written":"2026-11-29T05:00:00Z",...}}
 //! {"service":{...}}
 //! {"slice":{...}}
 //! {"export":{...}}
@@ -56,7 +56,6 @@ pub struct SnapshotHeader {
     pub format: u32,
     pub cluster: Label,
     pub written: Timestamp,
-    #[serde(rename = "rules")]
     pub scope: ClusterScope,
     /// UID of the namespace `kube-system`, which identifies the cluster.
     uid: Option<String>,
@@ -108,12 +107,12 @@ pub enum SnapshotError {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct SnapshotLine {
-    #[serde(rename = "head", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     header: Option<SnapshotHeader>,
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<Service>,
     /// Probe specification of the service, as text.
-    #[serde(rename = "check", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     probe: Option<String>,
     /// True if the service's EndpointSlices did not arrive in time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -150,7 +149,7 @@ struct SnapshotTrailer {
 /// Part of a snapshot's first line that does not depend on the format version.
 #[derive(Deserialize)]
 struct FormatLine {
-    head: FormatHeader,
+    header: FormatHeader,
 }
 
 #[derive(Deserialize)]
@@ -326,7 +325,7 @@ pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnaps
         Ok(length > 0 && bytes.ends_with(b"\n"))
     };
     read_line(&mut bytes)?;
-    let FormatLine { head: FormatHeader { format } } =
+    let FormatLine { header: FormatHeader { format } } =
         serde_json::from_slice(&bytes).map_err(|_| SnapshotError::NotASnapshot)?;
     if format != FORMAT {
         return Err(SnapshotError::Format(format));

@@ -206,10 +206,13 @@ fn unusable_snapshots_are_rejected_with_a_reason() {
     let cases: [(&[&str], &str); 7] = [
         (&["something else"], "is not a snapshot"),
         (&["{}"], "is not a snapshot"),
-        (&[r#"{"head":{"format":2,"services":{}}}"#], "has format 2, but this version of Signpost only reads format 1"),
+        (
+            &[r#"{"header":{"format":2,"services":{}}}"#],
+            "has format 2, but this version of Signpost only reads format 1",
+        ),
         (&[&first(0, "c")], "has format 0, but this version of Signpost only reads format 1"),
         (&[&first(FORMAT, "d")], "belongs to cluster d"),
-        (&[r#"{"head":{"format":1,"cluster":"C"}}"#], "line 1: \"C\" is not a DNS label"),
+        (&[r#"{"header":{"format":1,"cluster":"C"}}"#], "line 1: \"C\" is not a DNS label"),
         (&[&good, r#"{"service":{"key":"n"}}"#], "line 2: \"n\" is not NAMESPACE/SERVICE"),
     ];
     for (lines, message) in cases {

@@ -264,7 +264,7 @@ fn start_with_damaged_snapshots() {
 #[test]
 fn start_with_snapshots_of_a_newer_version() {
     let prepare = |federation: &ThreeClusters, cluster: usize| {
-        let text = "{\"head\":{\"format\":2,\"written\":[1,2]}}\n{\"services\":\"otherwise\"}\n";
+        let text = "{\"header\":{\"format\":2,\"written\":[1,2]}}\n{\"services\":\"otherwise\"}\n";
         fs::write(federation.snapshot(cluster), text).expect("the file is writable");
     };
     let expected_log = Some("has format 2, but this version of Signpost only reads format 1");

@@ -47,7 +47,6 @@ pub enum DirectiveAction {
     /// Shifts traffic to other clusters, evenly over `duration`. Without another candidate, the cluster's
     /// addresses remain in answers.
     Drain {
-        #[serde(rename = "over")]
         duration: Duration,
     },
     /// Treats the endpoints as up, whatever probes and votes say.

@@ -32,9 +32,7 @@ pub struct Service {
     pub sticky: bool,
     /// True if all load balancer entries have `ipMode: Proxy`. Clients inside the cluster then also connect
     /// through the load balancer.
-    #[serde(rename = "proxied")]
     pub ip_mode_proxy: bool,
-    #[serde(rename = "wishes")]
     pub overrides: AnnotationOverrides,
     /// Settings for probes of the external addresses; `None`: the defaults. Snapshots store them as text,
     /// because parsing needs the ports.
@@ -107,7 +105,6 @@ impl AnnotationOverrides {
 pub struct ServiceExport {
     pub key: ServiceKey,
     /// Creation time in UTC as a number with the digits `yyyymmddhhmmss`.
-    #[serde(rename = "since")]
     pub created_at: u64,
 }
 
@@ -155,7 +152,7 @@ mod tests {
             (Some(1), 1, 1),
             (Some(0), 7, 0),
             (Some(100), 0, 0),
-            // Snapshots of earlier versions can contain higher values.
+            // Values in snapshots are not validated.
             (Some(65_535), 7, 7),
         ];
         for (weight, cluster_weight, expected) in cases {
