@@ -37,7 +37,8 @@ pub(super) struct ClusterObjects {
     pub max_endpoints: usize,
     /// True for each [`ObjectKind`] that has been listed.
     listed: [bool; ObjectKind::ALL.len()],
-    entries: EntryTable,
+    /// Services and EndpointSlices.
+    pub entries: EntryTable,
     /// Number of stored Services.
     service_count: usize,
     /// Number of stored EndpointSlices.
@@ -53,8 +54,8 @@ pub(super) struct ClusterObjects {
     slice_losses: LossGuard<SliceKey>,
     readiness_losses: ReadinessLosses,
     /// Creation times of the ServiceExports.
-    exports: McsObjects<u64>,
-    imports: McsObjects<Arc<ServiceImport>>,
+    pub exports: McsObjects<u64>,
+    pub imports: McsObjects<Arc<ServiceImport>>,
     hosts: HostObjects,
     /// True for each [`ObjectKind`] of which objects were ignored since its last list, because there are too many.
     is_cut: [bool; ObjectKind::ALL.len()],
@@ -90,6 +91,7 @@ impl ClusterObjects {
         }
     }
 
+    /// Reports whether each kind that the policy needs has been listed.
     pub fn is_synced(&self) -> bool {
         ObjectKind::ALL.into_iter().all(|kind| self.listed[kind as usize] || !self.policy.needs(kind))
     }
@@ -133,32 +135,12 @@ impl ClusterObjects {
         build_backend(&mut Vec::new(), id, &self.entries.read(&EntryKey::new(key)), self.readiness_rules(key), None)
     }
 
-    pub fn has_exports(&self) -> bool {
-        !self.exports.is_empty()
-    }
-
-    pub fn has_imports(&self) -> bool {
-        !self.imports.is_empty()
-    }
-
-    pub fn export_created_at(&self, key: &ServiceKey) -> Option<u64> {
-        self.exports.get(key).copied()
-    }
-
-    pub fn import(&self, key: &ServiceKey) -> Option<&Arc<ServiceImport>> {
-        self.imports.get(key)
-    }
-
-    /// Returns all keys for which the cluster has a Service or EndpointSlices, in no particular order.
-    pub fn stored_keys(&self) -> impl Iterator<Item = ServiceKey> {
-        self.entries.iter().map(PackedEntry::service_key)
-    }
-
     /// Returns the keys of the entries with a Service in no particular order.
     pub fn service_keys(&self) -> impl Iterator<Item = ServiceKey> {
         self.entries_with_service().map(PackedEntry::service_key)
     }
 
+    /// Decodes the Service and the EndpointSlices of a key; `None` if the cluster has neither.
     pub fn service_objects(&self, key: &ServiceKey) -> Option<ServiceObjects> {
         let entry = self.entries.get(&EntryKey::new(key))?.read();
         Some(ServiceObjects {
@@ -171,21 +153,8 @@ impl ClusterObjects {
         })
     }
 
-    pub fn exports(&self) -> impl Iterator<Item = ServiceExport> {
-        self.exports.iter().map(|(key, created_at)| ServiceExport { key: key.clone(), created_at: *created_at })
-    }
-
-    pub fn imports(&self) -> impl Iterator<Item = ServiceImport> {
-        self.imports.iter().map(|(_, import)| (**import).clone())
-    }
-
     pub fn entries_with_service(&self) -> impl Iterator<Item = &PackedEntry> {
         paced(self.entries.iter()).filter(|entry| entry.has_service())
-    }
-
-    /// Returns the keys of the ServiceImports in no particular order.
-    pub fn import_keys(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.imports.keys()
     }
 
     /// Returns the number of stored Services and that of stored EndpointSlices.
@@ -193,20 +162,7 @@ impl ClusterObjects {
         (self.service_count, self.slice_count)
     }
 
-    pub fn entry(&self, key: &EntryKey) -> Option<&PackedEntry> {
-        self.entries.get(key)
-    }
-
-    /// See [`EntryTable::hash`].
-    pub fn hash(&self, key: &EntryKey) -> u64 {
-        self.entries.hash(key)
-    }
-
-    /// See [`EntryTable::prefetch`].
-    pub fn prefetch(&self, hash: u64) {
-        self.entries.prefetch(hash);
-    }
-
+    /// Returns the time at which the next grace period or hold of readiness ends.
     pub fn next_deadline(&self) -> Option<Moment> {
         let ends = [self.slice_waits.next_end(), self.lost_addresses.next_end()];
         ends.into_iter().chain([self.readiness_losses.next_deadline(), self.hosts.next_deadline()]).flatten().min()
@@ -288,7 +244,9 @@ impl ClusterObjects {
         }
         let service = Label::parse(service_of_slice_name(&key.name)?).ok()?;
         let entry = self.entries.read(&EntryKey::from_labels(&key.namespace, &service));
-        entry.slices.iter().any(|slice| slice.name == &*key.name).then_some(service)
+        // The slices are sorted, so the search can end at the first name that is not lower.
+        let found = entry.slices.iter().find(|slice| slice.name >= &*key.name)?;
+        (found.name == &*key.name).then_some(service)
     }
 
     /// Returns the rules for the readiness of a service.
@@ -356,6 +314,7 @@ impl ClusterObjects {
         is_exceeded.then_some(LimitExceeded::Objects(kind))
     }
 
+    /// Applies an update, and returns the services and host names that it changes.
     pub fn apply(&mut self, update: Update, now: Moment) -> ClusterChanges {
         let mut pending = self.begin_update(now);
         match update {

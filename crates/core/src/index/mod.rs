@@ -5,6 +5,7 @@ use std::mem;
 
 use cluster::{ClusterChanges, ClusterObjects, ClusterRef};
 use hosts::HostRules;
+use packed::PackedEntry;
 
 pub use self::kind::{
     ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store, VOTE_LABEL,
@@ -205,7 +206,7 @@ impl Index {
 
     /// Returns all keys for which a cluster has a Service or EndpointSlices, in no particular order.
     pub fn stored_keys(&self, cluster: ClusterId) -> Vec<ServiceKey> {
-        self.clusters[cluster.index()].stored_keys().collect()
+        self.clusters[cluster.index()].entries.iter().map(PackedEntry::service_key).collect()
     }
 
     /// Returns the keys of a cluster's Services in no particular order.
@@ -220,12 +221,13 @@ impl Index {
 
     /// Returns the ServiceExports of a cluster in no particular order.
     pub fn exports(&self, cluster: ClusterId) -> impl Iterator<Item = ServiceExport> {
-        self.clusters[cluster.index()].exports()
+        let exports = self.clusters[cluster.index()].exports.iter();
+        exports.map(|(key, created_at)| ServiceExport { key: key.clone(), created_at: *created_at })
     }
 
     /// Returns the ServiceImports of a cluster in no particular order.
     pub fn imports(&self, cluster: ClusterId) -> impl Iterator<Item = ServiceImport> {
-        self.clusters[cluster.index()].imports()
+        self.clusters[cluster.index()].imports.iter().map(|(_, import)| (**import).clone())
     }
 
     /// Returns the number of a cluster's stored objects of a kind.

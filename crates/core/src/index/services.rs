@@ -23,9 +23,9 @@ pub(super) fn join_keys<'k>(
     let mut prefetch = |keys: &[FederatedKey]| {
         hashes.clear();
         for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
-            hashes.extend(visible.iter().map(|(_, state)| state.hash(&key)));
+            hashes.extend(visible.iter().map(|(_, state)| state.entries.hash(&key)));
         }
-        hashes.iter().zip(visible.iter().cycle()).for_each(|(hash, (_, state))| state.prefetch(*hash));
+        hashes.iter().zip(visible.iter().cycle()).for_each(|(hash, (_, state))| state.entries.prefetch(*hash));
     };
     let mut next_batches = keys.chunks(PREFETCH_BATCH);
     next_batches.next().into_iter().for_each(&mut prefetch);
@@ -41,7 +41,7 @@ pub(super) fn join_keys<'k>(
             };
             let entry_key = EntryKey::new(service_key);
             let entries = visible.iter().enumerate();
-            let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entry(&entry_key)?)));
+            let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entries.get(&entry_key)?)));
             each(key, joiner.join(service_key, entries));
         }
     }
@@ -69,7 +69,7 @@ impl<'a> AllServices<'a> {
         }
         sort_by_key(&mut entries);
         let is_only_imported = |key: &&ServiceKey| !clusters.iter().any(|(_, cluster)| cluster.has_service(key));
-        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.import_keys()).filter(is_only_imported);
+        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys()).filter(is_only_imported);
         let imported = sorted_unique_paced(imported.cloned().collect());
         let hosts = sorted_unique_paced(clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names()).collect());
         AllServices { clusters, entries, imported, hosts, host_rules }
@@ -142,8 +142,8 @@ impl<'a> ServiceJoiner<'a> {
     fn new(clusters: &'a [ClusterRef<'a>]) -> ServiceJoiner<'a> {
         ServiceJoiner {
             clusters,
-            has_exports: clusters.iter().any(|(_, state)| state.has_exports()),
-            has_imports: clusters.iter().any(|(_, state)| state.has_imports()),
+            has_exports: clusters.iter().any(|(_, state)| !state.exports.is_empty()),
+            has_imports: clusters.iter().any(|(_, state)| !state.imports.is_empty()),
             spare: Vec::new(),
             service: None,
         }
@@ -162,7 +162,7 @@ impl<'a> ServiceJoiner<'a> {
         spare.append(&mut service.backends);
         for (index, entry) in entries {
             let (id, state) = clusters[index];
-            let export_created_at = if *has_exports { state.export_created_at(key) } else { None };
+            let export_created_at = if *has_exports { state.exports.get(key).copied() } else { None };
             if let Some(mut backend) =
                 build_backend(spare, id, &entry.read(), state.readiness_rules(key), export_created_at)
             {
@@ -171,7 +171,7 @@ impl<'a> ServiceJoiner<'a> {
             }
         }
         if *has_imports {
-            let import_of = |(id, state): &ClusterRef<'_>| Some((*id, state.import(key)?.clone()));
+            let import_of = |(id, state): &ClusterRef<'_>| Some((*id, state.imports.get(key)?.clone()));
             service.imports.clear();
             service.imports.extend(clusters.iter().filter_map(import_of));
         }
