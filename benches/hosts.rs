@@ -76,7 +76,7 @@ fn measure(routes_per_service: u32) -> Result<(), Box<dyn Error>> {
     }
     memory::return_freed_memory();
     let bytes = usage::memory(std::process::id())?.now - before;
-    if control.publisher().name_count() < FEDERATION.services as usize || control.omissions().all().count() > 0 {
+    if control.publisher().name_count() < FEDERATION.services as usize || control.notes().select(|_| true).count() > 0 {
         return Err("the record table lacks names".into());
     }
     println!("{bytes} {seconds:.2}");

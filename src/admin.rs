@@ -5,6 +5,7 @@ mod page;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use axum::Router;
 use axum::body::Body;
@@ -21,11 +22,15 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::control_plane::ControlPlaneClient;
 use crate::config::SharedConfig;
-use crate::dump::{DumpError, DumpRequest, Dumper};
-use crate::explain::{ExplainRequest, Explainer};
 use crate::metrics::{AdminRefusal, Metrics};
-use crate::overview::{self, ChangeLog, ChangesAfter, Overview};
-use crate::status::{DirectivesLookup, DirectivesRequest, ServerStatus, StatusLookup};
+use crate::report::ReportSources;
+use crate::report::changes::{ChangeLog, ChangesAfter};
+use crate::report::directives::{ClusterDirectives, DirectivesRequest};
+use crate::report::dump::{self, DumpError, DumpRequest};
+use crate::report::explain::{ExplainRequest, explain};
+use crate::report::rate_limit::LimitReports;
+use crate::report::services::{ServiceFilter, ServicePage};
+use crate::report::status::ServerStatus;
 
 /// Readiness of this instance (`/readyz`).
 pub struct Readiness(Mutex<ReadinessState>);
@@ -73,12 +78,9 @@ pub struct AdminState {
     pub config: SharedConfig,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<Readiness>,
-    pub explainer: Arc<Explainer>,
-    pub dumper: Arc<Dumper>,
-    pub status: Arc<StatusLookup>,
+    pub reports: Arc<ReportSources>,
+    pub rate_limit: Arc<LimitReports>,
     pub control_plane: Arc<ControlPlaneClient>,
-    pub directives: Arc<DirectivesLookup>,
-    pub overview: Arc<Overview>,
     pub changes: Arc<ChangeLog>,
 }
 
@@ -141,55 +143,61 @@ async fn show_readiness(State(state): State<AdminState>) -> Response {
     plain(StatusCode::SERVICE_UNAVAILABLE, reasons.iter().map(|reason| format!("{reason}\n")).collect())
 }
 
-async fn show_explanation(
-    State(state): State<AdminState>,
-    request: Result<Query<ExplainRequest>, QueryRejection>,
-) -> Response {
-    let request = match request {
-        Ok(Query(request)) => request,
-        Err(rejection) => return plain(StatusCode::BAD_REQUEST, format!("{}\n", rejection.body_text())),
-    };
-    match state.explainer.explain(request).await {
-        Ok(explanation) => json(&explanation),
-        Err(error) => plain(StatusCode::BAD_REQUEST, format!("{error}\n")),
+/// Parameters of a URL, or the reason why they are invalid.
+type Parameters<T> = Result<Query<T>, QueryRejection>;
+
+/// Error that becomes a response with status 400 and the error's message.
+struct BadRequest(String);
+
+impl<E: std::error::Error> From<E> for BadRequest {
+    fn from(error: E) -> BadRequest {
+        BadRequest(format!("{error}\n"))
     }
 }
 
+impl IntoResponse for BadRequest {
+    fn into_response(self) -> Response {
+        plain(StatusCode::BAD_REQUEST, self.0)
+    }
+}
+
+async fn show_explanation(
+    State(state): State<AdminState>,
+    request: Parameters<ExplainRequest>,
+) -> Result<Response, BadRequest> {
+    Ok(json(&explain(&state.reports, request?.0).await?))
+}
+
 async fn show_status(State(state): State<AdminState>) -> Response {
-    let address = state.config.load().config.control_plane;
-    let (status, federation) = futures::future::join((state.status)(), state.control_plane.status(address)).await;
-    json(&ServerStatus { not_ready: state.readiness.reasons(), federation, ..status })
+    let status = state.reports.inspector.inspect(ServerStatus::new);
+    let federation = state.control_plane.status(state.config.load().config.control_plane);
+    let (status, federation) = futures::future::join(status, federation).await;
+    let mut status = ServerStatus { not_ready: state.readiness.reasons(), federation, ..status.unwrap_or_default() };
+    status.problems.extend(state.rate_limit.problem(Instant::now()));
+    json(&status)
 }
 
 async fn show_directives(
     State(state): State<AdminState>,
-    request: Result<Query<DirectivesRequest>, QueryRejection>,
-) -> Response {
-    match request {
-        Ok(Query(request)) => json(&(state.directives)(request).await),
-        Err(rejection) => plain(StatusCode::BAD_REQUEST, format!("{}\n", rejection.body_text())),
-    }
+    request: Parameters<DirectivesRequest>,
+) -> Result<Response, BadRequest> {
+    let Query(request) = request?;
+    let directives = state.reports.inspector.inspect(move |state| ClusterDirectives::new(state, &request));
+    Ok(json(&directives.await.unwrap_or_default()))
 }
 
 async fn show_services(
     State(state): State<AdminState>,
-    filter: Result<Query<overview::ServiceFilter>, QueryRejection>,
-) -> Response {
-    let filter = match filter {
-        Ok(Query(filter)) => filter,
-        Err(rejection) => return plain(StatusCode::BAD_REQUEST, format!("{}\n", rejection.body_text())),
-    };
-    match state.overview.find(&filter).await {
-        Ok(services) => json(&services),
-        Err(error) => plain(StatusCode::BAD_REQUEST, format!("{error}\n")),
-    }
+    filter: Parameters<ServiceFilter>,
+) -> Result<Response, BadRequest> {
+    Ok(json(&ServicePage::find(&filter?.0, &state.reports.inspector).await?))
 }
 
-async fn show_changes(State(state): State<AdminState>, since: Result<Query<ChangesAfter>, QueryRejection>) -> Response {
-    match since {
-        Ok(Query(since)) => json(&state.changes.since(since)),
-        Err(rejection) => plain(StatusCode::BAD_REQUEST, format!("{}\n", rejection.body_text())),
-    }
+async fn show_changes(
+    State(state): State<AdminState>,
+    since: Parameters<ChangesAfter>,
+) -> Result<Response, BadRequest> {
+    Ok(json(&state.changes.since(since?.0)))
 }
 
 fn json<T: serde::Serialize>(value: &T) -> Response {
@@ -201,21 +209,15 @@ fn json<T: serde::Serialize>(value: &T) -> Response {
 
 /// Streams the zone file. Its last line tells the client that it is complete, because errors can no longer
 /// change the status code.
-async fn show_dump(State(state): State<AdminState>, request: Result<Query<DumpRequest>, QueryRejection>) -> Response {
-    let request = match request {
-        Ok(Query(request)) => request,
-        Err(rejection) => return plain(StatusCode::BAD_REQUEST, format!("{}\n", rejection.body_text())),
-    };
-    match state.dumper.dump(request).await {
-        Ok(parts) => ([(header::CONTENT_TYPE, "text/dns")], Body::from_stream(parts)).into_response(),
+async fn show_dump(State(state): State<AdminState>, request: Parameters<DumpRequest>) -> Result<Response, BadRequest> {
+    match dump::stream(state.reports, request?.0).await {
+        Ok(parts) => Ok(([(header::CONTENT_TYPE, "text/dns")], Body::from_stream(parts)).into_response()),
         Err(error @ DumpError::Busy) => {
             state.metrics.count_admin_refusal(AdminRefusal::Busy);
             let retry = [(header::RETRY_AFTER, DUMP_RETRY_TIME)];
-            (retry, plain(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))).into_response()
+            Ok((retry, plain(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))).into_response())
         }
-        Err(error @ (DumpError::Zone { .. } | DumpError::Client(_))) => {
-            plain(StatusCode::BAD_REQUEST, format!("{error}\n"))
-        }
+        Err(error @ (DumpError::Zone { .. } | DumpError::Client(_))) => Err(error.into()),
     }
 }
 
@@ -233,6 +235,7 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
+    use signpost_core::control::{Control, Environment};
     use signpost_core::settings::{Config, ZoneConfig};
     use signpost_core::table::Publisher;
     use signpost_core::zonefile::ZoneData;
@@ -241,9 +244,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::dump::ServiceCatalog;
-    use crate::explain::ServiceDetails;
-    use crate::status::ClusterDirectives;
+    use crate::report::{Inspector, InspectorClient};
 
     /// Longer than any step takes, even on a loaded machine.
     const DEADLINE: Duration = Duration::from_secs(30);
@@ -266,39 +267,26 @@ mod tests {
         let zones = Arc::new(vec![ZoneData::minimal(&zone.name)]);
         let admin_hosts = vec!["signpost.example".to_owned()];
         let config = Arc::new(Config { zones: vec![zone], admin_hosts, ..Config::with_clusters(Vec::new()) });
-        let reader = Publisher::new(config.clone(), &zones, 0).1;
+        let (publisher, reader) = Publisher::new(config.clone(), &zones, 0);
         let config = crate::config::ActiveConfig { config, zones }.share();
-        let (has_services, list) = watch::channel(true);
-        let list_keys = move || {
-            let mut list = list.clone();
-            async move {
-                list.wait_for(|is_ready| *is_ready).await.expect("the test keeps the sender");
-                vec![]
+        let (has_services, mut is_ready) = watch::channel(true);
+        let (inspector, mut requests) = InspectorClient::new();
+        tokio::spawn(async move {
+            let control = Control::new(publisher, Environment::default());
+            while let Some(request) = requests.recv().await
+                && is_ready.wait_for(|is_ready| *is_ready).await.is_ok()
+            {
+                request(&Inspector { control: &control, sources: Vec::new(), now: Default::default() });
             }
-        };
-        let catalog = ServiceCatalog {
-            list_keys: Box::new(move || Box::pin(list_keys())),
-            fetch: Box::new(|_| Box::pin(async { vec![] })),
-        };
-        let overview = Overview {
-            list_keys: Box::new(|_| Box::pin(async { vec![] })),
-            summarize: Box::new(|_| Box::pin(async { vec![] })),
-        };
+        });
+        let metrics = Metrics::new();
         let state = AdminState {
             config: config.clone(),
-            metrics: Metrics::new(),
+            rate_limit: Arc::new(LimitReports::new(metrics.clone())),
+            metrics,
             readiness: Arc::clone(&readiness),
-            explainer: Explainer::new(
-                config.clone(),
-                reader.clone(),
-                Box::new(|_| Box::pin(async { ServiceDetails::default() })),
-                Arc::new(|_, _| None),
-            ),
-            dumper: Dumper::new(config, reader, catalog),
-            status: Arc::new(Box::new(|| Box::pin(async { ServerStatus::default() }))),
+            reports: ReportSources::new(config, reader, inspector, Arc::new(|_, _| None)),
             control_plane: Arc::default(),
-            directives: Arc::new(Box::new(|_| Box::pin(async { ClusterDirectives::default() }))),
-            overview: Arc::new(overview),
             changes: Arc::default(),
         };
         let end = super::start(listener, state, limits, stop.clone()).unwrap();

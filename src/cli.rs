@@ -21,8 +21,8 @@ use ipnet::IpNet;
 use tracing_subscriber::EnvFilter;
 
 use crate::daemon;
-use crate::dump::DumpRequest;
-use crate::explain::ExplainRequest;
+use crate::report::dump::DumpRequest;
+use crate::report::explain::ExplainRequest;
 
 /// Exit code for a failed command or a check that found problems.
 const EXIT_FAILURE: u8 = 1;

@@ -5,8 +5,6 @@
 
 mod driver;
 mod handover;
-mod inspector;
-mod limit_reports;
 mod loaded_config;
 mod location_files;
 mod offline;
@@ -29,17 +27,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::report::rate_limit::{self, LimitReports};
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
 use futures::future::OptionFuture;
-use inspector::InspectorClient;
-use limit_reports::LimitReports;
 pub use loaded_config::LoadedConfig;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
 pub use offline::Offline;
 use sd_notify::NotifyState;
 use signals::Signals;
 use signpost_core::memory;
-use signpost_core::model::{View, ViewRule};
 use signpost_core::settings::{Config, Listener};
 use signpost_core::table::TableReader;
 use signpost_core::zonefile::ZoneFileError;
@@ -58,6 +54,7 @@ use crate::net::hand_over::InheritedSockets;
 use crate::net::xdp::XdpService;
 use crate::net::{BindError, BoundListener};
 use crate::query_log::{QueryLog, QueryLogWriter};
+use crate::report::{InspectorClient, describe_view};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
 use crate::source::{self};
@@ -186,7 +183,7 @@ struct Daemon {
 impl Daemon {
     /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
-        let mut limit_checks = tokio::time::interval(limit_reports::CHECK_INTERVAL);
+        let mut limit_checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
@@ -295,13 +292,5 @@ async fn wait_until(time: Option<Instant>) {
     match time {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,
-    }
-}
-
-fn describe_view(rule: ViewRule, config: &Config) -> String {
-    match rule {
-        ViewRule::Fixed(View::External) => "external".to_owned(),
-        ViewRule::Fixed(View::Internal(id)) => format!("internal to {}", config.cluster(id).name),
-        ViewRule::BySource => "by source address".to_owned(),
     }
 }

@@ -13,10 +13,7 @@
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP and TCP |
-//! | [`explain`] | explains an answer: view, candidates and reasons |
-//! | [`dump`] | exports a zone as a zone file |
-//! | [`status`] | reports the status of clusters, health and directives |
-//! | [`overview`] | lists services with their states, and recent changes |
+//! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
 //! | [`daemon`] | starts, reloads and stops the server, and drives the state machine of the core |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
@@ -35,14 +32,11 @@ pub mod atomic_file;
 pub mod cli;
 pub mod config;
 pub mod daemon;
-pub mod dump;
-pub mod explain;
 pub mod federate;
 pub mod metrics;
 pub mod net;
-pub mod overview;
 pub mod pacing;
 pub mod query_log;
+pub mod report;
 pub mod snapshot;
 pub mod source;
-pub mod status;

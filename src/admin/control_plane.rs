@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::status::ControlPlaneStatus;
+use crate::report::status::ControlPlaneStatus;
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);

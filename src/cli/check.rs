@@ -4,16 +4,17 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::model::{ClusterAddress, ClusterBackend, Exposure, FederatedService, HostName};
+use signpost_core::model::{Category, ClusterAddress, ClusterBackend, Exposure, FederatedService, HostName};
 use signpost_core::names::{Name, service_name};
 use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
-use signpost_core::table::IngressAddresses;
+use signpost_core::table::{IngressAddresses, is_exported_to};
 use signpost_core::zonefile::{self, ZoneData};
 
 use super::diagnose::count_of;
 use crate::daemon;
 use crate::daemon::{LoadedConfig, Offline};
-use crate::explain::CandidateOrigin;
+use crate::report::explain::CandidateOrigin;
+use crate::report::notes;
 use crate::source;
 use crate::source::dispatch::{self, PreparedSource, SourceContents};
 
@@ -55,8 +56,8 @@ pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
         let loaded = LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files };
         let offline = Offline::new(loaded, contents);
         let (control, inspector) = (&offline.control, offline.inspector());
-        for (service, omission) in control.omissions().all() {
-            writeln!(out, "warning: {}", inspector.omission_sentence(service, omission))?;
+        for (service, note) in control.notes().select(Category::is_omission) {
+            writeln!(out, "warning: {}", notes::sentence(&inspector, service, note))?;
         }
         print_services(config, &control.services(), out)?;
     }
@@ -172,8 +173,7 @@ fn print_service_zone(
 ) -> io::Result<()> {
     let is_mcs = zone.schema == Schema::Mcs;
     let apex = if is_mcs { zone.name.child(b"svc") } else { Ok(zone.name.clone()) };
-    let is_in_zone =
-        |backend: &&ClusterBackend| if is_mcs { backend.export_created_at.is_some() } else { backend.exported };
+    let is_in_zone = |backend: &&ClusterBackend| is_exported_to(backend, zone.schema);
     let services = services.iter().filter(|service| {
         service.backends.iter().any(|backend| is_in_zone(&backend)) || is_mcs && !service.imports.is_empty()
     });

@@ -24,11 +24,12 @@ use super::explain::request;
 use super::known_uids::KnownUids;
 use crate::atomic_file::{self, FileReplacement};
 use crate::daemon::LoadedConfig;
+use crate::report::directives::ClusterDirectives;
+use crate::report::status::{HealthSummary, ServerStatus, SyncState};
 use crate::source::dispatch;
 use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::source::kube::secrets::list_once as list_secrets;
 use crate::source::registration::{LABEL, SecretError};
-use crate::status::{ClusterDirectives, HealthSummary, ServerStatus, SyncState};
 
 /// Bytes of a status. Each cluster and each directive needs about 500.
 const MAX_STATUS: u64 = 16 << 20;

@@ -22,9 +22,9 @@ use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
 use super::known_uids::KnownUids;
-use crate::explain::DirectiveStatus;
+use crate::report::directives::DirectiveStatus;
+use crate::report::directives::{ClusterDirectives, NamedDirective};
 use crate::source::directive::{self, DirectiveData};
-use crate::status::{ClusterDirectives, NamedDirective};
 
 #[derive(Debug, Args)]
 pub struct DirectiveTarget {

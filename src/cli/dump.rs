@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::explain::{OFFLINE_HINT, client_parameters, encode, load, request};
 use crate::daemon::Offline;
-use crate::dump::{Dump, DumpRequest, END};
+use crate::report::dump::{Dump, DumpRequest, END};
 
 /// Bytes of a zone file. A service needs about 500.
 const MAX_ZONE_FILE: u64 = 1 << 30;

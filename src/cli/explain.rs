@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use signpost_core::settings::Config;
 
 use crate::daemon::{Offline, location_lookup};
-use crate::explain::{ExplainRequest, Explanation, explain};
+use crate::report::explain::{ExplainRequest, Explanation, TableAnswer, random_seed};
 
 /// Time limit for the connection, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,9 +89,7 @@ fn get(address: SocketAddr, target: &str, max_bytes: u64) -> io::Result<String> 
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {
     let offline = Offline::read(path).map_err(|error| error.to_string())?;
-    let seed = getrandom::u64().map_err(|error| error.to_string())?;
-    let explained = explain(&offline.config, &offline.reader, request, seed, &location_lookup());
-    let mut explanation = explained.map_err(|error| error.to_string())?;
-    explanation.add_details(offline.inspector().service_details(&explanation.details_request(&offline.config)));
-    Ok(explanation)
+    let (config, reader) = (offline.config.clone(), offline.reader.clone());
+    let answer = random_seed().and_then(|seed| TableAnswer::new(config, reader, request, seed, &location_lookup()));
+    Ok(answer.map_err(|error| error.to_string())?.explain(Some(&offline.inspector())))
 }

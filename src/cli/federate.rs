@@ -6,8 +6,8 @@ use std::path::Path;
 use signpost_federation::controller::PlannedChange;
 
 use super::OutputFormat;
-use crate::explain::columns;
 use crate::federate;
+use crate::report::columns;
 
 /// Returns the planned changes as text, or one sentence that describes the error.
 pub fn plan(path: &Path, output: OutputFormat) -> Result<String, String> {

@@ -9,7 +9,7 @@ use signpost_core::settings::Config;
 
 use super::explain::{load, request};
 use super::{OutputFormat, print_result};
-use crate::status::ServerStatus;
+use crate::report::status::ServerStatus;
 
 /// Bytes of a status. Each cluster and each directive needs about 500.
 const MAX_STATUS: u64 = 16 << 20;

@@ -14,7 +14,7 @@ use signpost_core::control::{
 };
 use signpost_core::index::ObjectKind;
 use signpost_core::memory;
-use signpost_core::model::{ClusterId, Moment};
+use signpost_core::model::{Category, ClusterId, Moment};
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use signpost_core::zonefile::ZoneData;
@@ -24,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 use self::health_tasks::{HealthTasks, new_replica};
 pub use self::status::DriverStatus;
-use super::inspector::{Inspector, InspectorClient, InspectorRequest};
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use super::wait_until;
+use crate::report::{Inspector, InspectorClient, InspectorRequest};
 use crate::snapshot::ClusterSnapshot;
-use crate::source::status::{SkipReason, SourceStatus};
+use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceMessage};
 
 /// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
@@ -143,7 +143,7 @@ impl Driver {
                 }
                 Some(resolved) = self.lookups.next() => self.handle(resolved),
                 Some(request) = self.requests.recv() => {
-                    request(&Inspector::new(&self.control, &self.handles, self.now()));
+                    request(&self.inspector());
                     continue;
                 }
                 () = wait_until(deadline) => {
@@ -190,7 +190,7 @@ impl Driver {
                 () = resume.cancelled() => break,
                 () = stop.cancelled() => return (self, updates),
                 () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
-                Some(request) = self.requests.recv() => request(&Inspector::new(&self.control, &self.handles, self.now())),
+                Some(request) = self.requests.recv() => request(&self.inspector()),
             }
         }
         // Evaluates restored probe results, so that the first vote report of a successor is not empty.
@@ -330,13 +330,18 @@ impl Driver {
             }
             Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
             Action::ReportSynced => self.publish_clusters(),
-            Action::CountExceededLimit(cluster) => self.source(cluster).count_skipped(SkipReason::Limit),
+            Action::CountExceededLimit(cluster) => self.source(cluster).count_skipped(Category::Limit),
             Action::Notify(Change { kind, cluster, service, text }) => {
                 self.status.changes.add(kind, cluster.as_ref().map(|name| name.as_str()), service.as_ref(), text);
             }
             Action::Release(table) => drop_when_unused(table),
             Action::TrimMemory => memory::return_freed_memory(),
         }
+    }
+
+    fn inspector(&self) -> Inspector<'_> {
+        let sources = self.handles.iter().map(|handle| &*handle.status).collect();
+        Inspector { control: &self.control, sources, now: self.now() }
     }
 
     fn source(&self, cluster: ClusterId) -> &Arc<SourceStatus> {

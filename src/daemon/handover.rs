@@ -23,11 +23,11 @@ use signpost_core::settings::{ClusterConfig, ClusterScope, Config, Credentials, 
 use tokio::task::{JoinHandle, block_in_place, spawn};
 use tracing::{info, warn};
 
-use super::inspector::InspectorClient;
-use super::snapshot_writer::{run_blocking, write_objects};
+use super::snapshot_writer::{run_blocking, snapshot_start, write_objects};
 use super::sources::prepare_sources;
 use super::tasks::{DriverTask, LISTENER_STOP_TIMEOUT};
 use super::{Daemon, DaemonError, Driver};
+use crate::report::InspectorClient;
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
@@ -112,12 +112,13 @@ pub async fn send_state(mut stream: UnixStream, inspector: InspectorClient) -> i
     let (ids, names): (Vec<_>, Vec<_>) = synced.await.ok_or(io::ErrorKind::Interrupted)?;
     stream = run_blocking(move || write_line(&stream, &names).map(|()| stream)).await?;
     for id in ids {
-        let start = inspector.inspect(move |state| state.snapshot_start(id)).await.flatten();
+        let start = inspector.inspect(move |state| snapshot_start(state, id)).await.flatten();
         let begin = move |head: &SnapshotHeader| SnapshotDraft::new(stream, head);
         let draft = write_objects(&inspector, id, start.ok_or(io::ErrorKind::Interrupted)?, begin).await?;
         stream = run_blocking(move || draft.end()).await?;
     }
-    let memory = inspector.inspect(|state| state.control_memory()).await.ok_or(io::ErrorKind::Interrupted)?;
+    let memory = inspector.inspect(|state| state.control.memory(|id| state.source(id).last_contact(), state.now));
+    let memory = memory.await.ok_or(io::ErrorKind::Interrupted)?;
     run_blocking(move || write_line(&stream, &memory)).await
 }
 

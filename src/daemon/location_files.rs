@@ -21,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::driver::drop_when_unused;
-use crate::explain::{LocationLookup, LocationMatch};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
+use crate::report::explain::{LocationLookup, LocationMatch};
 use crate::source::FileStamp;
 
 /// Time between two checks for changed files. A changed file is read after it has stayed the same for one

@@ -11,9 +11,10 @@ use signpost_core::settings::Config;
 use signpost_core::table::{Publisher, TableReader};
 use signpost_core::zonefile::ZoneData;
 
-use super::inspector::Inspector;
-use super::{ClusterHandle, DaemonError, LoadedConfig};
+use super::{DaemonError, LoadedConfig};
+use crate::report::Inspector;
 use crate::source::dispatch::{self, SourceContents};
+use crate::source::status::SourceStatus;
 
 /// State of all clusters with manifests. Clusters behind an API server have no services, nothing is probed, and no
 /// hostname is resolved.
@@ -22,7 +23,7 @@ pub struct Offline {
     pub zones: Arc<Vec<ZoneData>>,
     pub control: Control,
     pub reader: TableReader,
-    handles: Vec<ClusterHandle>,
+    sources: Vec<SourceStatus>,
 }
 
 impl Offline {
@@ -45,21 +46,21 @@ impl Offline {
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, 0);
         publisher.set_geo_map(geo_map);
         let mut control = Control::new(publisher, Environment { started: Timestamp::now(), ..Environment::default() });
-        let mut handles = Vec::new();
+        let mut sources = Vec::new();
         for ((id, _), contents) in config.clusters_with_ids().zip(contents) {
-            let handle = ClusterHandle::new(id, Instant::now());
+            let source = SourceStatus::new(Instant::now());
             let objects = contents.map(|contents| {
-                *handle.status.conditions() = contents.conditions;
+                *source.conditions() = contents.conditions;
                 contents.objects.into_values().flatten().collect()
             });
             control.set_objects(id, objects.unwrap_or_default());
-            handles.push(handle);
+            sources.push(source);
         }
         control.settle();
-        Offline { config, zones, control, reader, handles }
+        Offline { config, zones, control, reader, sources }
     }
 
     pub fn inspector(&self) -> Inspector<'_> {
-        Inspector::new(&self.control, &self.handles, Moment::default())
+        Inspector { control: &self.control, sources: self.sources.iter().collect(), now: Moment::default() }
     }
 }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::driver::Driver;
-use super::inspector::{Inspector, InspectorClient};
+use crate::report::{Inspector, InspectorClient};
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
 /// Minimum time between two snapshots of one cluster.
@@ -90,44 +90,42 @@ pub struct SnapshotStart {
     pub host_kinds: Vec<ObjectKind>,
 }
 
-impl Inspector<'_> {
-    /// Returns the first part of a cluster's snapshot, or `None` if the cluster is unknown or not synced.
-    pub(super) fn snapshot_start(&self, cluster: ClusterId) -> Option<SnapshotStart> {
-        let config = self.control.config();
-        if !config.has_cluster(cluster) || !self.control.index().is_synced(cluster) {
-            return None;
-        }
-        let sync_point = self.handles[cluster.index()].status.sync_point();
-        let head = SnapshotHeader::new(config.cluster(cluster), Timestamp::now(), sync_point);
-        let mut lines = Vec::new();
-        self.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
-        self.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
-        for (key, directive, namespace_uid) in self.control.directives().directives(cluster) {
-            snapshot::write_directive(&mut lines, key.clone(), directive.clone(), namespace_uid.map(|uid| &**uid));
-        }
-        if let Some(health) = self.control.health() {
-            snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));
-        }
-        let mut host_kinds = config.cluster(cluster).kinds();
-        host_kinds.retain(|kind| kind.spec().requirement == Requirement::Hosts);
-        Some(SnapshotStart { head, lines, services: self.control.index().stored_keys(cluster), host_kinds })
+/// Returns the first part of a cluster's snapshot, or `None` if the cluster is unknown or not synced.
+pub(super) fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotStart> {
+    let config = state.control.config();
+    if !config.has_cluster(cluster) || !state.control.index().is_synced(cluster) {
+        return None;
     }
+    let sync_point = state.source(cluster).sync_point();
+    let head = SnapshotHeader::new(config.cluster(cluster), Timestamp::now(), sync_point);
+    let mut lines = Vec::new();
+    state.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
+    state.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
+    for (key, directive, namespace_uid) in state.control.directives().directives(cluster) {
+        snapshot::write_directive(&mut lines, key.clone(), directive.clone(), namespace_uid.map(|uid| &**uid));
+    }
+    if let Some(health) = state.control.health() {
+        snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));
+    }
+    let mut host_kinds = config.cluster(cluster).kinds();
+    host_kinds.retain(|kind| kind.spec().requirement == Requirement::Hosts);
+    Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
+}
 
-    /// Returns the snapshot lines of these routes or gateways.
-    fn snapshot_host_lines(&self, cluster: ClusterId, kind: ObjectKind, keys: &[ObjectKey]) -> Vec<u8> {
-        let mut lines = Vec::new();
-        let objects = keys.iter().filter_map(|key| self.control.index().host_object(cluster, kind, key));
-        objects.for_each(|object| snapshot::write_host_object(&mut lines, object));
-        lines
-    }
+/// Returns the snapshot lines of these routes or gateways.
+fn snapshot_host_lines(state: &Inspector<'_>, cluster: ClusterId, kind: ObjectKind, keys: &[ObjectKey]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    let objects = keys.iter().filter_map(|key| state.control.index().host_object(cluster, kind, key));
+    objects.for_each(|object| snapshot::write_host_object(&mut lines, object));
+    lines
+}
 
-    /// Returns the snapshot lines of these services.
-    fn snapshot_lines(&self, cluster: ClusterId, keys: &[ServiceKey]) -> Vec<u8> {
-        let mut lines = Vec::new();
-        let services = keys.iter().filter_map(|key| self.control.index().service_objects(cluster, key));
-        services.for_each(|service| snapshot::write_service(&mut lines, service));
-        lines
-    }
+/// Returns the snapshot lines of these services.
+fn snapshot_lines(state: &Inspector<'_>, cluster: ClusterId, keys: &[ServiceKey]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    let services = keys.iter().filter_map(|key| state.control.index().service_objects(cluster, key));
+    services.for_each(|service| snapshot::write_service(&mut lines, service));
+    lines
 }
 
 /// State of the snapshot task.
@@ -191,7 +189,7 @@ impl SnapshotWriter {
         // Changes from now on may be missing in this snapshot, so they must mark the cluster as changed
         // again.
         lock(&self.dirty_clusters.clusters).remove(&cluster);
-        let start = self.inspector.inspect(move |state| state.snapshot_start(cluster)).await;
+        let start = self.inspector.inspect(move |state| snapshot_start(state, cluster)).await;
         let Some(start) = start.flatten() else { return true };
         let (name, written) = (start.head.cluster.clone(), start.head.written);
         match self.write(cluster, start).await {
@@ -237,13 +235,13 @@ pub async fn write_objects<W: Write + Send + 'static>(
     let SnapshotStart { head, lines, services, host_kinds } = start;
     let mut draft = append(run_blocking(move || begin(&head)).await?, Some(lines)).await?;
     for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-        let lines = inspector.inspect(move |state| state.snapshot_lines(cluster, &keys)).await;
+        let lines = inspector.inspect(move |state| snapshot_lines(state, cluster, &keys)).await;
         draft = append(draft, lines).await?;
     }
     for kind in host_kinds {
         let keys = inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
         for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-            let lines = inspector.inspect(move |state| state.snapshot_host_lines(cluster, kind, &keys)).await;
+            let lines = inspector.inspect(move |state| snapshot_host_lines(state, cluster, kind, &keys)).await;
             draft = append(draft, lines).await?;
         }
     }

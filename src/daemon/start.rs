@@ -11,13 +11,10 @@ use sd_notify::NotifyState;
 use signpost_core::answer::Transport;
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::Publisher;
-use signpost_core::table::TableReader;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::inspector::InspectorClient;
-use super::limit_reports::LimitReports;
 use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::restore_registrations;
@@ -31,18 +28,17 @@ use super::{
     Daemon, DaemonError, Driver, DriverStatus, LISTENERS, MAX_QUEUED_UPDATES, location_lookup, notify_supervisor,
 };
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
-use crate::config::{ActiveConfig, SharedConfig};
-use crate::dump::Dumper;
-use crate::explain::Explainer;
+use crate::config::ActiveConfig;
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::xdp::XdpService;
 use crate::net::{self, BindError};
 use crate::query_log::QueryLog;
+use crate::report::ReportSources;
+use crate::report::rate_limit::LimitReports;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
-use crate::status::StatusLookup;
 
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
@@ -90,8 +86,16 @@ impl Daemon {
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let limit_reports = Arc::new(LimitReports::new(metrics.clone()));
-        let shared = ActiveConfig { config: config.clone(), zones }.share();
-        let admin_state = admin_state(shared, &reader, &inspector, metrics, &driver_status, &limit_reports);
+        let active = ActiveConfig { config: config.clone(), zones }.share();
+        let admin_state = AdminState {
+            reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
+            config: active,
+            metrics,
+            readiness: Readiness::new(),
+            rate_limit: limit_reports.clone(),
+            control_plane: Arc::default(),
+            changes: driver_status.changes.clone(),
+        };
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
         let mut snapshot_task = SnapshotTask::new(inspector.clone(), driver_status.dirty_clusters.clone());
@@ -226,40 +230,4 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
         write_registration_metrics(&registrations, &mut scrape);
         scrape
     });
-}
-
-fn admin_state(
-    config: SharedConfig,
-    reader: &TableReader,
-    inspector: &InspectorClient,
-    metrics: Arc<Metrics>,
-    status: &DriverStatus,
-    limit_reports: &Arc<LimitReports>,
-) -> AdminState {
-    let (driver_lookup, limit_reports) = (inspector.clone().status_lookup(), limit_reports.clone());
-    let status_lookup: StatusLookup = Box::new(move || {
-        let (status, problem) = (driver_lookup(), limit_reports.problem(Instant::now()));
-        Box::pin(async move {
-            let mut status = status.await;
-            status.problems.extend(problem);
-            status
-        })
-    });
-    AdminState {
-        metrics,
-        readiness: Readiness::new(),
-        explainer: Explainer::new(
-            config.clone(),
-            reader.clone(),
-            inspector.clone().details_lookup(),
-            location_lookup(),
-        ),
-        dumper: Dumper::new(config.clone(), reader.clone(), inspector.clone().service_catalog()),
-        status: Arc::new(status_lookup),
-        control_plane: Arc::default(),
-        directives: Arc::new(inspector.clone().directives_lookup()),
-        overview: Arc::new(inspector.clone().overview()),
-        changes: status.changes.clone(),
-        config,
-    }
 }

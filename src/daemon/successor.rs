@@ -16,8 +16,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use super::handover::{self, Offer, StateReceiver};
-use super::inspector::InspectorClient;
 use crate::net::hand_over::{HandoverChannel, InheritedSockets, SocketRole};
+use crate::report::InspectorClient;
 
 /// Argument for a successor. Its standard input is the connection to its predecessor.
 pub const TAKE_OVER: &str = "--take-over";

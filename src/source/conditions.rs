@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use signpost_core::index::{ObjectKey, ObjectKind};
-use signpost_core::model::Obstacle;
+use signpost_core::model::Reason;
 
 use super::convert::Converted;
 
@@ -18,18 +18,10 @@ const MAX_UNEXPORTED: usize = 10_000;
 pub struct Conditions {
     /// Messages of current errors, by what cannot be read.
     errors: BTreeMap<&'static str, String>,
-    /// Invalid objects, and objects of which a part is ignored.
-    invalid: BTreeMap<ObjectKind, BTreeMap<ObjectKey, InvalidObject>>,
+    /// Invalid objects, and objects of which a part is ignored, each with its first problem.
+    invalid: BTreeMap<ObjectKind, BTreeMap<ObjectKey, Reason>>,
     /// Services that the cluster does not export.
-    unexported: BTreeMap<ObjectKey, Obstacle>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvalidObject {
-    /// First problem of the object.
-    pub problem: String,
-    /// The whole object is ignored, and its last valid version stays in use. Otherwise, only a part of it is.
-    pub is_ignored: bool,
+    unexported: BTreeMap<ObjectKey, Reason>,
 }
 
 impl Conditions {
@@ -50,29 +42,29 @@ impl Conditions {
     pub fn add(&mut self, kind: ObjectKind, converted: &Converted) {
         match converted {
             Converted::Object { object, omitted } => {
-                let problem = omitted.iter().find(|problem| !problem.reason().is_harmless());
+                let problem = omitted.iter().find(|problem| !problem.category().is_harmless());
                 if let Some(problem) = problem {
-                    self.add_invalid(kind, object.key(), problem.to_string(), false);
+                    self.add_invalid(kind, object.key(), Reason::PartlyIgnored(problem.clone().into()));
                 }
             }
-            Converted::NotExported(key, obstacle) => {
+            Converted::NotExported(key, reason) => {
                 // The configuration shows which namespaces are excluded.
-                let is_stored = !matches!(obstacle, Obstacle::OtherNamespace | Obstacle::BeingDeleted);
+                let is_stored = !matches!(reason, Reason::OtherNamespace | Reason::BeingDeleted);
                 if kind == ObjectKind::Service && is_stored && self.unexported.len() < MAX_UNEXPORTED {
-                    self.unexported.insert(key.clone(), obstacle.clone());
+                    self.unexported.insert(key.clone(), reason.clone());
                 }
             }
             Converted::Malformed { key: Some(key), problem } => {
-                self.add_invalid(kind, key.clone(), problem.to_string(), true);
+                self.add_invalid(kind, key.clone(), Reason::Invalid(problem.clone().into()));
             }
             Converted::Ignored(_) | Converted::Malformed { key: None, .. } => {}
         }
     }
 
-    fn add_invalid(&mut self, kind: ObjectKind, key: ObjectKey, problem: String, is_ignored: bool) {
+    fn add_invalid(&mut self, kind: ObjectKind, key: ObjectKey, reason: Reason) {
         let objects = self.invalid.entry(kind).or_default();
         if objects.len() < MAX_INVALID {
-            objects.insert(stored_key(kind, key), InvalidObject { problem, is_ignored });
+            objects.insert(stored_key(kind, key), reason);
         }
     }
 
@@ -119,27 +111,37 @@ impl Conditions {
         self.errors.iter().map(|(subject, message)| (*subject, message.as_str()))
     }
 
+    /// Returns one reason for each message of the current errors. An outage usually has the same message for all kinds.
+    pub fn read_failures(&self) -> Vec<Reason> {
+        let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        self.errors().for_each(|(kind, message)| kinds.entry(message).or_default().push(kind));
+        let reason = |(message, kinds): (&str, Vec<&str>)| Reason::ReadFailed {
+            kinds: kinds.join(", "),
+            message: message.into(),
+        };
+        kinds.into_iter().map(reason).collect()
+    }
+
     /// Returns the invalid objects, and the objects of which a part is ignored.
-    pub fn invalid(&self) -> impl Iterator<Item = (ObjectKind, &ObjectKey, &InvalidObject)> {
-        self.invalid.iter().flat_map(|(kind, objects)| objects.iter().map(|(key, object)| (*kind, key, object)))
+    pub fn invalid(&self) -> impl Iterator<Item = (ObjectKind, &ObjectKey, &Reason)> {
+        self.invalid.iter().flat_map(|(kind, objects)| objects.iter().map(|(key, reason)| (*kind, key, reason)))
     }
 
-    /// Returns the problem of a Service that is ignored because it is invalid.
-    pub fn invalid_service(&self, key: &ObjectKey) -> Option<&str> {
-        let service = self.invalid.get(&ObjectKind::Service)?.get(key)?;
-        service.is_ignored.then_some(&service.problem)
+    /// Returns the reason why the current version of a Service is not used, if the cluster has it. `is_indexed` is true if
+    /// the index has an earlier version.
+    pub fn service_note(&self, key: &ObjectKey, is_indexed: bool) -> Option<Reason> {
+        match self.invalid.get(&ObjectKind::Service).and_then(|services| services.get(key)) {
+            Some(Reason::Invalid(reason)) if is_indexed => Some(Reason::LastValidVersion(reason.clone())),
+            Some(Reason::Invalid(reason)) => Some(Reason::InvalidService(reason.clone())),
+            _ => self.unexported.get(key).filter(|_| !is_indexed).cloned(),
+        }
     }
 
-    /// Returns the reason why the cluster does not export this Service, if it has it.
-    pub fn obstacle(&self, key: &ObjectKey) -> Option<Obstacle> {
-        let invalid = || Some(Obstacle::Invalid(self.invalid_service(key)?.to_owned()));
-        self.unexported.get(key).cloned().or_else(invalid)
-    }
-
-    /// Returns the Services for which [`Conditions::obstacle`] has a reason.
+    /// Returns the Services for which [`Conditions::service_note`] has a reason.
     pub fn unexported_services(&self) -> impl Iterator<Item = &ObjectKey> {
         let invalid = self.invalid.get(&ObjectKind::Service).into_iter().flatten();
-        self.unexported.keys().chain(invalid.filter(|(_, object)| object.is_ignored).map(|(key, _)| key))
+        let ignored = invalid.filter(|(_, reason)| matches!(reason, Reason::Invalid(_)));
+        self.unexported.keys().chain(ignored.map(|(key, _)| key))
     }
 }
 
@@ -183,9 +185,11 @@ mod tests {
             conditions.update(KIND, &converted);
         }
         assert_eq!(names(&conditions), ["a", "b"]);
-        assert_eq!(conditions.obstacle(&key("a")), Some(Obstacle::NotALoadBalancer));
-        assert!(matches!(conditions.obstacle(&key("b")), Some(Obstacle::Invalid(problem)) if problem.contains("port")));
-        assert_eq!(conditions.obstacle(&key("c")), None);
+        assert_eq!(conditions.service_note(&key("a"), false), Some(Reason::NotALoadBalancer));
+        assert!(
+            matches!(conditions.service_note(&key("b"), false), Some(Reason::InvalidService(reason)) if reason.to_string().contains("port"))
+        );
+        assert_eq!(conditions.service_note(&key("c"), false), None);
         // The objects change.
         conditions.update(KIND, &convert("a", "LoadBalancer", 80));
         conditions.update(KIND, &convert("b", "ClusterIP", 80));

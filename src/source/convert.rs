@@ -3,7 +3,7 @@
 //! All sources call [`from_json`] or [`from_protobuf`], which select the function that validates the kind.
 
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::{GatewayKind, Obstacle, RouteKind};
+use signpost_core::model::{GatewayKind, Reason, RouteKind};
 use signpost_core::settings::ClusterConfig;
 
 pub use self::gateways::{MAX_LISTENERS, gateway};
@@ -12,10 +12,10 @@ pub use self::ingresses::ingress;
 pub use self::loads::{cluster_load, service_load};
 pub use self::mcs::{service_export, service_import};
 pub use self::routes::{MAX_PARENTS, route};
-pub use self::services::{MAX_CLUSTER_IPS, MAX_HOSTNAMES, MAX_INGRESS, missing_export, service};
+pub use self::services::{MAX_CLUSTER_IPS, MAX_HOSTNAMES, MAX_INGRESS, service};
 pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS, slice};
 pub use self::votes::{health_report, heartbeat};
-pub use super::problem::{FieldFault, ObjectProblem};
+pub use super::problem::Fault;
 use super::{directive, protobuf, raw};
 
 mod fields;
@@ -35,16 +35,16 @@ pub enum Converted {
     Object {
         object: Object,
         /// Invalid parts of the object. They are logged and counted, and the rest of the object is used.
-        omitted: Vec<ObjectProblem>,
+        omitted: Vec<Reason>,
     },
     /// Object that the cluster does not export, because of the configuration or because it is being deleted.
     /// It is handled like a deletion.
-    NotExported(ObjectKey, Obstacle),
+    NotExported(ObjectKey, Reason),
     /// Object that does not concern this cluster's services, such as a slice imported from another cluster.
     /// It is handled like a deletion.
     Ignored(ObjectKey),
     /// Invalid object. Its last valid version stays in use.
-    Malformed { key: Option<ObjectKey>, problem: ObjectProblem },
+    Malformed { key: Option<ObjectKey>, problem: Reason },
 }
 
 /// Decodes and converts an object of any kind.
@@ -86,10 +86,10 @@ pub fn supports_protobuf(kind: ObjectKind) -> bool {
 }
 
 /// Returns the reason why the cluster exports no object with these metadata.
-fn exclusion(metadata: &raw::RawMeta, cluster: &ClusterConfig) -> Option<Obstacle> {
+fn exclusion(metadata: &raw::RawMeta, cluster: &ClusterConfig) -> Option<Reason> {
     match () {
-        () if !cluster.namespaces.allows(&metadata.namespace) => Some(Obstacle::OtherNamespace),
-        () if metadata.deleting => Some(Obstacle::BeingDeleted),
+        () if !cluster.namespaces.allows(&metadata.namespace) => Some(Reason::OtherNamespace),
+        () if metadata.deleting => Some(Reason::BeingDeleted),
         () => None,
     }
 }
@@ -99,7 +99,7 @@ fn exclusion(metadata: &raw::RawMeta, cluster: &ClusterConfig) -> Option<Obstacl
 pub fn directive(raw: raw::RawDirective, _: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
     if raw.metadata.deleting {
-        return Converted::NotExported(key, Obstacle::BeingDeleted);
+        return Converted::NotExported(key, Reason::BeingDeleted);
     }
     match directive::read(&raw.data) {
         Ok(directive) => Converted::Object { object: Object::Directive(key, directive), omitted: Vec::new() },
@@ -110,9 +110,7 @@ pub fn directive(raw: raw::RawDirective, _: &ClusterConfig) -> Converted {
 /// Converts an object that could not be decoded. Problems in namespaces that are not exported are not reported.
 pub fn undecodable(error: raw::Undecodable, cluster: &ClusterConfig) -> Converted {
     match error.key {
-        Some(key) if !cluster.namespaces.allows(&key.namespace) => {
-            Converted::NotExported(key, Obstacle::OtherNamespace)
-        }
+        Some(key) if !cluster.namespaces.allows(&key.namespace) => Converted::NotExported(key, Reason::OtherNamespace),
         key => Converted::Malformed { key, problem: error.problem },
     }
 }
@@ -127,7 +125,7 @@ impl Converted {
         }
     }
 
-    fn malformed(key: ObjectKey, problem: ObjectProblem) -> Converted {
+    fn malformed(key: ObjectKey, problem: Reason) -> Converted {
         let named = !key.name.is_empty() && !key.namespace.is_empty();
         Converted::Malformed { key: named.then_some(key), problem }
     }

@@ -17,9 +17,9 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use signpost_core::index::DIRECTIVE_LABEL;
 use signpost_core::model::directive::{Directive, DirectiveAction, MAX_DRAIN_DURATION};
-use signpost_core::model::{Label, parse_duration};
+use signpost_core::model::{Category, Label, Reason, parse_duration};
 
-use super::problem::{FieldFault, ObjectProblem};
+use super::problem::Fault;
 
 /// `data` of a directive's ConfigMap.
 pub type DirectiveData = BTreeMap<String, String>;
@@ -48,32 +48,32 @@ pub fn revoked(data: DirectiveData) -> DirectiveData {
 }
 
 /// Parses the ConfigMap's `data`. A single invalid key makes the whole directive invalid.
-pub fn read(data: &DirectiveData) -> Result<Directive, ObjectProblem> {
-    let field =
-        |key: &str, fault| ObjectProblem::field(format!("data.{key}"), data.get(key).map_or("", String::as_str), fault);
+pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
+    let field = |key: &str, fault: Fault| fault.at(format!("data.{key}"), data.get(key).map_or("", String::as_str));
     if let Some(key) = data.keys().find(|key| !KEYS.contains(&key.as_str())) {
-        return Err(field(key, FieldFault::UnknownKey));
+        let text = format!("belongs to an unknown key (known: {})", KEYS.join(", "));
+        return Err(field(key, Fault::new(Category::Directive, text)));
     }
     let text = |key: &str| data.get(key).map(String::as_str);
     let time = |key: &str| match text(key) {
         None => Ok(None),
         Some(text) => {
             let time = text.parse().ok().filter(|time| *time >= Timestamp::UNIX_EPOCH);
-            time.map(Some).ok_or_else(|| field(key, FieldFault::NotATime))
+            time.map(Some).ok_or_else(|| field(key, Fault::NOT_A_TIME))
         }
     };
     let (from, until) = (time("from")?, time("until")?);
     if let (Some(from), Some(until)) = (from, until)
         && until <= from
     {
-        return Err(field("until", FieldFault::UntilNotAfterFrom));
+        return Err(field("until", Fault::UNTIL_NOT_AFTER_FROM));
     }
     let duration = match text("over") {
         None => None,
         Some(text) => {
             let duration = parse_duration(text)
                 .filter(|duration| (Duration::from_secs(1)..=MAX_DRAIN_DURATION).contains(duration));
-            Some(duration.ok_or_else(|| field("over", FieldFault::InvalidDrainDuration))?)
+            Some(duration.ok_or_else(|| field("over", Fault::INVALID_DRAIN_DURATION))?)
         }
     };
     let action = match (text("action"), duration) {
@@ -81,20 +81,20 @@ pub fn read(data: &DirectiveData) -> Result<Directive, ObjectProblem> {
         (Some("force-up"), None) => DirectiveAction::ForceUp,
         (Some("force-down"), None) => DirectiveAction::ForceDown,
         (Some("release"), None) if data.contains_key("service") => {
-            return Err(field("service", FieldFault::ServiceWithRelease));
+            return Err(field("service", Fault::SERVICE_WITH_RELEASE));
         }
         (Some("release"), None) => DirectiveAction::Release,
         (Some("force-up" | "force-down" | "release"), Some(_)) => {
-            return Err(field("over", FieldFault::DurationWithoutDrain));
+            return Err(field("over", Fault::DURATION_WITHOUT_DRAIN));
         }
-        _ => return Err(field("action", FieldFault::NotAnAction)),
+        _ => return Err(field("action", Fault::NOT_AN_ACTION)),
     };
     if duration.is_some() && from.is_none() {
-        return Err(field("over", FieldFault::MissingFrom));
+        return Err(field("over", Fault::MISSING_FROM));
     }
     let service = match text("service") {
         None => None,
-        Some(text) => Some(text.parse().map_err(|_| field("service", FieldFault::NotAService))?),
+        Some(text) => Some(text.parse().map_err(|_| field("service", Fault::NOT_A_SERVICE))?),
     };
     Ok(Directive { service, action, from, until, reason: text("reason").unwrap_or_default().into() })
 }

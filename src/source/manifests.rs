@@ -12,14 +12,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::{EndpointSlice, Service};
+use signpost_core::model::{EndpointSlice, Reason, Service};
 use signpost_core::settings::{ClusterConfig, Limits};
 
 use self::document::{Document, DocumentError};
 use self::files::{Listing, digest_contents, list_files, open, read_limited, syntax_of};
 use self::objects::DocumentReader;
 use super::conditions::Conditions;
-use super::convert::ObjectProblem;
 use super::dispatch::{SourceContents, SourceProblem};
 
 mod document;
@@ -65,8 +64,8 @@ impl DirectoryContents {
     /// Returns the first problem that is not a condition of a single object, such as a syntax error.
     fn first_file_problem(&self) -> Option<String> {
         let is_of_file = |problem: &&LocatedProblem| match problem.problem {
-            ObjectProblem::Duplicate { .. } | ObjectProblem::Limit { .. } => true,
-            _ => problem.object.is_none() && !problem.problem.reason().is_harmless(),
+            Reason::Duplicate { .. } | Reason::Limit { .. } => true,
+            _ => problem.object.is_none() && !problem.problem.category().is_harmless(),
         };
         let mut problems = self.problems.iter().filter(is_of_file);
         let first = problems.next()?;
@@ -104,7 +103,7 @@ pub struct LocatedProblem {
     /// Number of the document in the file, counted from 1. It distinguishes equal problems of several documents.
     pub document: Option<u32>,
     pub object: Option<(ObjectKind, ObjectKey)>,
-    pub problem: ObjectProblem,
+    pub problem: Reason,
     /// Line of the invalid field if known, or else of the document, counted from 1.
     pub line: Option<u64>,
 }
@@ -125,7 +124,7 @@ pub(super) fn read_contents(directory: &Path, cluster: &ClusterConfig, limits: &
     let mut contents = read(directory, cluster, limits);
     let describe = |located: &LocatedProblem| SourceProblem {
         message: located.to_string(),
-        is_harmless: located.problem.reason().is_harmless(),
+        is_harmless: located.problem.category().is_harmless(),
     };
     SourceContents {
         origin: directory.display().to_string(),
@@ -143,7 +142,7 @@ fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> D
     match list_files(directory) {
         Ok(listing) => reader.read_files(&listing),
         Err(error) => {
-            let problem = ObjectProblem::unreadable(&error);
+            let problem = Reason::unreadable(&error);
             reader.report(LocatedProblem { file: directory.into(), document: None, object: None, problem, line: None });
         }
     }
@@ -186,7 +185,7 @@ impl DirectoryReader<'_> {
         }
         listing.too_many.hash(&mut hasher);
         if listing.too_many {
-            let problem = ObjectProblem::Limit { limit: files::MAX_FILES as u64, unit: "manifest files" };
+            let problem = Reason::Limit { limit: files::MAX_FILES as u64, unit: "manifest files" };
             self.report(LocatedProblem {
                 file: self.directory.into(),
                 document: None,
@@ -199,15 +198,15 @@ impl DirectoryReader<'_> {
         self.contents.digest = hasher.finish();
     }
 
-    fn read_file(&mut self, name: &OsStr, bytes: Result<Vec<u8>, ObjectProblem>) {
+    fn read_file(&mut self, name: &OsStr, bytes: Result<Vec<u8>, Reason>) {
         self.contents.files.insert(name.to_owned(), FileObjects::default());
         let text = bytes.and_then(|bytes| {
             // Editors empty a file before they write it, and a full disk leaves it empty. Deleting the file
             // is the unambiguous way to remove its objects.
             if bytes.iter().all(u8::is_ascii_whitespace) {
-                return Err(ObjectProblem::syntax("the file is empty; to remove its objects, delete the file"));
+                return Err(Reason::syntax("the file is empty; to remove its objects, delete the file"));
             }
-            String::from_utf8(bytes).map_err(|error| ObjectProblem::syntax(&error.utf8_error().to_string()))
+            String::from_utf8(bytes).map_err(|error| Reason::syntax(&error.utf8_error().to_string()))
         });
         let text = match text {
             Ok(text) => text,

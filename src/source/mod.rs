@@ -6,7 +6,7 @@
 //! | [`dispatch`] | selection of a cluster's source, and what every source must do |
 //! | [`raw`] | objects as written, reduced to the fields that Signpost uses |
 //! | [`convert`] | validation and conversion of raw objects into the model |
-//! | [`problem`] | problems of objects and files, with their messages |
+//! | [`problem`] | faults of the values in objects, with their messages |
 //! | [`conditions`] | current problems of a source and its objects |
 //! | [`manifests`] | source that reads a directory and follows its changes |
 //! | [`kube`] | source that lists and watches an API server |

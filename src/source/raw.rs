@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use serde::Deserialize;
 use signpost_core::index::ObjectKey;
+use signpost_core::model::Reason;
 
 pub use self::fields::ANNOTATION_PREFIX;
 pub(super) use self::fields::{AnnotationKey, LabelKey};
 use self::fields::{digits_of_time, has_entries, nullable, present};
 pub use self::json::{JsonObject, from_json, from_value, key_of};
-use super::problem::ObjectProblem;
 
 mod fields;
 mod json;
@@ -275,13 +275,13 @@ pub enum RawList<T> {
 pub struct Undecodable {
     /// Key of the object, if at least its metadata is readable.
     pub key: Option<ObjectKey>,
-    pub problem: ObjectProblem,
+    pub problem: Reason,
 }
 
 impl Undecodable {
     /// Returns the error for an object without readable metadata.
     pub fn without_key(message: &str) -> Box<Undecodable> {
-        Box::new(Undecodable { key: None, problem: ObjectProblem::syntax(message) })
+        Box::new(Undecodable { key: None, problem: Reason::syntax(message) })
     }
 }
 

@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use signpost_core::model::Label;
 use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent};
+use signpost_core::model::{Category, Label, Reason};
 
-use super::problem::{FieldFault, ObjectProblem};
+use super::problem::Fault;
 
 /// Key of the vote report in a ConfigMap's `data`.
 pub const KEY: &str = "report.json";
@@ -59,37 +59,36 @@ pub fn write(content: &ReportContent) -> String {
 
 /// Parses a report. One invalid entry makes the whole report invalid, because a partial one would state
 /// different votes.
-pub fn read(text: &str) -> Result<ReportContent, ObjectProblem> {
+pub fn read(text: &str) -> Result<ReportContent, Reason> {
     if text.len() > MAX_REPORT_SIZE {
-        return Err(ObjectProblem::Limit { limit: MAX_REPORT_SIZE as u64, unit: "bytes" });
+        return Err(Reason::Limit { limit: MAX_REPORT_SIZE as u64, unit: "bytes" });
     }
     #[derive(Deserialize)]
     struct ReportVersion {
         version: u32,
     }
-    let syntax = |error: serde_json::Error| ObjectProblem::syntax(&error.to_string());
+    let syntax = |error: serde_json::Error| Reason::syntax(&error.to_string());
     let ReportVersion { version } = serde_json::from_str(text).map_err(syntax)?;
     if version != VERSION {
-        return Err(ObjectProblem::field("version", version, FieldFault::UnsupportedVersion));
+        let fault = Fault::new(Category::Version, format!("is not supported (expected {VERSION})"));
+        return Err(fault.at("version", version));
     }
     let json: ReportJson<'_> = serde_json::from_str(text).map_err(syntax)?;
     let mut votes = Vec::new();
     for (up, clusters) in [(true, &json.up), (false, &json.down)] {
         let path = if up { "up" } else { "down" };
         for (cluster, endpoints) in clusters {
-            let cluster =
-                Label::parse(cluster).map_err(|_| ObjectProblem::field(path, cluster, FieldFault::NotALabel))?;
+            let cluster = Label::parse(cluster).map_err(|_| Fault::NOT_A_LABEL.at(path, cluster))?;
             for (n, text) in endpoints.iter().enumerate() {
-                let endpoint = ProbedEndpoint::parse(cluster.clone(), text).map_err(|_| {
-                    ObjectProblem::field(format!("{path}.{cluster}[{n}]"), text, FieldFault::NotAnEndpoint)
-                })?;
+                let endpoint = ProbedEndpoint::parse(cluster.clone(), text)
+                    .map_err(|_| Fault::NOT_AN_ENDPOINT.at(format!("{path}.{cluster}[{n}]"), text))?;
                 votes.push(EndpointVote { endpoint, up });
             }
         }
     }
     votes.sort();
     if let Some(pair) = votes.windows(2).find(|pair| pair[0].endpoint == pair[1].endpoint) {
-        return Err(ObjectProblem::field("up, down", pair[0].endpoint.to_text(), FieldFault::DuplicateEndpoint));
+        return Err(Fault::DUPLICATE_ENDPOINT.at("up, down", pair[0].endpoint.to_text()));
     }
     Ok(ReportContent {
         incarnation: parse_hex("incarnation", &json.incarnation)?,
@@ -105,9 +104,9 @@ pub fn format_hex(number: u64) -> String {
 }
 
 /// Parses a number in the form of [`format_hex`]; `path` is named in the error.
-pub fn parse_hex(path: &str, text: &str) -> Result<u64, ObjectProblem> {
+pub fn parse_hex(path: &str, text: &str) -> Result<u64, Reason> {
     let number = u64::from_str_radix(text, 16).ok().filter(|number| format_hex(*number) == text);
-    number.ok_or_else(|| ObjectProblem::field(path, text, FieldFault::NotHex))
+    number.ok_or_else(|| Fault::NOT_HEX.at(path, text))
 }
 
 #[cfg(test)]

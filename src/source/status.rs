@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use signpost_core::index::ObjectKind;
+use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::model::directive::DirectiveNamespace;
-use signpost_core::model::{Label, Moment};
+use signpost_core::model::{Category, Label, Moment, Reason};
+use signpost_core::settings::{ClusterConfig, ExportRule};
+use strum::VariantArray;
 
 use super::conditions::Conditions;
 use super::report_flow::ReportFlow;
@@ -23,7 +25,7 @@ pub struct SourceStatus {
     relists: AtomicU64,
     watch_restarts: AtomicU64,
     errors: [AtomicU64; ErrorReason::ALL.len()],
-    skipped: [AtomicU64; SkipReason::ALL.len()],
+    skipped: [AtomicU64; Category::VARIANTS.len()],
     missing: [AtomicBool; ObjectKind::ALL.len()],
     forbidden: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
@@ -106,52 +108,6 @@ labels! {
     }
 }
 
-labels! {
-    /// Reason why an object or a part of it was skipped.
-    SkipReason {
-        /// Invalid YAML or JSON.
-        Syntax => "syntax",
-        /// A field of the wrong type.
-        Type => "type",
-        /// Invalid name: not a DNS label, or not a DNS subdomain for slices.
-        Name => "name",
-        Port => "port",
-        Address => "address",
-        /// `null` or empty list where entries are required.
-        List => "list",
-        /// Value outside of a fixed set, such as a Service type or a protocol.
-        Word => "word",
-        /// Exceeded limit for entries of an object, for objects or for bytes.
-        Limit => "limit",
-        /// Entry of a load balancer with neither an address nor a valid host name.
-        IngressHostname => "ingress_hostname",
-        /// Entry of a load balancer with an address that no client can reach.
-        IngressAddress => "ingress_address",
-        /// Unknown annotation of Signpost, or one with an invalid value.
-        Annotation => "annotation",
-        /// Invalid load, which counts as unknown.
-        Load => "load",
-        /// Invalid directive, which is not applied.
-        Directive => "directive",
-        /// Invalid vote report or heartbeat; the voter abstains.
-        Vote => "vote",
-        /// Vote report of an unsupported version.
-        Version => "version",
-        UnknownKind => "unknown_kind",
-        /// Second definition of an object in one directory.
-        Duplicate => "duplicate",
-        /// File or directory that cannot be read.
-        Unreadable => "unreadable",
-    }
-}
-
-impl SkipReason {
-    /// Reports whether the skipped object or part is normal, so that nobody has to correct it.
-    pub fn is_harmless(self) -> bool {
-        matches!(self, SkipReason::UnknownKind | SkipReason::IngressAddress)
-    }
-}
-
 impl SourceStatus {
     /// Creates the status. `started` is the start of the process, from which every [`Moment`] counts.
     pub fn new(started: Instant) -> SourceStatus {
@@ -162,7 +118,7 @@ impl SourceStatus {
             relists: AtomicU64::new(0),
             watch_restarts: AtomicU64::new(0),
             errors: Default::default(),
-            skipped: Default::default(),
+            skipped: std::array::from_fn(|_| AtomicU64::new(0)),
             missing: Default::default(),
             forbidden: Default::default(),
             conditions: Mutex::default(),
@@ -278,8 +234,8 @@ impl SourceStatus {
         self.errors[reason.index()].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn count_skipped(&self, reason: SkipReason) {
-        self.skipped[reason.index()].fetch_add(1, Ordering::Relaxed);
+    pub fn count_skipped(&self, category: Category) {
+        self.skipped[category as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Sets whether the API server lacks this kind or denies access to it.
@@ -303,6 +259,28 @@ impl SourceStatus {
         self.missing[kind as usize].load(Ordering::Relaxed)
     }
 
+    /// Returns the reasons why the cluster misses kinds of objects that it needs. Optional kinds have none.
+    pub fn missing_kinds(&self, cluster: &ClusterConfig) -> Vec<Reason> {
+        let (mut reasons, mut forbidden, mut not_installed) = (Vec::new(), Vec::new(), Vec::new());
+        for kind in ObjectKind::ALL.into_iter().filter(|kind| self.is_missing(*kind)) {
+            match kind.spec().requirement {
+                _ if kind == ObjectKind::ServiceExport && cluster.export == ExportRule::ServiceExport => {
+                    reasons.push(Reason::NoMcsApi);
+                }
+                Requirement::Votes => reasons.push(Reason::VotesForbidden),
+                Requirement::Directives => reasons.push(Reason::DirectivesForbidden),
+                Requirement::Hosts if self.is_forbidden(kind) => forbidden.push(kind.plural()),
+                Requirement::Hosts if kind != ObjectKind::Ingress => not_installed.push(kind.plural()),
+                Requirement::Always | Requirement::Configured { .. } | Requirement::Optional | Requirement::Hosts => {}
+            }
+        }
+        // Votes consist of two kinds.
+        reasons.dedup();
+        reasons.extend((!not_installed.is_empty()).then(|| Reason::NoGatewayApi { kinds: not_installed.join(", ") }));
+        reasons.extend((!forbidden.is_empty()).then(|| Reason::RoutesForbidden { kinds: forbidden.join(", ") }));
+        reasons
+    }
+
     pub fn lists(&self) -> u64 {
         self.lists.load(Ordering::Relaxed)
     }
@@ -319,8 +297,8 @@ impl SourceStatus {
         self.errors[reason.index()].load(Ordering::Relaxed)
     }
 
-    pub fn skipped(&self, reason: SkipReason) -> u64 {
-        self.skipped[reason.index()].load(Ordering::Relaxed)
+    pub fn skipped(&self, category: Category) -> u64 {
+        self.skipped[category as usize].load(Ordering::Relaxed)
     }
 }
 
@@ -339,10 +317,10 @@ mod tests {
         status.record_contact(Moment(Duration::from_secs(5)));
         status.record_contact(Moment(Duration::from_secs(3)));
         assert_eq!(status.last_contact(), Some(Moment(Duration::from_secs(5))), "an older contact changes nothing");
-        for (i, &reason) in SkipReason::ALL.iter().enumerate() {
+        for (i, &reason) in Category::VARIANTS.iter().enumerate() {
             (0..=i).for_each(|_| status.count_skipped(reason));
         }
-        for (i, &reason) in SkipReason::ALL.iter().enumerate() {
+        for (i, &reason) in Category::VARIANTS.iter().enumerate() {
             assert_eq!(status.skipped(reason), i as u64 + 1, "{reason:?}");
         }
         status.count_error(ErrorReason::Gone);
@@ -351,9 +329,9 @@ mod tests {
 
     #[test]
     fn metric_labels_are_unique_and_valid() {
-        let reasons = SkipReason::ALL.iter().map(|r| r.label());
+        let reasons = Category::VARIANTS.iter().map(|r| r.label());
         let errors = ErrorReason::ALL.iter().map(|r| r.label());
-        assert_eq!(reasons.clone().collect::<BTreeSet<_>>().len(), SkipReason::ALL.len());
+        assert_eq!(reasons.clone().collect::<BTreeSet<_>>().len(), Category::VARIANTS.len());
         assert_eq!(errors.clone().collect::<BTreeSet<_>>().len(), ErrorReason::ALL.len());
         for label in reasons.chain(errors) {
             assert!(label.bytes().all(|b| b.is_ascii_lowercase() || b == b'_'), "{label}");

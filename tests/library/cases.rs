@@ -20,7 +20,7 @@ use hickory_proto::rr::rdata::opt::EdnsOption;
 use hickory_proto::rr::{Name, RecordType};
 use serde::Deserialize;
 use signpost::daemon::{LoadedConfig, location_lookup};
-use signpost::explain::{self, explain};
+use signpost::report::explain::{self, TableAnswer};
 use signpost::source::manifests;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::control::{Control, Environment, Event};
@@ -367,8 +367,8 @@ impl Case {
 /// Checks that the explanation of a case has the expected answer, and that its candidates match this answer.
 fn check_explanation(case: &Case, test: &TestResponder) -> Result<(), String> {
     let Some(request) = case.explain_request(&test.config) else { return Ok(()) };
-    let explained =
-        explain(&test.config, &test.reader, request, 7, &location_lookup()).map_err(|error| format!("  {error}\n"))?;
+    let answer = TableAnswer::new(test.config.clone(), test.reader.clone(), request, 7, &location_lookup());
+    let explained = answer.map_err(|error| format!("  {error}\n"))?.explain(None);
     let expected = case.expected_response(case.client(&test.config, Transport::Tcp));
     let mut errors = String::new();
     let mut add_error = |text: String| writeln!(errors, "  explanation: {text}").expect("writing to a String");

@@ -15,11 +15,11 @@ use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use serde_json::{Value, json};
-use signpost::source::convert::{self, Converted, ObjectProblem};
+use signpost::source::convert::{self, Converted};
 use signpost::source::raw;
 use signpost_core::control::new_index;
 use signpost_core::index::{Index, ObjectKind, Update};
-use signpost_core::model::{ClusterId, Moment, View};
+use signpost_core::model::{Category, ClusterId, Moment, Reason, View};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, IngressRanges, Namespaces};
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::{self, *};
@@ -365,7 +365,9 @@ fn large_objects_do_not_delay_the_updates_of_other_clusters() {
     for (kind, object) in large {
         let converted = attacked.convert(HOSTILE, kind, object.to_string().as_bytes());
         let Converted::Object { object, omitted } = converted else { panic!("{converted:?}") };
-        let reports_limit = |problem: &ObjectProblem| matches!(problem, ObjectProblem::LongList { limit: 100, .. });
+        let reports_limit = |problem: &Reason| {
+            problem.category() == Category::Limit && problem.to_string().ends_with("the first 100 are used")
+        };
         assert!(omitted.iter().any(reports_limit), "{omitted:?}");
         let start = Instant::now();
         attacked.apply(HOSTILE, Update::Apply(object));

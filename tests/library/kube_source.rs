@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use signpost::source::kube::{Identities, Timing};
-use signpost::source::status::{ErrorReason, SkipReason};
-use signpost_core::model::Label;
+use signpost::source::status::ErrorReason;
+use signpost_core::model::{Category, Label};
 use signpost_core::settings::{self, Namespaces};
 use signpost_testkit::scripted_api::{ApiRequest, Bookmarks, ScriptedApi, ScriptedFault, WATCH_DURATION, status_body};
 
@@ -298,7 +298,7 @@ async fn an_invalid_object_does_not_affect_others() {
     source.check_states = false;
     source.wait_until("the valid objects are published", |s| s.ip("web").is_some() && s.ip("mail").is_some()).await;
     assert!(source.ip("bad").is_none());
-    assert_eq!(source.status.skipped(SkipReason::Type), 1);
+    assert_eq!(source.status.skipped(Category::Type), 1);
     assert_eq!(source.status.conditions().invalid().count(), 1);
 
     // The object becomes valid and then invalid again. Its last valid state remains after an event and a list.
@@ -307,7 +307,7 @@ async fn an_invalid_object_does_not_affect_others() {
     assert_eq!(source.status.conditions().invalid().count(), 0);
     bad["metadata"]["annotations"] = json!({"changed": "yes"});
     api.put(SERVICE, bad);
-    source.wait_until("the problem is counted", |s| s.status.skipped(SkipReason::Type) >= 2).await;
+    source.wait_until("the problem is counted", |s| s.status.skipped(Category::Type) >= 2).await;
     source.relist.notify_one();
     source.wait_until("a list succeeds", |s| s.lists[&SERVICE] >= 2).await;
     assert_eq!(source.ip("bad").unwrap(), "192.0.2.3");

@@ -12,11 +12,11 @@ use signpost_testkit::source_code::{SourceFile, source_files};
 const CRATE_USERS: &[(&str, &[&str])] = &[
     ("kube::", &["source/"]),
     ("k8s_openapi", &["source/"]),
-    ("signpost_federation", &["federate.rs", "cli/federate.rs", "status/"]),
+    ("signpost_federation", &["federate.rs", "cli/federate.rs", "report/status/"]),
     ("tower::", &["source/"]),
     ("prometheus::", &["metrics.rs", "metrics/"]),
     ("hickory_resolver", &["daemon/resolver", "cli/diagnose.rs"]),
-    ("hickory_proto", &["cli/diagnose", "explain/", "query_log.rs"]),
+    ("hickory_proto", &["cli/diagnose", "report/", "query_log.rs"]),
     ("libc::", &["net/", "atomic_file.rs"]),
     ("axum", &["admin.rs", "admin/"]),
     ("h2::", &["daemon/prober/"]),

@@ -20,8 +20,7 @@ mod handover;
 mod health_monitor;
 mod load_reports;
 mod metrics;
-mod omission_log;
-mod omissions;
+mod notes;
 mod overrides;
 mod reconfigure;
 mod static_input;
@@ -47,16 +46,16 @@ pub use self::event::{
 };
 pub use self::handover::ControlMemory;
 pub use self::health_monitor::HealthMonitor;
-pub use self::omissions::Omissions;
+pub use self::notes::{Notes, note_sentence};
 use self::overrides::Overrides;
 pub use self::overrides::backend_shedding;
 pub use self::reconfigure::new_index;
 use self::unsynced::UnsyncedSources;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
 use crate::health::HealthMemory;
-use crate::index::{Index, LimitExceeded};
+use crate::index::{Index, LimitExceeded, MAX_SLICES};
 use crate::load::LoadTracker;
-use crate::model::{ClusterId, FederatedKey, FederatedService, Label, Moment};
+use crate::model::{ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey};
 use crate::settings::Config;
 use crate::table::Publisher;
 
@@ -235,8 +234,46 @@ impl Control {
         self.overrides.health.as_ref()
     }
 
-    pub fn omissions(&self) -> &Omissions {
-        &self.compilation.omissions
+    pub fn notes(&self) -> &Notes {
+        &self.compilation.notes
+    }
+
+    /// Returns the current reasons why the state machine ignores or distrusts data of a whole cluster.
+    pub fn cluster_notes(&self, cluster: ClusterId) -> Vec<Reason> {
+        let limits = &self.config().limits;
+        let (mut reasons, mut services) = (Vec::new(), Vec::new());
+        for exceeded in self.index.exceeded_limits(cluster) {
+            match exceeded {
+                LimitExceeded::Objects(kind) => {
+                    reasons.push(Reason::TooManyObjects { limit: limits.objects_per_cluster, kinds: kind.plural() });
+                }
+                // One ready endpoint is enough for a Service that is only read as a backend of routes.
+                LimitExceeded::Endpoints(service) if self.is_only_backend(cluster, &service) => {}
+                LimitExceeded::Endpoints(service) => services.push(service),
+                LimitExceeded::Slices(service) => reasons.push(Reason::TooManySlices { service, limit: MAX_SLICES }),
+            }
+        }
+        if !services.is_empty() {
+            reasons.push(Reason::TooManyEndpoints { limit: limits.endpoints_per_service, services });
+        }
+        let if_any = |count: usize, reason: fn(usize) -> Reason| (count > 0).then(|| reason(count));
+        reasons.extend(if_any(
+            self.hostnames().omitted_count(self.cluster_name(cluster)),
+            Reason::TooManyLoadBalancerNames,
+        ));
+        reasons.extend(if_any(self.directives().lost_count(cluster), Reason::LostDirectives));
+        let held = self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster);
+        reasons.extend(held.map(|held| Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() }));
+        reasons.extend(if_any(self.index.held_readiness(cluster), Reason::MassUnready));
+        reasons
+    }
+
+    /// Reports whether no answer can contain the endpoints of a Service, which is only read for zones with host names.
+    fn is_only_backend(&self, cluster: ClusterId, key: &ServiceKey) -> bool {
+        let service = || self.index.service_objects(cluster, key).and_then(|objects| objects.service);
+        self.config().cluster(cluster).hosts
+            && !self.index.service(&key.clone().into()).is_some_and(|service| service.is_exported())
+            && service().is_none_or(|service| service.route.is_none())
     }
 
     pub fn publisher(&self) -> &Publisher {

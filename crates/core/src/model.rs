@@ -9,30 +9,28 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::binding::{Alpn, HTTPS_PORT, HTTPS_SCHEME, ServiceBinding};
-pub use self::claims::{ClaimFault, ClaimProblem, HostOrigin, UnreadyReason};
 pub use self::cookie_secrets::{CookieSecret, CookieSecrets};
 pub use self::host_name::{FederatedKey, FederatedKeyError, HostName, HostNameError};
 pub use self::label::{
     ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
 };
+pub use self::note::{Category, Note, Reason, clip};
 pub use self::objects::{
     AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport,
 };
-pub use self::obstacle::Obstacle;
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{
-    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, ListenerProtocol, Route,
-    RouteAnnotations, RouteKey, RouteKind, RouteParent, RouteRule,
+    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HostOrigin, ListenerProtocol,
+    Route, RouteAnnotations, RouteKey, RouteKind, RouteParent, RouteRule,
 };
 
 mod binding;
-mod claims;
 mod cookie_secrets;
 pub mod directive;
 mod host_name;
 mod label;
+mod note;
 mod objects;
-mod obstacle;
 pub mod probe_spec;
 mod routes;
 pub mod text;
@@ -270,6 +268,11 @@ impl ClusterBackend {
         self.origin.as_ref().is_some_and(|origin| origin.is_behind_gateway)
     }
 
+    /// Reports whether a zone of any schema can contain the backend.
+    pub fn is_exported_anywhere(&self) -> bool {
+        self.exported || self.export_created_at.is_some()
+    }
+
     /// Returns the Services to which the routes of a host name lead; none for the backend of a service.
     pub fn routed_services(&self) -> &[ServiceKey] {
         self.origin.as_ref().map_or(&[], |origin| &origin.services)
@@ -285,14 +288,19 @@ pub struct FederatedService {
     /// ServiceImports, ordered by cluster. In zones with the schema `mcs`, clients inside a cluster receive the
     /// addresses of the cluster's ServiceImport.
     pub imports: Vec<(ClusterId, Arc<ServiceImport>)>,
-    /// Ignored claims on a host name, sorted. A host name can have problems and no backends.
-    pub problems: Vec<ClaimProblem>,
+    /// Ignored claims on a host name, sorted. A host name can have notes and no backends.
+    pub notes: Vec<Note>,
 }
 
 impl FederatedService {
-    /// Returns a service without imports and problems.
+    /// Returns a service without imports and notes.
     pub fn new(key: impl Into<FederatedKey>, backends: Vec<ClusterBackend>) -> FederatedService {
-        FederatedService { key: key.into(), backends, imports: Vec::new(), problems: Vec::new() }
+        FederatedService { key: key.into(), backends, imports: Vec::new(), notes: Vec::new() }
+    }
+
+    /// Reports whether a cluster exports or imports the service.
+    pub fn is_exported(&self) -> bool {
+        !self.imports.is_empty() || self.backends.iter().any(ClusterBackend::is_exported_anywhere)
     }
 }
 

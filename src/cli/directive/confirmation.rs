@@ -11,10 +11,10 @@ use signpost_core::settings::{ClusterConfig, Config};
 
 use super::target::nearest_names;
 use crate::cli::explain::{encode, request};
-use crate::explain::DirectiveStatus;
+use crate::report::directives::ClusterDirectives;
+use crate::report::directives::DirectiveStatus;
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;
-use crate::status::ClusterDirectives;
 
 /// Bytes of a response. Each cluster needs at most 70, each directive and each service about 500.
 const MAX_RESPONSE: u64 = 16 << 20;

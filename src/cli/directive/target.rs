@@ -6,10 +6,10 @@ use signpost_core::model::{HostName, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, Schema};
 
 use super::store::DirectiveStore;
-use crate::explain::DirectiveStatus;
-use crate::overview::lists_services;
+use crate::report::directives::DirectiveStatus;
+use crate::report::directives::{ClusterDirectives, NamedDirective, ServiceTarget};
+use crate::report::services::lists_services;
 use crate::source::dispatch;
-use crate::status::{ClusterDirectives, NamedDirective, ServiceTarget};
 
 /// Maximum number of existing names that an error about an unknown one lists.
 const MAX_LISTED_NAMES: usize = 10;

@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use signpost_core::index::ObjectKind;
 use signpost_core::metrics::Scrape;
-use signpost_core::model::Label;
+use signpost_core::model::{Category, Label};
+use strum::VariantArray;
 use tokio::sync::Notify;
 
 use super::Driver;
 use crate::daemon::snapshot_writer::DirtyClusters;
 use crate::metrics::Histogram;
-use crate::overview::ChangeLog;
-use crate::source::status::{ErrorReason, SkipReason, SourceStatus};
+use crate::report::changes::ChangeLog;
+use crate::source::status::{ErrorReason, SourceStatus};
 
 /// Maximum time for which scrapes wait for the driver, for example while a reload builds a large table.
 const MAX_SCRAPE_WAIT: Duration = Duration::from_secs(1);
@@ -135,7 +136,7 @@ fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrap
         let help = "Failed lists and watches, and unreadable manifests.";
         scrape.counter("signpost_source_errors_total", help, labels, source.errors(reason));
     }
-    for &reason in SkipReason::ALL {
+    for &reason in Category::VARIANTS.iter().filter(|category| category.is_skip()) {
         let labels = &[("cluster", cluster), ("reason", reason.label())];
         let help = "Objects, or parts of them, skipped as invalid, by reason.";
         scrape.counter("signpost_objects_skipped_total", help, labels, source.skipped(reason));

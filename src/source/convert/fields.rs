@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 
-use signpost_core::model::{Label, Protocol, ServiceKey};
+use signpost_core::model::{Label, Protocol, Reason, ServiceKey};
 
-use super::{FieldFault, ObjectProblem};
+use super::Fault;
 use crate::source::raw;
 
-/// Unit of [`ObjectProblem::LongList`] for lists of addresses.
+/// Unit of [`Reason::long_list`] for lists of addresses.
 pub(super) const ADDRESSES: &str = "addresses";
 
 /// Maximum length of an object name (RFC 1123, as Kubernetes applies it).
 const MAX_SUBDOMAIN_LENGTH: usize = 253;
 
-pub(super) fn service_key(meta: &raw::RawMeta) -> Result<ServiceKey, ObjectProblem> {
+pub(super) fn service_key(meta: &raw::RawMeta) -> Result<ServiceKey, Reason> {
     let namespace = label("metadata.namespace", &meta.namespace)?;
     Ok(ServiceKey { namespace, name: label("metadata.name", &meta.name)? })
 }
@@ -25,45 +25,38 @@ pub(super) fn service_key(meta: &raw::RawMeta) -> Result<ServiceKey, ObjectProbl
 pub(super) struct PortNames<'a>(BTreeSet<&'a str>);
 
 impl<'a> PortNames<'a> {
-    pub(super) fn insert(&mut self, path: impl FnOnce() -> String, name: &'a str) -> Result<(), ObjectProblem> {
-        if self.0.insert(name) {
-            Ok(())
-        } else {
-            Err(ObjectProblem::field(path(), name, FieldFault::DuplicatePortName))
-        }
+    pub(super) fn insert(&mut self, path: impl FnOnce() -> String, name: &'a str) -> Result<(), Reason> {
+        if self.0.insert(name) { Ok(()) } else { Err(Fault::DUPLICATE_PORT_NAME.at(path(), name)) }
     }
 }
 
-pub(super) fn port_number(path: impl FnOnce() -> String, number: i64) -> Result<NonZeroU16, ObjectProblem> {
-    u16::try_from(number)
-        .ok()
-        .and_then(NonZeroU16::new)
-        .ok_or_else(|| ObjectProblem::field(path(), number, FieldFault::NotAPort))
+pub(super) fn port_number(path: impl FnOnce() -> String, number: i64) -> Result<NonZeroU16, Reason> {
+    u16::try_from(number).ok().and_then(NonZeroU16::new).ok_or_else(|| Fault::NOT_A_PORT.at(path(), number))
 }
 
-pub(super) fn port_name(path: impl FnOnce() -> String, text: &str) -> Result<Option<Label>, ObjectProblem> {
+pub(super) fn port_name(path: impl FnOnce() -> String, text: &str) -> Result<Option<Label>, Reason> {
     if text.is_empty() { Ok(None) } else { label_at(path, text).map(Some) }
 }
 
-pub(super) fn protocol(path: impl FnOnce() -> String, text: &str) -> Result<Protocol, ObjectProblem> {
+pub(super) fn protocol(path: impl FnOnce() -> String, text: &str) -> Result<Protocol, Reason> {
     match text {
         "" | "TCP" => Ok(Protocol::Tcp),
         "UDP" => Ok(Protocol::Udp),
         "SCTP" => Ok(Protocol::Sctp),
-        other => Err(ObjectProblem::field(path(), other, FieldFault::NotAProtocol)),
+        other => Err(Fault::NOT_A_PROTOCOL.at(path(), other)),
     }
 }
 
-pub(super) fn label(path: &str, text: &str) -> Result<Label, ObjectProblem> {
+pub(super) fn label(path: &str, text: &str) -> Result<Label, Reason> {
     label_at(|| path.to_owned(), text)
 }
 
-pub(super) fn label_at(path: impl FnOnce() -> String, text: &str) -> Result<Label, ObjectProblem> {
-    Label::parse(text).map_err(|_| ObjectProblem::field(path(), text, FieldFault::NotALabel))
+pub(super) fn label_at(path: impl FnOnce() -> String, text: &str) -> Result<Label, Reason> {
+    Label::parse(text).map_err(|_| Fault::NOT_A_LABEL.at(path(), text))
 }
 
 /// Checks a DNS subdomain name like the API server: RFC 1123 without the limit for each label.
-pub(super) fn subdomain(path: &str, text: &str) -> Result<(), ObjectProblem> {
+pub(super) fn subdomain(path: &str, text: &str) -> Result<(), Reason> {
     let part = |part: &str| {
         let bytes = part.as_bytes();
         let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
@@ -72,29 +65,25 @@ pub(super) fn subdomain(path: &str, text: &str) -> Result<(), ObjectProblem> {
     if text.len() <= MAX_SUBDOMAIN_LENGTH && text.split('.').all(part) {
         Ok(())
     } else {
-        Err(ObjectProblem::field(path, text, FieldFault::NotASubdomain))
+        Err(Fault::NOT_A_SUBDOMAIN.at(path, text))
     }
 }
 
 /// Parses an address. As in Kubernetes, an IPv4-mapped IPv6 address is the IPv4 address.
-pub(super) fn address(path: impl FnOnce() -> String, text: &str) -> Result<IpAddr, ObjectProblem> {
+pub(super) fn address(path: impl FnOnce() -> String, text: &str) -> Result<IpAddr, Reason> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical()),
-        Err(_) => Err(ObjectProblem::field(path(), text, FieldFault::NotAnAddress)),
+        Err(_) => Err(Fault::NOT_AN_ADDRESS.at(path(), text)),
     }
 }
 
-pub(super) fn usable_address(path: &str, text: &str) -> Result<IpAddr, ObjectProblem> {
+pub(super) fn usable_address(path: &str, text: &str) -> Result<IpAddr, Reason> {
     usable_address_at(|| path.to_owned(), text)
 }
 
-pub(super) fn usable_address_at(path: impl Fn() -> String, text: &str) -> Result<IpAddr, ObjectProblem> {
+pub(super) fn usable_address_at(path: impl Fn() -> String, text: &str) -> Result<IpAddr, Reason> {
     let address = address(&path, text)?;
-    if is_unusable(address) {
-        Err(ObjectProblem::field(path(), text, FieldFault::UnusableAddress))
-    } else {
-        Ok(address)
-    }
+    if is_unusable(address) { Err(Fault::UNUSABLE_ADDRESS.at(path(), text)) } else { Ok(address) }
 }
 
 /// Reports whether the address has a different meaning on each machine, so that no answer may contain it. The
@@ -117,10 +106,10 @@ pub(super) fn first_entries<'a, T>(
     list: &'a [T],
     limit: usize,
     unit: &'static str,
-    omitted: &mut Vec<ObjectProblem>,
+    omitted: &mut Vec<Reason>,
 ) -> &'a [T] {
     let Some((first, _)) = list.split_at_checked(limit).filter(|(_, rest)| !rest.is_empty()) else { return list };
-    let problem = ObjectProblem::LongList { path: path.to_owned(), limit, unit };
+    let problem = Reason::long_list(path, limit, unit);
     if !omitted.contains(&problem) {
         omitted.push(problem);
     }

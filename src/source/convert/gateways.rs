@@ -2,7 +2,8 @@
 
 use signpost_core::index::Object;
 use signpost_core::model::{
-    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol, RouteKind,
+    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol, Reason,
+    RouteKind,
 };
 use signpost_core::settings::ClusterConfig;
 
@@ -10,7 +11,7 @@ use super::fields::{ADDRESSES, address, first_entries, port_number, subdomain};
 use super::hosts::{AnnotatedKind, add_hostname, add_ip, host_name, object_name, omit, route_annotations};
 use super::routes::{GATEWAY_GROUP, condition, gateway_key, gateway_kind};
 use super::services::MAX_INGRESS;
-use super::{Converted, FieldFault, ObjectProblem, exclusion};
+use super::{Converted, Fault, exclusion};
 use crate::source::raw::routes::{GatewayAddress, LabelSelector, ObjectReference, RawGateway, RawListener};
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
@@ -25,8 +26,8 @@ const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Converts a Gateway or ListenerSet.
 pub fn gateway(kind: GatewayKind, raw: RawGateway, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     if kind == GatewayKind::ListenerSet && gateway_kind(&raw.spec.parent_ref) != Some(GatewayKind::Gateway) {
         return Converted::Ignored(key);
@@ -38,11 +39,7 @@ pub fn gateway(kind: GatewayKind, raw: RawGateway, cluster: &ClusterConfig) -> C
     }
 }
 
-fn build_gateway(
-    kind: GatewayKind,
-    raw: &RawGateway,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<Gateway, ObjectProblem> {
+fn build_gateway(kind: GatewayKind, raw: &RawGateway, omitted: &mut Vec<Reason>) -> Result<Gateway, Reason> {
     let (namespace, name) = object_name(&raw.metadata)?;
     let mut listeners = Vec::new();
     for (i, listener) in
@@ -77,8 +74,8 @@ fn build_listener(
     path: &str,
     gateway: &RawGateway,
     namespace: &Label,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<Option<GatewayListener>, ObjectProblem> {
+    omitted: &mut Vec<Reason>,
+) -> Result<Option<GatewayListener>, Reason> {
     let protocol = match raw.protocol.as_str() {
         "HTTP" => ListenerProtocol::Http,
         "HTTPS" => ListenerProtocol::Https,
@@ -100,7 +97,7 @@ fn build_listener(
         "All" => None,
         "Selector" => selected_namespaces(&allowed.selector),
         other => {
-            return Err(ObjectProblem::field("allowedRoutes.namespaces.from", other, FieldFault::NotANamespaceRule));
+            return Err(Fault::NOT_A_NAMESPACE_RULE.at("allowedRoutes.namespaces.from", other));
         }
     };
     let status = gateway.status.listeners.iter().find(|status| status.name == raw.name);
@@ -152,19 +149,18 @@ fn selected_namespaces(selector: &LabelSelector) -> Option<Vec<Label>> {
 }
 
 /// Returns the usable addresses in a Gateway's status. Types that only their controller knows are skipped.
-fn status_addresses(list: &[GatewayAddress], omitted: &mut Vec<ObjectProblem>) -> GatewayAddresses {
+fn status_addresses(list: &[GatewayAddress], omitted: &mut Vec<Reason>) -> GatewayAddresses {
     const PATH: &str = "status.addresses";
     let mut addresses = GatewayAddresses::default();
     for (i, GatewayAddress { kind, value }) in
         first_entries(PATH, list, MAX_INGRESS, ADDRESSES, omitted).iter().enumerate()
     {
         let path = || format!("{PATH}[{i}].value");
-        let check =
-            |is_added: bool, fault| is_added.then_some(()).ok_or_else(|| ObjectProblem::field(path(), value, fault));
+        let check = |is_added: bool, fault: Fault| is_added.then_some(()).ok_or_else(|| fault.at(path(), value));
         let result = match kind.as_str() {
             "" | "IPAddress" => address(path, value)
-                .and_then(|address| check(add_ip(&mut addresses, address), FieldFault::UnusableIngressAddress)),
-            "Hostname" => check(add_hostname(&mut addresses, value, PATH, omitted), FieldFault::InvalidIngressHostname),
+                .and_then(|address| check(add_ip(&mut addresses, address), Fault::UNUSABLE_INGRESS_ADDRESS)),
+            "Hostname" => check(add_hostname(&mut addresses, value, PATH, omitted), Fault::INVALID_INGRESS_HOSTNAME),
             _ => Ok(()),
         };
         if let Err(problem) = result {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use jiff::SignedDuration;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    AnnotationOverrides, GatewayAddresses, HostName, Label, Route, RouteAnnotations, RouteKey, RouteKind, RouteRule,
-    ServiceExport, ServiceKey,
+    AnnotationOverrides, Category, GatewayAddresses, HostName, Label, Reason, Route, RouteAnnotations, RouteKey,
+    RouteKind, RouteRule, ServiceExport, ServiceKey,
 };
 
+use super::Fault;
 use super::fields::{ADDRESSES, first_entries, is_unusable, label, subdomain};
 use super::services::{MAX_HOSTNAMES, MAX_INGRESS, TTL_SECONDS, hostname, set_override};
-use super::{FieldFault, ObjectProblem};
 use crate::source::raw::{self, ANNOTATION_PREFIX};
 
 /// Maximum number of host names of one object.
@@ -23,18 +23,18 @@ pub const MAX_BACKENDS: usize = 64;
 /// limits allow too many.
 const MAX_OMITTED: usize = 32;
 
-/// Unit of [`ObjectProblem::LongList`] for lists of host names.
+/// Unit of [`Reason::long_list`] for lists of host names.
 pub(super) const HOST_NAMES: &str = "host names";
 
 /// Records an invalid part of an object.
-pub(super) fn omit(omitted: &mut Vec<ObjectProblem>, problem: ObjectProblem) {
+pub(super) fn omit(omitted: &mut Vec<Reason>, problem: Reason) {
     if omitted.len() < MAX_OMITTED && !omitted.contains(&problem) {
         omitted.push(problem);
     }
 }
 
 /// Returns the namespace and name of an object whose name is a DNS subdomain.
-pub(super) fn object_name(meta: &raw::RawMeta) -> Result<(Label, Arc<str>), ObjectProblem> {
+pub(super) fn object_name(meta: &raw::RawMeta) -> Result<(Label, Arc<str>), Reason> {
     let namespace = label("metadata.namespace", &meta.namespace)?;
     subdomain("metadata.name", &meta.name)?;
     Ok((namespace, meta.name.as_str().into()))
@@ -44,30 +44,21 @@ pub(super) fn created_at(meta: &raw::RawMeta) -> u64 {
     meta.created.unwrap_or(ServiceExport::UNKNOWN_CREATION)
 }
 
-pub(super) fn host_name(
-    path: impl FnOnce() -> String,
-    text: &str,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Option<HostName> {
+pub(super) fn host_name(path: impl FnOnce() -> String, text: &str, omitted: &mut Vec<Reason>) -> Option<HostName> {
     HostName::parse(text)
-        .map_err(|_| omit(omitted, ObjectProblem::field(path(), text, FieldFault::InvalidHostName)))
+        .map_err(|error| omit(omitted, Fault::new(Category::Name, format!("{error}; entry ignored")).at(path(), text)))
         .ok()
 }
 
 /// Adds a backend to a list without duplicates. `path` is the list from which all backends come.
-pub(super) fn add_backend(
-    services: &mut Vec<ServiceKey>,
-    key: ServiceKey,
-    path: &str,
-    omitted: &mut Vec<ObjectProblem>,
-) {
+pub(super) fn add_backend(services: &mut Vec<ServiceKey>, key: ServiceKey, path: &str, omitted: &mut Vec<Reason>) {
     if services.contains(&key) {
         return;
     }
     if services.len() < MAX_BACKENDS {
         services.push(key);
     } else {
-        omit(omitted, ObjectProblem::LongList { path: path.to_owned(), limit: MAX_BACKENDS, unit: "backend Services" });
+        omit(omitted, Reason::long_list(path, MAX_BACKENDS, "backend Services"));
     }
 }
 
@@ -76,7 +67,7 @@ fn annotation_path(prefix: &str, name: &str) -> String {
 }
 
 /// Returns the valid names in `signpost.dev/hostname` and in the annotation of ExternalDNS, without duplicates.
-pub(super) fn annotated_hosts(annotations: &raw::RawAnnotations, omitted: &mut Vec<ObjectProblem>) -> Vec<HostName> {
+pub(super) fn annotated_hosts(annotations: &raw::RawAnnotations, omitted: &mut Vec<Reason>) -> Vec<HostName> {
     let mut hosts = Vec::new();
     let own = annotations.settings.get("hostname").map(String::as_str);
     let external = (annotations.external_dns_prefix("hostname"), annotations.external_dns("hostname"));
@@ -85,7 +76,7 @@ pub(super) fn annotated_hosts(annotations: &raw::RawAnnotations, omitted: &mut V
         for text in list.into_iter().flat_map(entries) {
             let Some(host) = host_name(path, text, omitted).filter(|host| !hosts.contains(host)) else { continue };
             if hosts.len() == MAX_HOSTS {
-                omit(omitted, ObjectProblem::LongList { path: path(), limit: MAX_HOSTS, unit: HOST_NAMES });
+                omit(omitted, Reason::long_list(path(), MAX_HOSTS, HOST_NAMES));
                 break;
             }
             hosts.push(host);
@@ -102,7 +93,7 @@ fn entries(list: &str) -> impl Iterator<Item = &str> {
 /// Returns the claim of a Service on the host names in its annotations, if it has any.
 ///
 /// The annotations of Signpost are part of the Service. Those of ExternalDNS only apply to the host names.
-pub(super) fn service_route(meta: &raw::RawMeta, key: &ServiceKey, omitted: &mut Vec<ObjectProblem>) -> Option<Route> {
+pub(super) fn service_route(meta: &raw::RawMeta, key: &ServiceKey, omitted: &mut Vec<Reason>) -> Option<Route> {
     let hosts = annotated_hosts(&meta.annotations, omitted);
     if hosts.is_empty() {
         return None;
@@ -138,7 +129,7 @@ impl AnnotatedKind {
 pub(super) fn route_annotations(
     annotations: &raw::RawAnnotations,
     kind: AnnotatedKind,
-    omitted: &mut Vec<ObjectProblem>,
+    omitted: &mut Vec<Reason>,
 ) -> (RouteAnnotations, Option<GatewayAddresses>) {
     let (mut settings, mut addresses) = (RouteAnnotations::default(), None);
     for (name, value) in &annotations.settings {
@@ -149,20 +140,20 @@ pub(super) fn route_annotations(
                 None
             }
             "hostname" if kind == AnnotatedKind::Ingress => None,
-            "address" | "hostname" => Some(FieldFault::AnnotationOfOtherKind),
+            "address" | "hostname" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
             "weight" | "ttl" | "load" | "probe" if kind == AnnotatedKind::ListenerSet => {
-                Some(FieldFault::AnnotationOfOtherKind)
+                Some(Fault::ANNOTATION_OF_OTHER_KIND)
             }
             "probe" => {
                 // The parsed form is stored, because the text can have any amount of white space.
                 let probe = ProbeSpec::parse_for_route(value);
                 settings.probe = probe.as_ref().ok().map(|probe| probe.to_string().into());
-                probe.err().map(FieldFault::InvalidProbe)
+                probe.err().map(Fault::invalid_probe)
             }
             _ => set_override(&mut settings.overrides, name, value),
         };
         if let Some(fault) = fault {
-            omit(omitted, ObjectProblem::field(path(), value, fault));
+            omit(omitted, fault.at(path(), value));
         }
     }
     if kind != AnnotatedKind::ListenerSet {
@@ -175,25 +166,25 @@ pub(super) fn route_annotations(
 }
 
 /// Parses the TTL of ExternalDNS: seconds, or a duration such as `1m30s`.
-fn external_ttl(annotations: &raw::RawAnnotations, omitted: &mut Vec<ObjectProblem>) -> Option<u32> {
+fn external_ttl(annotations: &raw::RawAnnotations, omitted: &mut Vec<Reason>) -> Option<u32> {
     let text = annotations.external_dns("ttl")?;
     let duration = || u32::try_from(text.parse::<SignedDuration>().ok()?.as_secs()).ok();
     let ttl = text.parse().ok().or_else(duration).filter(|ttl| TTL_SECONDS.contains(ttl));
     if ttl.is_none() {
         let path = annotation_path(annotations.external_dns_prefix("ttl"), "ttl");
-        omit(omitted, ObjectProblem::field(path, text, FieldFault::InvalidTtlDuration));
+        omit(omitted, Fault::INVALID_TTL_DURATION.at(path, text));
     }
     ttl
 }
 
-fn external_target(annotations: &raw::RawAnnotations, omitted: &mut Vec<ObjectProblem>) -> Option<GatewayAddresses> {
+fn external_target(annotations: &raw::RawAnnotations, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
     // As in ExternalDNS, an empty value is the same as none.
     let text = annotations.external_dns("target").filter(|text| !text.is_empty())?;
     parse_targets(&annotation_path(annotations.external_dns_prefix("target"), "target"), text, omitted)
 }
 
 /// Parses a comma-separated list of addresses and host names. One invalid entry makes the whole list invalid.
-fn parse_targets(path: &str, text: &str, omitted: &mut Vec<ObjectProblem>) -> Option<GatewayAddresses> {
+fn parse_targets(path: &str, text: &str, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
     let list: Vec<&str> = entries(text).take(MAX_INGRESS + 1).collect();
     let mut addresses = GatewayAddresses::default();
     let is_valid =
@@ -202,7 +193,7 @@ fn parse_targets(path: &str, text: &str, omitted: &mut Vec<ObjectProblem>) -> Op
             Err(_) => add_hostname(&mut addresses, entry, path, omitted),
         });
     if !is_valid || addresses.is_empty() {
-        omit(omitted, ObjectProblem::field(path, text, FieldFault::InvalidTargetList));
+        omit(omitted, Fault::INVALID_TARGET_LIST.at(path, text));
         return None;
     }
     Some(addresses)
@@ -223,7 +214,7 @@ pub(super) fn add_hostname(
     addresses: &mut GatewayAddresses,
     text: &str,
     path: &str,
-    omitted: &mut Vec<ObjectProblem>,
+    omitted: &mut Vec<Reason>,
 ) -> bool {
     let Some(name) = hostname(text) else { return false };
     let names = &mut addresses.hostnames;

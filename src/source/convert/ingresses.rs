@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use signpost_core::index::Object;
-use signpost_core::model::{GatewayAddresses, HostName, Label, Route, RouteKey, RouteKind, RouteRule, ServiceKey};
+use signpost_core::model::{
+    GatewayAddresses, HostName, Label, Reason, Route, RouteKey, RouteKind, RouteRule, ServiceKey,
+};
 use signpost_core::settings::ClusterConfig;
 
 use super::fields::label_at;
@@ -12,7 +14,7 @@ use super::hosts::{
     route_annotations,
 };
 use super::services::{LoadBalancerAddresses, load_balancer_addresses};
-use super::{Converted, ObjectProblem, exclusion};
+use super::{Converted, exclusion};
 use crate::source::raw::routes::{IngressBackend, IngressRule, IngressSpec, RawIngress};
 
 const RULES: &str = "spec.rules";
@@ -23,8 +25,8 @@ const MAX_TOTAL_BACKENDS: usize = 1024;
 /// Converts an Ingress. One that names no host is ignored.
 pub fn ingress(raw: RawIngress, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     let mut omitted = Vec::new();
     match build_ingress(&raw, &mut omitted) {
@@ -34,7 +36,7 @@ pub fn ingress(raw: RawIngress, cluster: &ClusterConfig) -> Converted {
     }
 }
 
-fn build_ingress(raw: &RawIngress, omitted: &mut Vec<ObjectProblem>) -> Result<Route, ObjectProblem> {
+fn build_ingress(raw: &RawIngress, omitted: &mut Vec<Reason>) -> Result<Route, Reason> {
     let (namespace, name) = object_name(&raw.metadata)?;
     let annotated = annotated_hosts(&raw.metadata.annotations, omitted);
     let mut rules = RuleBuilder { namespace: &namespace, rules: Vec::new(), omitted }.build(&raw.spec, annotated);
@@ -66,7 +68,7 @@ fn has_certificate(host: &HostName, tls_hosts: &BTreeSet<HostName>) -> bool {
 struct RuleBuilder<'a> {
     namespace: &'a Label,
     rules: Vec<RouteRule>,
-    omitted: &'a mut Vec<ObjectProblem>,
+    omitted: &'a mut Vec<Reason>,
 }
 
 impl RuleBuilder<'_> {
@@ -102,14 +104,14 @@ impl RuleBuilder<'_> {
         if services.len() > 1 && total + services.len() > MAX_TOTAL_BACKENDS {
             services.truncate(1);
             let (path, limit) = (RULES.to_owned(), MAX_TOTAL_BACKENDS);
-            omit(self.omitted, ObjectProblem::LongList { path, limit, unit: "backends of all host names" });
+            omit(self.omitted, Reason::long_list(path, limit, "backends of all host names"));
         }
         if let Some(rule) = self.rules.iter_mut().find(|rule| rule.hosts.contains(&host)) {
             services.into_iter().for_each(|key| add_backend(&mut rule.services, key, RULES, self.omitted));
         } else if self.rules.len() < MAX_HOSTS {
             self.rules.push(RouteRule { hosts: vec![host], services, ..RouteRule::default() });
         } else {
-            omit(self.omitted, ObjectProblem::LongList { path: RULES.to_owned(), limit: MAX_HOSTS, unit: HOST_NAMES });
+            omit(self.omitted, Reason::long_list(RULES, MAX_HOSTS, HOST_NAMES));
         }
     }
 

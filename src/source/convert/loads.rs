@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use foldhash::quality::FixedState;
 use signpost_core::index::{CLUSTER_LOAD_NAME, Object};
-use signpost_core::model::{Load, LoadReport, Obstacle, ServiceKey};
+use signpost_core::model::{Category, Load, LoadReport, Reason, ServiceKey};
 use signpost_core::settings::ClusterConfig;
 
 use super::fields::service_key;
-use super::{Converted, FieldFault, ObjectProblem, exclusion};
+use super::{Converted, Fault, exclusion};
 use crate::source::raw;
 
 /// Permitted validity of a published load in seconds.
@@ -21,8 +21,8 @@ const DEFAULT_VALIDITY_SECONDS: i64 = 60;
 /// Converts a ServiceLoad. It applies to the service with the same namespace and name.
 pub fn service_load(raw: raw::RawLoad, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     match service_key(&raw.metadata) {
         Ok(service) => load_report(&raw, Some(service)),
@@ -33,10 +33,11 @@ pub fn service_load(raw: raw::RawLoad, cluster: &ClusterConfig) -> Converted {
 pub fn cluster_load(raw: raw::RawLoad, _: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
     if raw.metadata.deleting {
-        return Converted::NotExported(key, Obstacle::BeingDeleted);
+        return Converted::NotExported(key, Reason::BeingDeleted);
     }
     if raw.metadata.name != CLUSTER_LOAD_NAME {
-        let problem = ObjectProblem::field("metadata.name", &raw.metadata.name, FieldFault::InvalidClusterLoadName);
+        let text = format!("is not {CLUSTER_LOAD_NAME:?}, the only name of a ClusterLoad");
+        let problem = Fault::new(Category::Name, text).at("metadata.name", &raw.metadata.name);
         return Converted::Malformed { key: Some(key), problem };
     }
     load_report(&raw, None)
@@ -48,11 +49,11 @@ fn load_report(raw: &raw::RawLoad, service: Option<ServiceKey>) -> Converted {
     let text = raw.spec.load.as_ref().map_or("null", |amount| &amount.0);
     let mut load = Load::parse(text).ok();
     if load.is_none() {
-        omitted.push(ObjectProblem::field("spec.load", text, FieldFault::InvalidLoad));
+        omitted.push(Fault::INVALID_LOAD.at("spec.load", text));
     }
     let seconds = raw.spec.valid_for_seconds.unwrap_or(DEFAULT_VALIDITY_SECONDS);
     if !VALIDITY_SECONDS.contains(&seconds) {
-        omitted.push(ObjectProblem::field("spec.validForSeconds", seconds, FieldFault::InvalidValidity));
+        omitted.push(Fault::INVALID_VALIDITY.at("spec.validForSeconds", seconds));
         load = None;
     }
     let valid_for =

@@ -1,7 +1,7 @@
 //! Conversion of the objects of the Multi-Cluster Services API (KEP-1645).
 
 use signpost_core::index::Object;
-use signpost_core::model::{ClusterAddress, Obstacle, ServiceExport, ServiceImport};
+use signpost_core::model::{ClusterAddress, Reason, ServiceExport, ServiceImport};
 use signpost_core::settings::ClusterConfig;
 
 use super::fields::{ADDRESSES, first_entries, service_key, usable_address_at};
@@ -12,8 +12,8 @@ use crate::source::raw;
 /// Converts a ServiceExport of the MCS API. Only its name and creation time are used.
 pub fn service_export(raw: raw::RawServiceExport, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     match service_key(&raw.metadata) {
         Ok(key) => {
@@ -28,7 +28,7 @@ pub fn service_export(raw: raw::RawServiceExport, cluster: &ClusterConfig) -> Co
 pub fn service_import(raw: raw::RawServiceImport, _: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
     if raw.metadata.deleting {
-        return Converted::NotExported(key, Obstacle::BeingDeleted);
+        return Converted::NotExported(key, Reason::BeingDeleted);
     }
     let mut omitted = Vec::new();
     let import = service_key(&raw.metadata).and_then(|key| {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use signpost_core::index::Object;
 use signpost_core::model::{
-    Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Route, RouteKey, RouteKind, RouteParent, RouteRule,
-    ServiceKey,
+    Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteKey, RouteKind, RouteParent,
+    RouteRule, ServiceKey,
 };
 use signpost_core::settings::ClusterConfig;
 
@@ -13,7 +13,7 @@ use super::fields::{first_entries, label, port_number, subdomain};
 use super::hosts::{
     AnnotatedKind, HOST_NAMES, MAX_HOSTS, add_backend, created_at, host_name, object_name, omit, route_annotations,
 };
-use super::{Converted, ObjectProblem, exclusion};
+use super::{Converted, exclusion};
 use crate::source::raw;
 use crate::source::raw::routes::{ObjectReference, RawCondition, RawRoute, RawRouteRule};
 
@@ -28,8 +28,8 @@ pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 /// Converts an HTTPRoute, GRPCRoute or TLSRoute.
 pub fn route(kind: RouteKind, raw: RawRoute, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     // The parents of a service mesh's routes are Services.
     if raw.spec.parent_refs.iter().all(|reference| gateway_kind(reference).is_none()) {
@@ -42,7 +42,7 @@ pub fn route(kind: RouteKind, raw: RawRoute, cluster: &ClusterConfig) -> Convert
     }
 }
 
-fn build_route(kind: RouteKind, raw: &RawRoute, omitted: &mut Vec<ObjectProblem>) -> Result<Route, ObjectProblem> {
+fn build_route(kind: RouteKind, raw: &RawRoute, omitted: &mut Vec<Reason>) -> Result<Route, Reason> {
     let (namespace, name) = object_name(&raw.metadata)?;
     let mut hosts = Vec::new();
     for (i, text) in
@@ -68,7 +68,7 @@ fn build_route(kind: RouteKind, raw: &RawRoute, omitted: &mut Vec<ObjectProblem>
 }
 
 /// Returns the Gateways and ListenerSets among the parents, with their conditions.
-fn parents(raw: &RawRoute, omitted: &mut Vec<ObjectProblem>) -> Vec<RouteParent> {
+fn parents(raw: &RawRoute, omitted: &mut Vec<Reason>) -> Vec<RouteParent> {
     let references = first_entries("spec.parentRefs", &raw.spec.parent_refs, MAX_PARENTS, "parents", omitted);
     let mut parents = Vec::with_capacity(references.len());
     for (i, reference) in references.iter().enumerate() {
@@ -81,7 +81,7 @@ fn parents(raw: &RawRoute, omitted: &mut Vec<ObjectProblem>) -> Vec<RouteParent>
     parents
 }
 
-fn parent(kind: GatewayKind, reference: &ObjectReference, route: &RawRoute) -> Result<RouteParent, ObjectProblem> {
+fn parent(kind: GatewayKind, reference: &ObjectReference, route: &RawRoute) -> Result<RouteParent, Reason> {
     let listener = reference.section_name.as_deref().filter(|name| !name.is_empty());
     listener.map_or(Ok(()), |name| subdomain("sectionName", name))?;
     let statuses =
@@ -114,7 +114,7 @@ pub(super) fn gateway_key(
     kind: GatewayKind,
     reference: &ObjectReference,
     child: &raw::RawMeta,
-) -> Result<GatewayKey, ObjectProblem> {
+) -> Result<GatewayKey, Reason> {
     let namespace = label("namespace", namespace_of(reference, &child.namespace))?;
     subdomain("name", &reference.name)?;
     Ok(GatewayKey { kind, namespace, name: reference.name.as_str().into() })
@@ -148,7 +148,7 @@ pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
 }
 
 /// Returns the backend Services that receive traffic.
-fn backends(rules: &[RawRouteRule], namespace: &Label, omitted: &mut Vec<ObjectProblem>) -> Vec<ServiceKey> {
+fn backends(rules: &[RawRouteRule], namespace: &Label, omitted: &mut Vec<Reason>) -> Vec<ServiceKey> {
     let mut services = Vec::new();
     for (i, rule) in rules.iter().enumerate() {
         for (j, backend) in rule.backend_refs.iter().enumerate() {

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use signpost_core::index::Object;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Exposure, Load, MAX_PORTS, Obstacle, Port, Service, ServiceBinding,
-    is_host_name,
+    AnnotationOverrides, ClusterAddress, Exposure, Load, MAX_PORTS, Port, Reason, Service, ServiceBinding, is_host_name,
 };
 use signpost_core::settings::{ClusterConfig, ExportRule};
+use signpost_core::table::missing_export;
 
 use super::fields::{
     ADDRESSES, PortNames, address, first_entries, is_unusable, port_name, port_number, protocol, service_key,
     usable_address, usable_address_at,
 };
 use super::hosts::service_route;
-use super::{Converted, FieldFault, ObjectProblem, exclusion};
+use super::{Converted, Fault, exclusion};
 use crate::source::raw;
 
 /// Maximum number of a load balancer's `ingress` entries. Clouds give 1 to 3, large load balancers some dozens.
@@ -32,8 +32,8 @@ pub(super) const TTL_SECONDS: RangeInclusive<u32> = 5..=86_400;
 
 pub fn service(raw: raw::RawService, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     let exported = match exposure(&raw, cluster) {
         // If ServiceExports decide about exports, every Service is converted: its ServiceExport may arrive
@@ -42,7 +42,7 @@ pub fn service(raw: raw::RawService, cluster: &ClusterConfig) -> Converted {
             (exposure, exported)
         }
         Ok(Some(_)) => return Converted::NotExported(key, missing_export(cluster.export)),
-        Ok(None) => return Converted::NotExported(key, Obstacle::ExternalName),
+        Ok(None) => return Converted::NotExported(key, Reason::ExternalName),
         Err(problem) => return Converted::malformed(key, problem),
     };
     let mut omitted = Vec::new();
@@ -52,23 +52,14 @@ pub fn service(raw: raw::RawService, cluster: &ClusterConfig) -> Converted {
     }
 }
 
-/// Returns what a Service lacks that the export rule does not select.
-pub fn missing_export(rule: ExportRule) -> Obstacle {
-    match rule {
-        ExportRule::LoadBalancer => Obstacle::NotALoadBalancer,
-        ExportRule::Annotated => Obstacle::NotAnnotated,
-        ExportRule::ServiceExport | ExportRule::All | ExportRule::Nothing => Obstacle::NoServiceExport,
-    }
-}
-
 /// Returns the Service's reachability from other clusters, and whether the cluster's export rule includes it.
 /// `None`: a Service of type ExternalName, which is never exported.
-fn exposure(raw: &raw::RawService, cluster: &ClusterConfig) -> Result<Option<(Exposure, bool)>, ObjectProblem> {
+fn exposure(raw: &raw::RawService, cluster: &ClusterConfig) -> Result<Option<(Exposure, bool)>, Reason> {
     let exposure = match raw.spec.kind.as_str() {
         "LoadBalancer" => Exposure::LoadBalancer,
         "" | "ClusterIP" | "NodePort" => Exposure::ClusterOnly,
         "ExternalName" => return Ok(None),
-        other => return Err(ObjectProblem::field("spec.type", other, FieldFault::NotAServiceType)),
+        other => return Err(Fault::NOT_A_SERVICE_TYPE.at("spec.type", other)),
     };
     let exported = match cluster.export {
         ExportRule::LoadBalancer => exposure == Exposure::LoadBalancer,
@@ -83,8 +74,8 @@ fn build_service(
     raw: raw::RawService,
     (exposure, exported): (Exposure, bool),
     cluster: &ClusterConfig,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<Service, ObjectProblem> {
+    omitted: &mut Vec<Reason>,
+) -> Result<Service, Reason> {
     let key = service_key(&raw.metadata)?;
     let cluster_address = cluster_address(&raw.spec, omitted)?;
     let ports = service_ports(&raw.spec.ports, &cluster_address, omitted)?;
@@ -142,54 +133,54 @@ fn parse_annotations(
     annotations: &raw::RawAnnotations,
     exposure: Exposure,
     ports: &[Port],
-    omitted: &mut Vec<ObjectProblem>,
+    omitted: &mut Vec<Reason>,
 ) -> AnnotationValues {
     let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), addresses: Vec::new(), probe: None };
     for (name, value) in &annotations.settings {
         let fault = match name.as_str() {
             // Host names are part of the Service's route.
             "hostname" => None,
-            "address" | "probe" if exposure == Exposure::ClusterOnly => Some(FieldFault::NotALoadBalancer),
+            "address" | "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
             "address" => match parse_addresses(value) {
                 Some(addresses) => {
                     let path = format!("metadata.annotations[{}{name}]", raw::ANNOTATION_PREFIX);
                     values.addresses = first_entries(&path, &addresses, MAX_INGRESS, ADDRESSES, omitted).to_vec();
                     None
                 }
-                None => Some(FieldFault::InvalidAddressList),
+                None => Some(Fault::INVALID_ADDRESS_LIST),
             },
             "probe" => match ProbeSpec::parse(value, ports) {
                 Ok(probe) => {
                     values.probe = Some(probe);
                     None
                 }
-                Err(error) => Some(FieldFault::InvalidProbe(error)),
+                Err(error) => Some(Fault::invalid_probe(error)),
             },
             _ => set_override(&mut values.overrides, name, value),
         };
         let path = || format!("metadata.annotations[{}{name}]", raw::ANNOTATION_PREFIX);
-        omitted.extend(fault.map(|fault| ObjectProblem::field(path(), value, fault)));
+        omitted.extend(fault.map(|fault| fault.at(path(), value)));
     }
     values
 }
 
 /// Applies the annotation `weight`, `ttl` or `load`. Returns the fault of an invalid value or of another name.
-pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, value: &str) -> Option<FieldFault> {
+pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, value: &str) -> Option<Fault> {
     match name {
         "weight" => {
             let weight = value.parse().ok().filter(|weight| *weight <= AnnotationOverrides::MAX_WEIGHT);
-            set_or_fault(&mut overrides.weight, weight, FieldFault::InvalidWeight)
+            set_or_fault(&mut overrides.weight, weight, Fault::INVALID_WEIGHT)
         }
         "ttl" => {
             let ttl = value.parse().ok().filter(|ttl| TTL_SECONDS.contains(ttl));
-            set_or_fault(&mut overrides.ttl, ttl, FieldFault::InvalidTtl)
+            set_or_fault(&mut overrides.ttl, ttl, Fault::INVALID_TTL)
         }
-        "load" => set_or_fault(&mut overrides.load, Load::parse(value).ok(), FieldFault::InvalidLoadAnnotation),
-        _ => Some(FieldFault::UnknownAnnotation),
+        "load" => set_or_fault(&mut overrides.load, Load::parse(value).ok(), Fault::INVALID_LOAD_ANNOTATION),
+        _ => Some(Fault::UNKNOWN_ANNOTATION),
     }
 }
 
-fn set_or_fault<T>(place: &mut Option<T>, value: Option<T>, fault: FieldFault) -> Option<FieldFault> {
+fn set_or_fault<T>(place: &mut Option<T>, value: Option<T>, fault: Fault) -> Option<Fault> {
     *place = value;
     if place.is_none() { Some(fault) } else { None }
 }
@@ -209,7 +200,7 @@ fn parse_addresses(text: &str) -> Option<Vec<IpAddr>> {
     Some(addresses)
 }
 
-fn cluster_address(spec: &raw::ServiceSpec, omitted: &mut Vec<ObjectProblem>) -> Result<ClusterAddress, ObjectProblem> {
+fn cluster_address(spec: &raw::ServiceSpec, omitted: &mut Vec<Reason>) -> Result<ClusterAddress, Reason> {
     if spec.cluster_ip == "None" || spec.cluster_ips.first().is_some_and(|ip| ip == "None") {
         return Ok(ClusterAddress::Headless);
     }
@@ -237,8 +228,8 @@ pub(super) struct LoadBalancerAddresses {
 /// added to `omitted` and does not make the Service invalid, because the other addresses still work.
 pub(super) fn load_balancer_addresses(
     entries: &[raw::LoadBalancerIngress],
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<LoadBalancerAddresses, ObjectProblem> {
+    omitted: &mut Vec<Reason>,
+) -> Result<LoadBalancerAddresses, Reason> {
     const PATH: &str = "status.loadBalancer.ingress";
     let entries = first_entries(PATH, entries, MAX_INGRESS, "entries", omitted);
     let mut addresses = Vec::with_capacity(entries.len());
@@ -247,11 +238,7 @@ pub(super) fn load_balancer_addresses(
         if !entry.ip.is_empty() {
             let address = address(|| format!("{PATH}[{i}].ip"), &entry.ip)?;
             if is_unusable(address) {
-                omitted.push(ObjectProblem::field(
-                    format!("{PATH}[{i}].ip"),
-                    address,
-                    FieldFault::UnusableIngressAddress,
-                ));
+                omitted.push(Fault::UNUSABLE_INGRESS_ADDRESS.at(format!("{PATH}[{i}].ip"), address));
             } else if !addresses.contains(&address) {
                 addresses.push(address);
             }
@@ -260,7 +247,7 @@ pub(super) fn load_balancer_addresses(
             match hostname(&entry.hostname) {
                 Some(name) if hostnames.contains(&name) => {}
                 Some(name) => hostnames.push(name),
-                None => omitted.push(ObjectProblem::field(path(), &entry.hostname, FieldFault::InvalidIngressHostname)),
+                None => omitted.push(Fault::INVALID_INGRESS_HOSTNAME.at(path(), &entry.hostname)),
             }
         }
     }
@@ -278,8 +265,8 @@ pub(super) fn hostname(text: &str) -> Option<Arc<str>> {
 pub(super) fn service_ports(
     list: &raw::RawList<raw::ServicePort>,
     cluster_address: &ClusterAddress,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<Vec<Port>, ObjectProblem> {
+    omitted: &mut Vec<Reason>,
+) -> Result<Vec<Port>, Reason> {
     let raw = match list {
         raw::RawList::Items(items) => items.as_slice(),
         // The API server refuses a Service without ports unless it is headless. A manifest without `ports` is
@@ -288,7 +275,7 @@ pub(super) fn service_ports(
         raw::RawList::Absent => &[],
         raw::RawList::Null => match cluster_address {
             ClusterAddress::Headless => &[],
-            ClusterAddress::Virtual(_) => return Err(ObjectProblem::field("spec.ports", "null", FieldFault::NullList)),
+            ClusterAddress::Virtual(_) => return Err(Fault::NULL_LIST.at("spec.ports", "null")),
         },
     };
     let raw = first_entries("spec.ports", raw, MAX_PORTS, "ports", omitted);
@@ -300,7 +287,7 @@ pub(super) fn service_ports(
         let protocol = protocol(|| field("protocol"), &port.protocol)?;
         let name = port_name(|| field("name"), &port.name)?;
         if name.is_none() && raw.len() > 1 {
-            return Err(ObjectProblem::field(field("name"), &port.name, FieldFault::UnnamedPort));
+            return Err(Fault::UNNAMED_PORT.at(field("name"), &port.name));
         }
         seen.insert(|| field("name"), &port.name)?;
         ports.push(Port { name, protocol, number });

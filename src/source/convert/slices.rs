@@ -1,14 +1,14 @@
 //! Conversion of EndpointSlices.
 
 use signpost_core::index::Object;
-use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port};
+use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port, Reason};
 use signpost_core::settings::ClusterConfig;
 
 use super::fields::{
     ADDRESSES, PortNames, first_entries, label, label_at, port_name, port_number, protocol, subdomain,
     usable_address_at,
 };
-use super::{Converted, FieldFault, ObjectProblem, exclusion};
+use super::{Converted, Fault, exclusion};
 use crate::source::raw;
 
 /// Maximum number of endpoints of an EndpointSlice: the API server's limit.
@@ -19,8 +19,8 @@ pub const MAX_ADDRESSES: usize = 4;
 
 pub fn slice(raw: raw::RawEndpointSlice, cluster: &ClusterConfig) -> Converted {
     let key = raw.metadata.key();
-    if let Some(obstacle) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, obstacle);
+    if let Some(reason) = exclusion(&raw.metadata, cluster) {
+        return Converted::NotExported(key, reason);
     }
     let labels = &raw.metadata.labels;
     if labels.multicluster || is_import_controller(labels.managed_by.as_deref()) || raw.address_type == "FQDN" {
@@ -61,23 +61,19 @@ fn is_import_controller(manager: Option<&str>) -> bool {
     manager.is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager))
 }
 
-fn build_slice(
-    raw: &raw::RawEndpointSlice,
-    service: &str,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<EndpointSlice, ObjectProblem> {
+fn build_slice(raw: &raw::RawEndpointSlice, service: &str, omitted: &mut Vec<Reason>) -> Result<EndpointSlice, Reason> {
     let namespace = label("metadata.namespace", &raw.metadata.namespace)?;
     subdomain("metadata.name", &raw.metadata.name)?;
     let service = label("metadata.labels[kubernetes.io/service-name]", service)?;
     let wrong_family = match raw.address_type.as_str() {
-        "IPv4" => FieldFault::NotIpv4,
-        "IPv6" => FieldFault::NotIpv6,
-        other => return Err(ObjectProblem::field("addressType", other, FieldFault::NotAnAddressType)),
+        "IPv4" => Fault::NOT_IPV4,
+        "IPv6" => Fault::NOT_IPV6,
+        other => return Err(Fault::NOT_AN_ADDRESS_TYPE.at("addressType", other)),
     };
     let raw_endpoints = first_entries("endpoints", &raw.endpoints, MAX_ENDPOINTS, "endpoints", omitted);
     let mut endpoints = Vec::with_capacity(raw_endpoints.len());
     for (i, endpoint) in raw_endpoints.iter().enumerate() {
-        endpoints.push(self::endpoint(i, endpoint, wrong_family, omitted)?);
+        endpoints.push(self::endpoint(i, endpoint, &wrong_family, omitted)?);
     }
     let ports = slice_ports(&raw.ports, omitted)?;
     Ok(EndpointSlice { namespace, name: raw.metadata.name.as_str().into(), service, endpoints, ports })
@@ -86,11 +82,11 @@ fn build_slice(
 fn endpoint(
     i: usize,
     raw: &raw::RawEndpoint,
-    wrong_family: FieldFault,
-    omitted: &mut Vec<ObjectProblem>,
-) -> Result<Endpoint, ObjectProblem> {
+    wrong_family: &Fault,
+    omitted: &mut Vec<Reason>,
+) -> Result<Endpoint, Reason> {
     if raw.addresses.is_empty() {
-        return Err(ObjectProblem::field(format!("endpoints[{i}].addresses"), "[]", FieldFault::EmptyList));
+        return Err(Fault::EMPTY_LIST.at(format!("endpoints[{i}].addresses"), "[]"));
     }
     // One path for all endpoints, because a slice needs one warning and not one for each endpoint.
     let raw_addresses = first_entries("endpoints[].addresses", &raw.addresses, MAX_ADDRESSES, ADDRESSES, omitted);
@@ -98,8 +94,8 @@ fn endpoint(
     for (j, text) in raw_addresses.iter().enumerate() {
         let path = || format!("endpoints[{i}].addresses[{j}]");
         let address = usable_address_at(path, text)?;
-        if address.is_ipv4() != (wrong_family == FieldFault::NotIpv4) {
-            return Err(ObjectProblem::field(path(), text, wrong_family));
+        if address.is_ipv4() != (*wrong_family == Fault::NOT_IPV4) {
+            return Err(wrong_family.at(path(), text));
         }
         addresses.push(address);
     }
@@ -111,7 +107,7 @@ fn endpoint(
     Ok(Endpoint { addresses, hostname, ready, serving: raw.conditions.serving.unwrap_or(ready) })
 }
 
-fn slice_ports(raw: &[raw::EndpointPort], omitted: &mut Vec<ObjectProblem>) -> Result<Vec<Port>, ObjectProblem> {
+fn slice_ports(raw: &[raw::EndpointPort], omitted: &mut Vec<Reason>) -> Result<Vec<Port>, Reason> {
     let raw = first_entries("ports", raw, MAX_PORTS, "ports", omitted);
     let mut seen = PortNames::default();
     let mut ports = Vec::with_capacity(raw.len());

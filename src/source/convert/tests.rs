@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, MAX_PORTS, Port, Protocol,
-    Service, ServiceKey,
+    AnnotationOverrides, Category, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, MAX_PORTS, Port,
+    Protocol, Reason, Service, ServiceKey,
 };
 use signpost_core::settings::{ExportRule, Namespaces};
 
 use super::*;
-use crate::source::status::SkipReason;
 
 mod routes;
 mod services;
@@ -117,7 +116,7 @@ fn convert_slice(patch: &str, cluster: &ClusterConfig) -> Converted {
     by_value
 }
 
-fn good_service(patch: &str, cluster: &ClusterConfig) -> (Service, Vec<ObjectProblem>) {
+fn good_service(patch: &str, cluster: &ClusterConfig) -> (Service, Vec<Reason>) {
     match convert_service(patch, cluster) {
         Converted::Object { object: Object::Service(service), omitted } => (service, omitted),
         other => panic!("{patch}: {other:?}"),
@@ -190,17 +189,17 @@ fn published_loads_are_validated() {
         let text = format!("metadata: {{name: web, namespace: shop}}\nspec: {spec}");
         let Converted::Object { object: Object::Load(got), omitted } = report(&text, &all) else { panic!("{text}") };
         assert_eq!(got.load, None, "{text}");
-        assert!(omitted.iter().all(|problem| problem.reason() == SkipReason::Load), "{omitted:?}");
+        assert!(omitted.iter().all(|problem| problem.category() == Category::Load), "{omitted:?}");
         assert!(omitted[0].to_string().starts_with(message), "{omitted:?}");
     }
     let malformed = [
-        ("metadata: {name: web, namespace: shop}\nspec: {load: [1]}", SkipReason::Type),
-        ("metadata: {name: web.x, namespace: shop}\nspec: {load: 1}", SkipReason::Name),
-        ("metadata: {name: other}\nspec: {load: 1}", SkipReason::Name),
+        ("metadata: {name: web, namespace: shop}\nspec: {load: [1]}", Category::Type),
+        ("metadata: {name: web.x, namespace: shop}\nspec: {load: 1}", Category::Name),
+        ("metadata: {name: other}\nspec: {load: 1}", Category::Name),
     ];
     for (text, reason) in malformed {
         let Converted::Malformed { key: Some(_), problem } = report(text, &all) else { panic!("{text}") };
-        assert_eq!(problem.reason(), reason, "{text}: {problem}");
+        assert_eq!(problem.category(), reason, "{text}: {problem}");
     }
     let other_namespace =
         report("metadata: {name: web, namespace: shop}\nspec: {load: 1}", &cluster(ExportRule::All, &["other"]));
@@ -217,7 +216,7 @@ fn long_lists_are_used_up_to_their_limits() {
     let named = |i: usize| json!({"name": format!("p{i}"), "port": 80});
     let all = cluster(ExportRule::All, &[]);
     // Returns the length of the converted list and the problems.
-    let convert = |path: &str, count: usize| -> (usize, Vec<ObjectProblem>) {
+    let convert = |path: &str, count: usize| -> (usize, Vec<Reason>) {
         let patch = match path {
             "status.loadBalancer.ingress" => {
                 json!({"status": {"loadBalancer": {"ingress": list(count, &|i| json!({"ip": text(i)}))}}})
@@ -278,7 +277,7 @@ fn long_lists_are_used_up_to_their_limits() {
         assert_eq!(length, limit, "{path}");
         let [problem] = &omitted[..] else { panic!("{path}: {omitted:?}") };
         let path = if path == "host names" { "status.loadBalancer.ingress" } else { path };
-        assert_eq!((problem.reason(), problem.path()), (SkipReason::Limit, Some(path)));
+        assert_eq!((problem.category(), problem.path()), (Category::Limit, Some(path)));
         let message = format!("{path}: has more than {limit} {unit}; the first {limit} are used");
         assert_eq!(problem.to_string(), message);
         // The length is not in the problem, so that its change is not logged again.
@@ -289,10 +288,10 @@ fn long_lists_are_used_up_to_their_limits() {
 #[test]
 fn a_type_error_names_the_object_and_a_syntax_error_does_not() {
     let error = raw::from_json::<raw::RawService>(br#"{"metadata": {"name": "web", "#).unwrap_err();
-    assert_eq!((error.key, error.problem.reason()), (None, SkipReason::Syntax));
+    assert_eq!((error.key, error.problem.category()), (None, Category::Syntax));
     let error = raw::from_json::<raw::RawService>(
         br#"{"spec": [[5]], "metadata": {"x": {"name": 1}, "name": "web", "namespace": "shop"}}"#,
     );
     let error = error.unwrap_err();
-    assert_eq!((error.key, error.problem.reason()), (Some(key("web")), SkipReason::Type));
+    assert_eq!((error.key, error.problem.category()), (Some(key("web")), Category::Type));
 }

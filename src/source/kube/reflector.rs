@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::select_all;
 use signpost_core::index::{ObjectKey, ObjectKind, Requirement, Update};
-use signpost_core::model::Label;
 use signpost_core::model::directive::DirectiveNamespace;
+use signpost_core::model::{Label, Reason};
 use tokio::sync::{Notify, watch as watch_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -20,7 +20,7 @@ use super::encoding::EncodedObject;
 use super::idle_watch::IdleWatch;
 use super::resource::collection_path;
 use super::vote_list;
-use crate::source::convert::{self, Converted, ObjectProblem};
+use crate::source::convert::{self, Converted};
 use crate::source::raw::JsonObject;
 use crate::source::status::ErrorReason;
 
@@ -54,7 +54,7 @@ struct KindContext<'l> {
     /// Reason of the last logged error. An outage is logged once, not with each attempt.
     logged_error: Mutex<Option<ErrorReason>>,
     /// Object problems that were logged.
-    logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, ObjectProblem)>>,
+    logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
     /// Notifies when a directive was deleted.
     directive_deleted: Notify,
 }

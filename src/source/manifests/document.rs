@@ -8,8 +8,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::Spanned;
-
-use crate::source::problem::ObjectProblem;
+use signpost_core::model::Reason;
 
 /// Maximum nesting of a document, because the decoder is recursive. A Service with managedFields has about 12 levels.
 const MAX_DEPTH: usize = 64;
@@ -38,7 +37,7 @@ pub enum Syntax {
 pub struct DocumentError {
     /// Line in the file.
     pub line: Option<u64>,
-    pub problem: ObjectProblem,
+    pub problem: Reason,
 }
 
 /// Splits a file into its documents. Everything after the first error in a JSON file belongs to the last
@@ -56,11 +55,11 @@ impl Document<'_> {
         match self.syntax {
             Syntax::Yaml => serde_saphyr::from_str_with_options(self.text, options()).map_err(|error| {
                 let line = error.location().map(|at| self.file_line(at.line()));
-                DocumentError { line, problem: ObjectProblem::syntax(without_location(&error.to_string())) }
+                DocumentError { line, problem: Reason::syntax(without_location(&error.to_string())) }
             }),
             Syntax::Json => serde_json::from_str(self.text).map_err(|error| {
                 let line = Some(self.file_line(error.line() as u64));
-                DocumentError { line, problem: ObjectProblem::syntax(without_location(&error.to_string())) }
+                DocumentError { line, problem: Reason::syntax(without_location(&error.to_string())) }
             }),
         }
     }

@@ -8,8 +8,9 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::SystemTime;
 
+use signpost_core::model::Reason;
+
 use super::document::Syntax;
-use crate::source::convert::ObjectProblem;
 use crate::source::stamp::FileStamp;
 
 /// Maximum size of a manifest file in bytes. `kubectl get -o yaml` prints 20,000 Services in about 40 MB.
@@ -42,17 +43,17 @@ fn digest_file(
     path: &Path,
     known: Option<&(FileStamp, u64)>,
     now: SystemTime,
-) -> Result<(u64, Option<FileStamp>), ObjectProblem> {
+) -> Result<(u64, Option<FileStamp>), Reason> {
     // Opening comes first, because a network file system then checks whether its cached metadata is still valid.
     let file = open(path)?;
-    let stamp = FileStamp::from(&file.metadata().map_err(|error| ObjectProblem::unreadable(&error))?);
+    let stamp = FileStamp::from(&file.metadata().map_err(|error| Reason::unreadable(&error))?);
     if let Some((_, digest)) = known.filter(|(known, _)| *known == stamp) {
         return Ok((*digest, Some(stamp)));
     }
     Ok((digest_contents(&read_limited(file)), stamp.is_reliable(now).then_some(stamp)))
 }
 
-pub(super) fn digest_contents(contents: &Result<Vec<u8>, ObjectProblem>) -> u64 {
+pub(super) fn digest_contents(contents: &Result<Vec<u8>, Reason>) -> u64 {
     let mut hasher = DefaultHasher::new();
     match contents {
         Ok(bytes) => bytes.hash(&mut hasher),
@@ -98,17 +99,17 @@ pub(super) fn syntax_of(name: &OsStr) -> Option<Syntax> {
     }
 }
 
-pub(super) fn open(path: &Path) -> Result<File, ObjectProblem> {
-    File::open(path).map_err(|error| ObjectProblem::unreadable(&error))
+pub(super) fn open(path: &Path) -> Result<File, Reason> {
+    File::open(path).map_err(|error| Reason::unreadable(&error))
 }
 
 /// Reads the whole file. Returns an error if it is larger than the limit.
-pub(super) fn read_limited(file: File) -> Result<Vec<u8>, ObjectProblem> {
+pub(super) fn read_limited(file: File) -> Result<Vec<u8>, Reason> {
     let mut bytes = Vec::new();
     // One byte more than the limit reveals a file that is too large, even if it grows meanwhile.
-    file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(|error| ObjectProblem::unreadable(&error))?;
+    file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(|error| Reason::unreadable(&error))?;
     if bytes.len() as u64 > MAX_FILE_SIZE {
-        Err(ObjectProblem::Limit { limit: MAX_FILE_SIZE, unit: "bytes" })
+        Err(Reason::Limit { limit: MAX_FILE_SIZE, unit: "bytes" })
     } else {
         Ok(bytes)
     }

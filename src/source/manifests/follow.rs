@@ -252,7 +252,7 @@ impl ManifestSource {
         let new = contents.problems.iter().filter(|problem| !self.reported.contains(&without_line(problem)));
         let mut count = 0;
         for problem in new {
-            self.feed.status.count_skipped(problem.problem.reason());
+            self.feed.status.count_skipped(problem.problem.category());
             count += 1;
             if count <= MAX_LOGGED {
                 warn!(cluster = %cluster, path = %problem.location(), error = problem.message(), "manifest problem");

@@ -4,11 +4,12 @@ use std::collections::hash_map;
 
 use serde_json::Value;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::Condition;
+use signpost_core::model::{Condition, Reason, clip};
 
 use super::types::{ManifestType, manifest_type};
 use super::{DirectoryReader, DocumentLocation, LocatedProblem, MAX_PROBLEMS};
-use crate::source::convert::{self, Converted, FieldFault, ObjectProblem};
+use crate::source::convert::{self, Converted, Fault};
+use crate::source::problem::MAX_VALUE_LENGTH;
 use crate::source::raw::JsonObject;
 
 /// Namespace of objects that name none, as with kubectl.
@@ -34,12 +35,8 @@ impl DocumentReader<'_, '_> {
                     }
                 }
                 // The API server writes [] for an empty list. If `items` is null or missing, the list was lost.
-                Some(Value::Null) | None => {
-                    self.report_unidentified(ObjectProblem::field("items", "null", FieldFault::NullList))
-                }
-                Some(other) => {
-                    self.report_unidentified(ObjectProblem::wrong_type("items", &expected("a list", &other)))
-                }
+                Some(Value::Null) | None => self.report_unidentified(Fault::NULL_LIST.at("items", "null")),
+                Some(other) => self.report_unidentified(Reason::wrong_type("items", &expected("a list", &other))),
             },
             Some(_) => self.read_object(value, None, ""),
             None => {}
@@ -52,7 +49,10 @@ impl DocumentReader<'_, '_> {
             Some(ManifestType::Object(kind)) => kind,
             Some(manifest_type @ (ManifestType::List(_) | ManifestType::Other | ManifestType::Unknown)) => {
                 let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default();
-                let problem = ObjectProblem::unknown_kind(text("apiVersion"), text("kind"));
+                let problem = Reason::UnknownKind {
+                    api_version: clip(text("apiVersion"), MAX_VALUE_LENGTH),
+                    kind: clip(text("kind"), MAX_VALUE_LENGTH),
+                };
                 return match manifest_type {
                     ManifestType::Unknown => self.report_unidentified(problem),
                     _ => self.report(None, problem, None),
@@ -91,7 +91,7 @@ impl DocumentReader<'_, '_> {
                     // One problem is enough, however many objects follow.
                     if *count == limit + 1 {
                         let unit = "objects of a kind (limits.objectsPerCluster); all further ones are ignored, too";
-                        self.report(Some((kind, key)), ObjectProblem::Limit { limit, unit }, None);
+                        self.report(Some((kind, key)), Reason::Limit { limit, unit }, None);
                     }
                     return;
                 }
@@ -132,7 +132,7 @@ impl DocumentReader<'_, '_> {
             hash_map::Entry::Occupied(first) => {
                 let first = first.get();
                 let first = format!("{}, document {}", first.name.display(), first.document);
-                self.report(Some((kind, key.clone())), ObjectProblem::Duplicate { first }, None);
+                self.report(Some((kind, key.clone())), Reason::Duplicate { first }, None);
                 false
             }
         }
@@ -142,7 +142,7 @@ impl DocumentReader<'_, '_> {
     fn classify(&mut self, value: &Value, item_kind: Option<ObjectKind>, path: &str) -> Option<ManifestType> {
         if !value.is_object() {
             let path = if path.is_empty() { "the document" } else { path };
-            self.report_unidentified(ObjectProblem::wrong_type(path, &expected("a Kubernetes object", value)));
+            self.report_unidentified(Reason::wrong_type(path, &expected("a Kubernetes object", value)));
             return None;
         }
         // The API server omits `apiVersion` and `kind` in the items of lists such as ServiceList.
@@ -153,7 +153,7 @@ impl DocumentReader<'_, '_> {
             Some(Value::String(text)) => Some(text.as_str()),
             other => {
                 let message = expected("a string", other.unwrap_or(&Value::Null));
-                self.report_unidentified(ObjectProblem::wrong_type(field, &message).within(path));
+                self.report_unidentified(Reason::wrong_type(field, &message).within(path));
                 None
             }
         };
@@ -165,18 +165,13 @@ impl DocumentReader<'_, '_> {
     }
 
     /// Reports a problem of an object that cannot be identified.
-    fn report_unidentified(&mut self, problem: ObjectProblem) {
+    fn report_unidentified(&mut self, problem: Reason) {
         let name = self.location.name.clone();
         self.reader.file_objects(&name).incomplete = true;
         self.report(None, problem, None);
     }
 
-    pub(super) fn report(
-        &mut self,
-        object: Option<(ObjectKind, ObjectKey)>,
-        problem: ObjectProblem,
-        line: Option<u64>,
-    ) {
+    pub(super) fn report(&mut self, object: Option<(ObjectKind, ObjectKey)>, problem: Reason, line: Option<u64>) {
         // The directory's reader stores no more problems either.
         if self.problems.len() < MAX_PROBLEMS {
             let file = self.reader.directory.join(&self.location.name);

@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
+use signpost_core::model::Category;
+
 use super::files::FileDigests;
 use super::*;
-use crate::source::status::SkipReason;
 
 mod following;
 
@@ -96,44 +97,40 @@ fn all_output_formats_of_kubectl_are_read() {
 fn every_problem_is_reported_with_its_location() {
     let bad_list = "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Service\n  metadata: {name: l, namespace: shop}\n  \
                     spec:\n    ports:\n    - port: x\n- 5\n";
-    let cases: &[(&str, &str, SkipReason)] = &[
-        (&service("a", 0), "bad.yaml:10: Service shop/a: spec.ports[0].port: \"0\" is", SkipReason::Port),
+    let cases: &[(&str, &str, Category)] = &[
+        (&service("a", 0), "bad.yaml:10: Service shop/a: spec.ports[0].port: \"0\" is", Category::Port),
         (
             &format!("---\n{}---\n{}", service("a", 1), service("b", 70000)),
             "bad.yaml:26: Service shop/b: spec.ports[0].port: \"70000\" is",
-            SkipReason::Port,
+            Category::Port,
         ),
         (
             &service("a", 1).replace("198.51.100.7", "999.1.1.1"),
             "bad.yaml:14: Service shop/a: status",
-            SkipReason::Address,
+            Category::Address,
         ),
-        (&service("A", 1), "bad.yaml:4: Service shop/A: metadata.name", SkipReason::Name),
-        (bad_list, "bad.yaml:9: Service shop/l: items[0].spec.ports[0].port: invalid type", SkipReason::Type),
-        (bad_list, "bad.yaml:10: items[1]: expected a Kubernetes object, found a number", SkipReason::Type),
-        ("a: [\n", ": cannot be parsed: ", SkipReason::Syntax),
-        ("a: 1\n--- \n\"x", "bad.yaml:3: cannot be parsed: ", SkipReason::Syntax),
-        ("kind: Service\n", "bad.yaml:1: apiVersion: expected a string", SkipReason::Type),
-        ("apiVersion: v1\nkind: [Service]\n", "bad.yaml:2: kind: expected a string, found a list", SkipReason::Type),
-        ("apiVersion: apps/v1\nkind: Deployment\n", "bad.yaml:1: kind \"Deployment\" of", SkipReason::UnknownKind),
-        ("apiVersion: serving.knative.dev/v1\nkind: Service\n", "kind \"Service\" of", SkipReason::UnknownKind),
-        ("apiVersion: v1\nkind: service\n", "kind \"service\" of", SkipReason::UnknownKind),
-        ("apiVersion: v1\nkind: List\nitems: null\n", "bad.yaml:3: items: \"null\" is not a list", SkipReason::List),
-        ("apiVersion: v1\nkind: List\n", "bad.yaml:1: items: \"null\" is not a list", SkipReason::List),
-        (
-            "apiVersion: v1\nkind: List\nitems: {}\n",
-            "bad.yaml:3: items: expected a list, found a map",
-            SkipReason::Type,
-        ),
-        ("just text", "the document: expected a Kubernetes object, found a string", SkipReason::Type),
-        ("\n  \n", "is empty", SkipReason::Syntax),
+        (&service("A", 1), "bad.yaml:4: Service shop/A: metadata.name", Category::Name),
+        (bad_list, "bad.yaml:9: Service shop/l: items[0].spec.ports[0].port: invalid type", Category::Type),
+        (bad_list, "bad.yaml:10: items[1]: expected a Kubernetes object, found a number", Category::Type),
+        ("a: [\n", ": cannot be parsed: ", Category::Syntax),
+        ("a: 1\n--- \n\"x", "bad.yaml:3: cannot be parsed: ", Category::Syntax),
+        ("kind: Service\n", "bad.yaml:1: apiVersion: expected a string", Category::Type),
+        ("apiVersion: v1\nkind: [Service]\n", "bad.yaml:2: kind: expected a string, found a list", Category::Type),
+        ("apiVersion: apps/v1\nkind: Deployment\n", "bad.yaml:1: kind \"Deployment\" of", Category::UnknownKind),
+        ("apiVersion: serving.knative.dev/v1\nkind: Service\n", "kind \"Service\" of", Category::UnknownKind),
+        ("apiVersion: v1\nkind: service\n", "kind \"service\" of", Category::UnknownKind),
+        ("apiVersion: v1\nkind: List\nitems: null\n", "bad.yaml:3: items: \"null\" is not a list", Category::List),
+        ("apiVersion: v1\nkind: List\n", "bad.yaml:1: items: \"null\" is not a list", Category::List),
+        ("apiVersion: v1\nkind: List\nitems: {}\n", "bad.yaml:3: items: expected a list, found a map", Category::Type),
+        ("just text", "the document: expected a Kubernetes object, found a string", Category::Type),
+        ("\n  \n", "is empty", Category::Syntax),
     ];
     for &(text, expected, reason) in cases {
         let directory = directory(&[("bad.yaml", text), ("good.yaml", &service("good", 1))]);
         let contents = read(directory.path(), &cluster(), &limits());
         let problems = problems(&directory, &contents);
         assert!(problems.iter().any(|p| p.starts_with("bad.yaml") && p.contains(expected)), "{text}\n{problems:#?}");
-        assert!(contents.problems.iter().any(|problem| problem.problem.reason() == reason), "{text}\n{problems:#?}");
+        assert!(contents.problems.iter().any(|problem| problem.problem.category() == reason), "{text}\n{problems:#?}");
         assert_eq!(contents.services.last().unwrap().key.to_string(), "shop/good");
     }
 }
@@ -177,7 +174,7 @@ fn limits_are_enforced_and_reported() {
     let empty: Vec<_> = (2..files::MAX_FILES).map(|i| directory.path().join(format!("b{i}.yaml"))).collect();
     empty.iter().for_each(|path| fs::write(path, "apiVersion: v1\nkind: List\nitems: []\n").unwrap());
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!((contents.services.len(), contents.problems[0].problem.reason()), (31, SkipReason::Limit));
+    assert_eq!((contents.services.len(), contents.problems[0].problem.category()), (31, Category::Limit));
     empty.iter().for_each(|path| fs::remove_file(path).unwrap());
     let few = Limits { objects_per_cluster: 10, ..limits() };
     let contents = read(directory.path(), &cluster(), &few);
@@ -212,7 +209,7 @@ fn a_broken_link_is_reported() {
     symlink("nowhere", directory.path().join("a.yaml")).unwrap();
     let contents = read(directory.path(), &cluster(), &limits());
     assert_eq!((names(&contents), contents.problems.len()), (vec!["shop/b".to_owned()], 1));
-    assert_eq!(contents.problems[0].problem.reason(), SkipReason::Unreadable);
+    assert_eq!(contents.problems[0].problem.category(), Category::Unreadable);
 }
 
 #[test]

@@ -7,9 +7,9 @@ use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_path_to_error::Segment;
 use signpost_core::index::ObjectKey;
+use signpost_core::model::Reason;
 
 use super::Undecodable;
-use crate::source::problem::ObjectProblem;
 
 /// Undecoded object from an API server or a manifest.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +35,7 @@ pub fn from_json<T: DeserializeOwned>(raw: &[u8]) -> Result<T, Box<Undecodable>>
         let problem = if error.is_data() {
             type_problem::<T, _>(&mut serde_json::Deserializer::from_slice(raw))
         } else {
-            ObjectProblem::syntax(&error.to_string())
+            Reason::syntax(&error.to_string())
         };
         let key = key_of(&mut serde_json::Deserializer::from_slice(raw));
         Box::new(Undecodable { key, problem })
@@ -72,17 +72,17 @@ pub fn key_of<'de, D: Deserializer<'de>>(raw: D) -> Option<ObjectKey> {
     }
 }
 
-fn type_problem<'de, T: Deserialize<'de>, D>(raw: D) -> ObjectProblem
+fn type_problem<'de, T: Deserialize<'de>, D>(raw: D) -> Reason
 where
     D: Deserializer<'de, Error = serde_json::Error>,
 {
     match serde_path_to_error::deserialize::<D, T>(raw) {
-        Ok(_) => ObjectProblem::syntax("decoding gave different results"),
+        Ok(_) => Reason::syntax("decoding gave different results"),
         Err(error) => {
             let message = error.inner().to_string();
             // Line and column refer to the API server's response, which is not stored.
             let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
-            ObjectProblem::wrong_type(format_path(error.path()), message)
+            Reason::wrong_type(format_path(error.path()), message)
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use signpost::source::status::{ErrorReason, SkipReason};
+use signpost::source::status::ErrorReason;
+use signpost_core::model::Category;
 use signpost_core::settings;
 use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedFault, status_body};
 
@@ -37,7 +38,7 @@ async fn a_missing_kind_is_listed_once_it_is_installed() {
     assert!(!source.status.is_missing(ObjectKind::ServiceLoad) && source.status.is_missing(ObjectKind::ClusterLoad));
     api.put(ObjectKind::ServiceLoad, json!({"metadata": {"name": "other", "namespace": "ns"}, "spec": {"load": 7}}));
     source.wait_until("an invalid load is published as unknown", |s| has_loads(s, 2)).await;
-    assert_eq!(source.status.skipped(SkipReason::Load), 1);
+    assert_eq!(source.status.skipped(Category::Load), 1);
 
     // If a kind disappears after its first list, the API server is faulty. Its objects stay in use.
     api.set_installed(ObjectKind::ServiceLoad, false);

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use tracing::info;
 
 use super::backlog::Backlog;
-use super::omission_log::OmissionLog;
-use super::{Action, ChangeKind, Control, Omissions};
+use super::notes::NoteLog;
+use super::{Action, ChangeKind, Control, Notes};
 use crate::index::IndexChanges;
-use crate::model::{ClusterId, FederatedKey, Moment};
+use crate::model::{Category, ClusterId, FederatedKey, Moment};
 use crate::pacing::yield_if_due;
-use crate::table::{MAX_SURVIVING_SERVICES, OmissionKind};
+use crate::table::MAX_SURVIVING_SERVICES;
 
 /// Maximum number of services that one turn takes from each queue.
 pub(super) const SERVICES_PER_TURN: usize = 256;
@@ -41,8 +41,8 @@ pub(super) struct Compilation {
     pub dirty_clusters: BTreeSet<ClusterId>,
     /// True after much memory was freed. It goes back to the system once the backlog is empty.
     pub trim_memory: bool,
-    pub omissions: Omissions,
-    pub omission_log: OmissionLog,
+    pub notes: Notes,
+    pub note_log: NoteLog,
 }
 
 impl Control {
@@ -108,10 +108,10 @@ impl Control {
     /// Writes the current state of services to the table.
     fn compile(&mut self, services: &[FederatedKey]) {
         self.index.services(services, |key, service| {
-            let omissions = self.overrides.publish(&mut self.publisher, key, service, self.now);
-            let new = self.compilation.omissions.set(key, omissions);
+            let notes = self.overrides.publish(&mut self.publisher, key, service, self.now);
+            let new = self.compilation.notes.set(key, notes);
             if let Some(service) = service {
-                self.compilation.omission_log.write(self.publisher.config(), service, &new, self.now);
+                self.compilation.note_log.write(self.publisher.config(), service, &new, self.now);
             }
             yield_if_due();
         });
@@ -131,7 +131,9 @@ impl Control {
             return;
         }
         // While exports conflict, a record contains only the winner. The loser may have to replace it now.
-        let conflicting = self.compilation.omissions.services_with(OmissionKind::ExportConflict);
+        let conflicts = self.compilation.notes.select(|category| category == Category::ExportConflict);
+        let mut conflicting: Vec<FederatedKey> = conflicts.map(|(key, _)| key.clone()).collect();
+        conflicting.dedup();
         if conflicting.len() <= SERVICES_PER_TURN {
             self.compile(&conflicting);
             self.publisher.set_surviving_services(cluster, Some(self.index.services_in(cluster)));

@@ -1,19 +1,21 @@
 //! Metrics of clusters, loads, hostnames, directives and health.
 
+use strum::VariantArray;
+
 use super::{Control, HealthMonitor, TrackedDirective};
 use crate::health::{IgnoreReason, StatusCounts};
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
-use crate::model::Moment;
+use crate::model::{Category, Moment};
 
 impl Control {
     /// Adds the current values of all metrics of the state machine.
     pub fn write_metrics(&self, now: Moment, scrape: &mut Scrape) {
         let help = "Names of services and namespaces in the answer table.";
         scrape.gauge("signpost_table_names", help, &[], self.publisher.name_count());
-        for (reason, count) in self.omissions().counts() {
+        for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
             let help = "Names and addresses of services omitted from answers, by reason.";
-            scrape.gauge("signpost_names_omitted", help, &[("reason", reason)], count);
+            scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], self.notes().count(category));
         }
         let SheddingCounts { shedding, overloaded } = self.loads().counts();
         let help = "Cluster backends that shed clients to other clusters because of load.";

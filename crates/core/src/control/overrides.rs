@@ -7,9 +7,9 @@ use super::{BalancerNameTracker, DirectiveTracker, HealthMonitor, ReplicaIdentit
 use crate::health::Health;
 use crate::index::ObjectKind;
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment, ServiceKey};
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment, Note, ServiceKey};
 use crate::settings::Config;
-use crate::table::{Omission, Publisher, RuntimeOverrides};
+use crate::table::{Publisher, RuntimeOverrides};
 
 /// Resolved hostnames, directives, health and loads.
 pub(super) struct Overrides {
@@ -69,14 +69,14 @@ impl Overrides {
     }
 
     /// Writes a service to the table. Resolved hostnames, directives, health and published loads modify it
-    /// first. Returns the names and addresses that its answers omit.
+    /// first. Returns notes on what its answers omit.
     pub fn publish(
         &mut self,
         publisher: &mut Publisher,
         key: &FederatedKey,
         service: Option<&FederatedService>,
         now: Moment,
-    ) -> Vec<Omission> {
+    ) -> Vec<Note> {
         let Overrides { loads, directives, hostnames, health: health_monitor, .. } = self;
         hostnames.set_hostnames(key, service.map_or(&[], |service| &service.backends), now);
         let has_hostnames =

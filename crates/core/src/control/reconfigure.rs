@@ -76,7 +76,7 @@ impl Control {
     /// Compiles all services into a new table. Queries use the old one until the new one is complete.
     fn replace_table(&mut self, config: Arc<Config>, zones: &[ZoneData], geo_map: GeoMap) {
         let services = self.index.all_services();
-        let logged = std::mem::take(&mut self.compilation.omissions);
+        let logged = std::mem::take(&mut self.compilation.notes);
         let fill = |table: &mut Publisher| {
             table.set_geo_map(geo_map);
             self.unsynced.apply_to(table);
@@ -86,11 +86,11 @@ impl Control {
                 table.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
             }
             services.for_each(|service| {
-                let omissions = self.overrides.publish(table, &service.key, Some(service), self.now);
-                if !omissions.is_empty() && logged.get(&service.key) != Some(&omissions) {
-                    self.compilation.omission_log.write(table.config(), service, &omissions, self.now);
+                let notes = self.overrides.publish(table, &service.key, Some(service), self.now);
+                if !notes.is_empty() && logged.get(&service.key) != notes {
+                    self.compilation.note_log.write(table.config(), service, &notes, self.now);
                 }
-                self.compilation.omissions.set(&service.key, omissions);
+                self.compilation.notes.set(&service.key, notes);
             });
         };
         let is_synced =

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AnnotationOverrides, HostName, Label, ServiceKey, text};
+use super::{AnnotationOverrides, HostName, Label, Reason, ServiceKey, text};
 
 /// Object that claims host names: a route of the Gateway API, an Ingress, or a Service with a host name annotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +159,21 @@ pub struct RouteAnnotations {
     pub probe: Option<Arc<str>>,
 }
 
+/// Objects from which a cluster's backend of a host name is made. All lists are sorted and have no duplicates.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HostOrigin {
+    pub routes: Vec<RouteKey>,
+    /// Gateways whose addresses the backend has; empty for Ingresses and Services.
+    pub gateways: Vec<GatewayKey>,
+    /// Backend Services. Their load applies to the host name.
+    pub services: Vec<ServiceKey>,
+    /// True if clients inside the cluster also use the external addresses. False for the host name of a Service, which
+    /// has a clusterIP or pods.
+    pub is_behind_gateway: bool,
+    /// Reason why the backend is not ready; `None` if it is ready.
+    pub unready: Option<Reason>,
+}
+
 impl Route {
     /// See [`RouteRule::is_switched_off`].
     pub fn is_switched_off(&self) -> bool {
@@ -206,5 +221,16 @@ impl fmt::Display for RouteKey {
 impl fmt::Display for GatewayKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.kind.name(), self.namespace, self.name)
+    }
+}
+
+/// Writes the cause of a condition that is not true.
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Condition::True => f.write_str("true"),
+            Condition::False(reason) => write!(f, "reason: {reason}"),
+            Condition::Missing => f.write_str("no controller has reported a status"),
+        }
     }
 }

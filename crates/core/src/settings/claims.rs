@@ -1,7 +1,7 @@
 //! Rules that decide which namespaces of which clusters may claim the host names of a zone.
 
 use super::Namespaces;
-use crate::model::{ClaimFault, Label};
+use crate::model::{Label, Reason};
 use crate::names::Name;
 
 /// Maximum number of rules of one zone.
@@ -52,14 +52,14 @@ impl ClaimRule {
 /// Only the most specific rules decide, so that a rule can reserve a part of another rule's names. A wildcard also
 /// answers for reserved names below it, so it needs the permission for all of them. A rule with `$namespace` reserves
 /// nothing, because it cannot tell which labels are namespaces.
-pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Claimant<'_>) -> Result<(), ClaimFault> {
+pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Claimant<'_>) -> Result<(), Reason> {
     if !is_allowed(rules, name, claimant) {
-        return Err(ClaimFault::NotAllowed { zone: zone.to_string() });
+        return Err(Reason::ClaimNotAllowed { zone: zone.to_string() });
     }
     let Some(parent) = name.parent().filter(|_| name.labels().next() == Some(b"*")) else { return Ok(()) };
     let mut below = rules.iter().filter(|rule| rule.suffix != parent && rule.suffix.is_at_or_below(&parent));
     match below.find(|rule| !rule.per_namespace && !is_allowed(rules, &rule.suffix, claimant)) {
-        Some(rule) => Err(ClaimFault::CoversReserved { suffix: rule.suffix.to_string() }),
+        Some(rule) => Err(Reason::CoversReserved { suffix: rule.suffix.to_string() }),
         None => Ok(()),
     }
 }
@@ -94,8 +94,8 @@ mod tests {
             rule("pay.apps.example.com", &["pay"], &[]),
         ];
         let zone = Name::parse("example.com").unwrap();
-        let refused = Err(ClaimFault::NotAllowed { zone: zone.to_string() });
-        let reserved = Err(ClaimFault::CoversReserved { suffix: rules[4].suffix.to_string() });
+        let refused = Err(Reason::ClaimNotAllowed { zone: zone.to_string() });
+        let reserved = Err(Reason::CoversReserved { suffix: rules[4].suffix.to_string() });
         for (name, cluster, namespace, expected) in [
             ("shop.example.com", "a", "shop", &Ok(())),
             ("*.shop.example.com", "a", "shop", &Ok(())),

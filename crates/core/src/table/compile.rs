@@ -10,10 +10,12 @@ use super::entry::{
 };
 use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
-use super::{AnswerLimits, IngressAddresses, MIN_TTL, Omission, ServicePolicy, Zone};
+use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
 use crate::health;
 use crate::load::Shedding;
-use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Port, sorted_unique};
+use crate::model::{
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Note, Port, Reason, sorted_unique,
+};
 use crate::names::Name;
 use crate::settings::{self, ClusterConfig, Config, Visibility};
 
@@ -37,7 +39,7 @@ impl RuntimeOverrides<'_> {
 pub(super) struct CompiledService<'a> {
     /// Entry of the name map, see `entry.rs`.
     pub entry: &'a [u8],
-    pub omissions: Vec<Omission>,
+    pub notes: Vec<Note>,
 }
 
 /// Compiler from services to table entries. It reuses its buffers, because a large federation needs a million
@@ -99,18 +101,15 @@ impl Compiler {
         zone: &Zone,
         config: &Config,
         overrides: &RuntimeOverrides<'_>,
-    ) -> Result<CompiledService<'_>, Omission> {
-        let mut names = NameChecker { zone, owner, zones: &config.zones, omissions: Vec::new() };
+    ) -> Result<CompiledService<'_>, Reason> {
+        let mut names = NameChecker { zone, owner, zones: &config.zones, notes: Vec::new() };
         if zone.has_deep_names() && zone.is_occluded(&names.name(&[])) {
-            return Err(Omission::Occluded { name: names.name(&[]) });
+            return Err(Reason::Occluded { name: names.name(&[]).to_string() });
         }
         let service_config = config.zones[zone.config_index].services.get(&service.key);
         self.encode(service, &mut names, service_config, &config.clusters, overrides);
         let shares_addresses = self.shares_addresses();
-        let mut omissions = names.omissions;
-        omissions.sort();
-        omissions.dedup();
-        Ok(CompiledService { entry: self.encoder.end(shares_addresses), omissions })
+        Ok(CompiledService { entry: self.encoder.end(shares_addresses), notes: names.notes })
     }
 
     /// Encodes the entry of a service. `service_config` contains the service's settings from the
@@ -169,11 +168,11 @@ impl Compiler {
         }
         let RecordTotals { omitted, most_records: records } = totals;
         if omitted > 0 {
-            names.omissions.push(Omission::TooMany { omitted });
+            names.notes.push(Reason::TooManyAddresses { omitted, limit: MAX_CANDIDATE_ADDRESSES }.into());
         }
         let limit = names.zone.policy.max_pods;
         if records > usize::from(limit) {
-            names.omissions.push(Omission::Sampled { records, limit });
+            names.notes.push(Reason::Sampled { records, limit }.into());
         }
     }
 
@@ -189,10 +188,10 @@ impl Compiler {
         let BackendRules { clusters, hostnames, replacement, overrides } = *rules;
         let cluster = &clusters[backend.cluster.index()];
         self.ingress.set(backend, cluster);
-        let undeclared = self.ingress.undeclared.iter();
-        names
-            .omissions
-            .extend(undeclared.map(|&address| Omission::UndeclaredAddress { cluster: backend.cluster, address }));
+        names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
+        if backend.exposure == Exposure::LoadBalancer && replacement.is_empty() && self.ingress.external.is_empty() {
+            names.notes.extend(self.ingress.no_external_address(backend, hostnames));
+        }
         // A global load balancer replaces the ingress addresses of all clusters, so every backend is
         // reachable through it.
         let exposed = backend.exposure == Exposure::LoadBalancer || !replacement.is_empty();

@@ -7,9 +7,25 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use super::omission::{ExportConflictKind, Omission};
-use crate::model::{ClusterAddress, ClusterBackend, FederatedService, Label, MAX_PORTS, Port, Protocol};
-use crate::settings::Config;
+use crate::model::{ClusterAddress, ClusterBackend, FederatedService, Label, MAX_PORTS, Note, Port, Protocol, Reason};
+use crate::settings::{Config, ExportRule, Schema};
+
+/// Reports whether zones with this schema contain the backend of a service.
+pub fn is_exported_to(backend: &ClusterBackend, schema: Schema) -> bool {
+    match schema {
+        Schema::Mcs => backend.export_created_at.is_some(),
+        Schema::Federation | Schema::Hosts | Schema::Static => backend.exported,
+    }
+}
+
+/// Returns the reason why a cluster's export rule does not select a Service.
+pub fn missing_export(rule: ExportRule) -> Reason {
+    match rule {
+        ExportRule::LoadBalancer => Reason::NotALoadBalancer,
+        ExportRule::Annotated => Reason::NotAnnotated,
+        ExportRule::ServiceExport | ExportRule::All | ExportRule::Nothing => Reason::NoServiceExport,
+    }
+}
 
 /// Service as exported to each kind of zone, computed on first use.
 pub(super) struct Exports<'a> {
@@ -31,10 +47,10 @@ impl<'a> Exports<'a> {
     }
 
     /// Returns the service for zones with the schema `mcs`, or `None` if no cluster exports or imports it.
-    /// Adds conflicts between ServiceExports to `omissions`.
-    pub fn in_mcs(&mut self, omissions: &mut Vec<Omission>) -> Option<&FederatedService> {
+    /// Adds conflicts between ServiceExports to `notes`.
+    pub fn in_mcs(&mut self, notes: &mut Vec<Note>) -> Option<&FederatedService> {
         let (service, config) = (self.service, self.config);
-        self.mcs.get_or_insert_with(|| merged_exports(service?, config, omissions)).as_ref()
+        self.mcs.get_or_insert_with(|| merged_exports(service?, config, notes)).as_ref()
     }
 }
 
@@ -54,13 +70,9 @@ fn exported_service(service: &FederatedService) -> Option<Cow<'_, FederatedServi
 ///
 /// Each cluster states the age of its own export. Registered clusters could therefore claim to have the oldest one, so
 /// the exports of configured clusters come first.
-fn merged_exports(
-    service: &FederatedService,
-    config: &Config,
-    omissions: &mut Vec<Omission>,
-) -> Option<FederatedService> {
+fn merged_exports(service: &FederatedService, config: &Config, notes: &mut Vec<Note>) -> Option<FederatedService> {
     let mut backends: Vec<ClusterBackend> =
-        service.backends.iter().filter(|backend| backend.export_created_at.is_some()).cloned().collect();
+        service.backends.iter().filter(|backend| is_exported_to(backend, Schema::Mcs)).cloned().collect();
     // The cluster name breaks ties, so that all instances agree whatever the order in their configurations.
     backends.sort_by_cached_key(|backend| {
         let cluster = config.cluster(backend.cluster);
@@ -71,8 +83,7 @@ fn merged_exports(
         backends.retain(|backend| {
             let agrees = (backend.cluster_address == ClusterAddress::Headless) == headless;
             if !agrees {
-                omissions
-                    .push(Omission::ExportConflict { cluster: backend.cluster, conflict: ExportConflictKind::Type });
+                notes.push(Note::in_cluster(backend.cluster, Reason::HeadlessConflict));
             }
             agrees
         });
@@ -89,14 +100,13 @@ fn merged_exports(
                     }
                     Some(number) if *number == port.number => {}
                     Some(_) => {
-                        let conflict =
-                            ExportConflictKind::Port(port.name.as_ref().map(ToString::to_string).unwrap_or_default());
-                        omissions.push(Omission::ExportConflict { cluster: backend.cluster, conflict });
+                        let port = port.name.as_ref().map(ToString::to_string).unwrap_or_default();
+                        notes.push(Note::in_cluster(backend.cluster, Reason::PortConflict { port }));
                     }
                 }
             }
             if omitted_ports > 0 {
-                omissions.push(Omission::TooManyPorts { cluster: backend.cluster, omitted: omitted_ports });
+                notes.push(Note::in_cluster(backend.cluster, Reason::TooManyPorts { omitted: omitted_ports }));
             }
         }
         for backend in &mut backends {
@@ -141,30 +151,30 @@ mod tests {
         }
     }
 
-    fn merge(backends: Vec<ClusterBackend>) -> (Vec<ClusterBackend>, Vec<Omission>) {
+    fn merge(backends: Vec<ClusterBackend>) -> (Vec<ClusterBackend>, Vec<Note>) {
         let key: ServiceKey = "shop/cart".parse().unwrap();
-        let (service, mut omissions) = (FederatedService::new(key, backends), Vec::new());
-        let merged = merged_exports(&service, &config(), &mut omissions).expect("the service is exported");
-        (merged.backends, omissions)
+        let (service, mut notes) = (FederatedService::new(key, backends), Vec::new());
+        let merged = merged_exports(&service, &config(), &mut notes).expect("the service is exported");
+        (merged.backends, notes)
     }
 
     #[test]
     fn a_registered_cluster_never_wins_a_conflict() {
         let virtual_address = || ClusterAddress::Virtual(vec!["10.0.0.1".parse().unwrap()]);
-        let (backends, omissions) = merge(vec![
+        let (backends, notes) = merge(vec![
             export(0, 0, ClusterAddress::Headless, 80, 1),
             export(1, 20_260_101_000_000, virtual_address(), 80, 1),
         ]);
         assert_eq!(backends.iter().map(|backend| backend.cluster).collect::<Vec<_>>(), [ClusterId(1)]);
-        let conflict = |conflict| Omission::ExportConflict { cluster: ClusterId(0), conflict };
-        assert_eq!(omissions, [conflict(ExportConflictKind::Type)]);
+        let conflict = |reason| Note::in_cluster(ClusterId(0), reason);
+        assert_eq!(notes, [conflict(Reason::HeadlessConflict)]);
 
-        let (backends, omissions) = merge(vec![
+        let (backends, notes) = merge(vec![
             export(0, 0, virtual_address(), 8080, 1),
             export(1, 20_260_101_000_000, virtual_address(), 80, 1),
         ]);
         assert!(backends.iter().all(|backend| backend.ports[0].number.get() == 80), "{backends:?}");
-        assert_eq!(omissions, [conflict(ExportConflictKind::Port("p0".to_owned()))]);
+        assert_eq!(notes, [conflict(Reason::PortConflict { port: "p0".to_owned() })]);
     }
 
     #[test]
@@ -175,14 +185,14 @@ mod tests {
             export(1, 3, ClusterAddress::Headless, 1, 60),
             export(2, 1, ClusterAddress::Headless, 1, 70),
         ];
-        let (backends, omissions) = merge(backends);
+        let (backends, notes) = merge(backends);
         assert!(backends.iter().all(|backend| backend.ports.len() == MAX_PORTS));
-        assert_eq!(omissions, []);
-        let (backends, omissions) = merge(vec![
+        assert_eq!(notes, []);
+        let (backends, notes) = merge(vec![
             export(0, 1, ClusterAddress::Headless, 1, limit + 7),
             export(1, 2, ClusterAddress::Headless, 1, 3),
         ]);
         assert!(backends.iter().all(|backend| backend.ports.len() == MAX_PORTS));
-        assert_eq!(omissions, [Omission::TooManyPorts { cluster: ClusterId(0), omitted: 7 }]);
+        assert_eq!(notes, [Note::in_cluster(ClusterId(0), Reason::TooManyPorts { omitted: 7 })]);
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::model::ClusterBackend;
-use crate::settings::{ClusterConfig, Visibility};
+use crate::location::is_special_purpose;
+use crate::model::{ClusterBackend, ClusterId, Note, Reason};
+use crate::settings::{BalancerNameMode, ClusterConfig, Visibility};
 
 /// Ingress addresses of a cluster backend that may be published: globally routable ones, and those in the
 /// cluster's declared ranges.
@@ -52,5 +53,36 @@ impl IngressAddresses {
             };
             lists.iter_mut().for_each(|list| list.push(address));
         }
+    }
+
+    /// Returns a note for each address that is not published.
+    pub(super) fn undeclared_notes(&self, cluster: ClusterId) -> impl Iterator<Item = Note> {
+        let reason = |address| Reason::UndeclaredAddress { address, is_special_purpose: is_special_purpose(address) };
+        self.undeclared.iter().map(move |address| Note::in_cluster(cluster, reason(*address)))
+    }
+
+    /// Explains why a load balancer or gateway has no external address. Returns `None` if a CNAME replaces the addresses,
+    /// or if the reason why the backend is not ready already explains it.
+    pub(super) fn no_external_address(&self, backend: &ClusterBackend, mode: BalancerNameMode) -> Option<Note> {
+        let origin = backend.origin.as_deref().filter(|origin| origin.is_behind_gateway);
+        let mut subject = origin.map(|origin| match &origin.gateways[..] {
+            [] => origin.routes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            gateways => gateways.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        });
+        let names = backend.hostnames.join(", ");
+        let reason = match (&self.internal[..], &self.undeclared[..]) {
+            (&[address, ..], _) => Reason::OnlyInsideClusters { address },
+            (_, &[address, ..]) => Reason::Withheld { address, is_special_purpose: is_special_purpose(address) },
+            _ if names.is_empty() && origin.is_some_and(|origin| origin.unready.is_some()) => return None,
+            _ if names.is_empty() => {
+                subject.take().map_or(Reason::PendingLoadBalancer, |object| Reason::NoAddress { object })
+            }
+            _ if mode == BalancerNameMode::Cname => return None,
+            _ => match subject.take() {
+                Some(object) => Reason::UnresolvedGateway { names, object },
+                None => Reason::UnresolvedLoadBalancer { names },
+            },
+        };
+        Some(Note { cluster: Some(backend.cluster), subject, reason })
     }
 }

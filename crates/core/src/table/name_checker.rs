@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use std::{mem, ptr};
 
 use super::entry::{HostParts, flag};
-use super::{Omission, Zone, ZoneNode};
-use crate::model::{ClusterBackend, FederatedService, Label, Pod, Port, sorted_unique};
+use super::{Zone, ZoneNode};
+use crate::model::{ClusterBackend, FederatedService, Label, Note, Pod, Port, Reason, sorted_unique};
 use crate::names::{MAX_NAME_LENGTH, Name};
 use crate::settings::{self, ClusterConfig};
 
-/// Checker for the DNS names of a service. It collects the names that answers must omit.
+/// Checker for the DNS names of a service. It adds a note for each name that answers must omit.
 pub(super) struct NameChecker<'a> {
     pub zone: &'a Zone,
     /// Name `S.N.Z` or host name in wire form.
     pub owner: &'a [u8],
     /// Zones of the configuration.
     pub zones: &'a [settings::ZoneConfig],
-    pub omissions: Vec<Omission>,
+    pub notes: Vec<Note>,
 }
 
 impl NameChecker<'_> {
@@ -55,7 +55,7 @@ impl NameChecker<'_> {
             return;
         };
         if let [name, others @ ..] = self.zone.static_children.of(&parent) {
-            self.omissions.push(Omission::StaticBelowWildcard { name: name.clone(), more: others.len() });
+            self.notes.push(Reason::StaticBelowWildcard { name: name.to_string(), more: others.len() }.into());
         }
     }
 
@@ -88,23 +88,23 @@ impl NameChecker<'_> {
         let length: usize = labels.iter().map(|label| 1 + label.len()).sum();
         if labels.iter().any(|label| label.len() > 63) || length + self.owner.len() > MAX_NAME_LENGTH {
             let name = labels.iter().map(|l| String::from_utf8_lossy(l)).collect::<Vec<_>>().join(".");
-            self.omissions.push(Omission::LongName { zone: self.zone.apex.clone(), name });
+            self.notes.push(Reason::LongName { zone: self.zone.apex.to_string(), name }.into());
             return flag::NAME_TOO_LONG;
         }
         if self.check_static(labels) { flag::STATIC } else { 0 }
     }
 
     /// Reports whether static data replaces the service's data at the name with these labels before `S.N.Z`.
-    /// If so, adds an omission.
+    /// If so, adds a note.
     pub fn check_static(&mut self, labels: &[&[u8]]) -> bool {
         if !self.zone.has_deep_names() {
             return false;
         }
         let name = self.name(labels);
         if self.zone.is_occluded(&name) {
-            self.omissions.push(Omission::Occluded { name });
+            self.notes.push(Reason::Occluded { name: name.to_string() }.into());
         } else if self.zone.node(name.as_wire()).is_some_and(ZoneNode::replaces_service) {
-            self.omissions.push(Omission::ReplacedByStatic { name });
+            self.notes.push(Reason::ReplacedByStatic { name: name.to_string() }.into());
         } else {
             return false;
         }

@@ -14,11 +14,9 @@ use super::compile::Compiler;
 use super::entry::RuntimeState;
 use super::exports::Exports;
 use super::namespaces::NameWriter;
-use super::{
-    AnswerTable, GeoMap, GeoMapPublisher, Omission, RuntimeOverrides, ServiceEntry, TableReader, Zone, hash_key, map,
-};
+use super::{AnswerTable, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone, hash_key, map};
 use crate::load::Shedding;
-use crate::model::{ClusterId, FederatedKey, FederatedService, ServiceKey};
+use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::names::{Name, NameError, write_service_name};
 use crate::settings::Config;
 use crate::zonefile::ZoneData;
@@ -103,8 +101,8 @@ impl Publisher {
         Retired(old)
     }
 
-    /// Publishes a service in all zones, or removes it if `service` is `None`. Returns the data that answers omit.
-    pub fn publish(&mut self, key: &FederatedKey, service: Option<&FederatedService>) -> Vec<Omission> {
+    /// Publishes a service in all zones, or removes it if `service` is `None`. Returns sorted notes on what answers omit.
+    pub fn publish(&mut self, key: &FederatedKey, service: Option<&FederatedService>) -> Vec<Note> {
         self.publish_with(key, service, &RuntimeOverrides::NONE)
     }
 
@@ -114,21 +112,21 @@ impl Publisher {
         key: &FederatedKey,
         service: Option<&FederatedService>,
         overrides: &RuntimeOverrides<'_>,
-    ) -> Vec<Omission> {
+    ) -> Vec<Note> {
         let _change = self.begin_change();
         let Publisher { config, table, names, compiler, name, .. } = self;
-        let problems = service.into_iter().flat_map(|service| &service.problems);
-        let mut omissions: Vec<Omission> = problems.map(|problem| Omission::Claim(Box::new(problem.clone()))).collect();
+        let mut notes = service.map(|service| service.notes.clone()).unwrap_or_default();
         let mut exports = Exports::new(service, config);
         for zone in table.zones_of(key) {
             let service = match zone.is_mcs() {
-                true => exports.in_mcs(&mut omissions),
+                true => exports.in_mcs(&mut notes),
                 false => exports.in_federation(),
             };
             if write_owner(name, key, zone).is_err() {
                 // Names that are too long were never added.
-                omissions
-                    .extend(service.map(|_| Omission::LongName { zone: zone.apex.clone(), name: key.to_string() }));
+                notes.extend(
+                    service.map(|_| Reason::LongName { zone: zone.apex.to_string(), name: key.to_string() }.into()),
+                );
                 continue;
             }
             let key = zone.key(name);
@@ -138,14 +136,16 @@ impl Publisher {
                 Some(Ok(compiled)) => {
                     let views = table.visible_in(compiled.entry);
                     if views.is_empty() {
+                        // Names that no client sees anyway are not worth a warning.
+                        notes.extend(compiled.notes.into_iter().filter(|note| !note.category().is_omission()));
                         names.remove(table, hash, key);
                     } else {
-                        omissions.extend(compiled.omissions);
+                        notes.extend(compiled.notes);
                         names.insert(table, hash, compiled.entry, &views);
                     }
                 }
-                Some(Err(omission)) => {
-                    omissions.push(omission);
+                Some(Err(reason)) => {
+                    notes.push(reason.into());
                     names.remove(table, hash, key);
                 }
                 None => names.remove(table, hash, key),
@@ -154,9 +154,9 @@ impl Publisher {
         for backend in service.into_iter().flat_map(|service| &service.backends) {
             self.add_survivor(backend.cluster, key);
         }
-        omissions.sort();
-        omissions.dedup();
-        omissions
+        notes.sort();
+        notes.dedup();
+        notes
     }
 
     /// Updates the load shedding of a service in each cluster. [`publish_with`](Publisher::publish_with) is

@@ -10,7 +10,6 @@ use signpost_core::model::{
     AvailabilityZone, ClusterBackend, ClusterId, FederatedService, Label, Port, Protocol, View,
 };
 use signpost_core::settings::{FamilyRule, Schema, ZoneConfig};
-use signpost_core::table::OmissionKind;
 use signpost_core::test_support::small_federation::*;
 use signpost_core::test_support::test_query::{TestQuery, format_message};
 use signpost_core::test_support::*;

@@ -1,6 +1,6 @@
 //! Routes, Gateways, Ingresses, and the host names of Services.
 
-use signpost_core::model::{Alpn, Condition, Gateway, GatewayAddresses, Route, ServiceBinding};
+use signpost_core::model::{Alpn, Condition, Gateway, GatewayAddresses, Reason, Route, ServiceBinding};
 
 use super::*;
 
@@ -160,9 +160,9 @@ fn objects_that_are_not_used() {
     let deleting = "metadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}";
     for (kind, base) in [(ObjectKind::HttpRoute, ROUTE), (ObjectKind::Gateway, GATEWAY), (ObjectKind::Ingress, INGRESS)]
     {
-        assert!(matches!(convert(kind, base, deleting), Converted::NotExported(_, Obstacle::BeingDeleted)));
+        assert!(matches!(convert(kind, base, deleting), Converted::NotExported(_, Reason::BeingDeleted)));
         let other = convert(kind, base, "metadata: {namespace: other}");
-        assert!(matches!(other, Converted::NotExported(_, Obstacle::OtherNamespace)));
+        assert!(matches!(other, Converted::NotExported(_, Reason::OtherNamespace)));
         for patch in ["metadata: {name: Web}", "spec: 7"] {
             assert!(matches!(convert(kind, base, patch), Converted::Malformed { key: Some(_), .. }), "{patch}");
         }

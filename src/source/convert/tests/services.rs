@@ -1,5 +1,7 @@
 //! Tests of the conversion of Services.
 
+use signpost_core::model::{Category, Reason};
+
 use super::*;
 
 #[test]
@@ -104,8 +106,8 @@ fn an_unusable_ingress_entry_does_not_affect_others() {
     let (service, omitted) = good_service(&patch, &cluster(ExportRule::All, &[]));
     assert_eq!(service.ingress, addresses(&["198.51.100.9", "10.0.0.9", "198.51.100.10"]));
     assert_eq!(service.hostnames, ["lb.example.com".into()]);
-    let reasons: Vec<SkipReason> = omitted.iter().map(ObjectProblem::reason).collect();
-    assert_eq!(reasons, [SkipReason::IngressAddress; 8]);
+    let reasons: Vec<Category> = omitted.iter().map(Reason::category).collect();
+    assert_eq!(reasons, [Category::IngressAddress; 8]);
     assert_eq!(omitted[0].path(), Some("status.loadBalancer.ingress[2].ip"));
 }
 
@@ -127,11 +129,7 @@ fn host_names_of_load_balancers_are_validated_and_limited() {
     for bad in ["a..b", "a b", "-a.example", "10.0.0.1", "a.1", "a_b.example", ".", "ä.example", &long, &longer] {
         let (names, omitted) = named(&[bad]);
         assert!(names.is_empty(), "{bad}");
-        assert_eq!(
-            omitted.iter().map(ObjectProblem::reason).collect::<Vec<_>>(),
-            [SkipReason::IngressHostname],
-            "{bad}"
-        );
+        assert_eq!(omitted.iter().map(Reason::category).collect::<Vec<_>>(), [Category::IngressHostname], "{bad}");
         assert_eq!(omitted[0].path(), Some("status.loadBalancer.ingress[0].hostname"));
     }
     let many: Vec<String> = (0..100).map(|n| format!("n{n}.example")).collect();
@@ -180,69 +178,65 @@ fn invalid_annotations_are_ignored_one_by_one() {
             let (service, omitted) = annotated(&format!("signpost.dev/{name}: '{value}'"));
             assert_eq!(service, without_annotations, "{name}: {value}");
             let [problem] = &omitted[..] else { panic!("{name}: {value}: {omitted:?}") };
-            assert_eq!(problem.reason(), SkipReason::Annotation);
+            assert_eq!(problem.category(), Category::Annotation);
             assert_eq!(problem.path(), Some(&*format!("metadata.annotations[signpost.dev/{name}]")));
         }
     }
     for annotation in ["signpost.dev/address: 203.0.113.5", "signpost.dev/probe: tcp"] {
         let patch = format!("{{metadata: {{annotations: {{{annotation}}}}}, spec: {{type: ClusterIP}}}}");
         let (_, omitted) = good_service(&patch, &cluster(ExportRule::All, &[]));
-        assert_eq!(
-            omitted.iter().map(ObjectProblem::reason).collect::<Vec<_>>(),
-            [SkipReason::Annotation],
-            "{annotation}"
-        );
+        assert_eq!(omitted.iter().map(Reason::category).collect::<Vec<_>>(), [Category::Annotation], "{annotation}");
     }
 }
 
 #[test]
 fn malformed_services_are_rejected_with_the_path() {
-    let cases: &[(&str, SkipReason, &str)] = &[
-        ("metadata: {name: Web}", SkipReason::Name, "metadata.name"),
-        ("metadata: {name: a.b}", SkipReason::Name, "metadata.name"),
-        ("metadata: {name: ''}", SkipReason::Name, "metadata.name"),
-        ("metadata: {name: 5}", SkipReason::Type, "metadata.name"),
-        ("metadata: {namespace: a_b}", SkipReason::Name, "metadata.namespace"),
+    let cases: &[(&str, Category, &str)] = &[
+        ("metadata: {name: Web}", Category::Name, "metadata.name"),
+        ("metadata: {name: a.b}", Category::Name, "metadata.name"),
+        ("metadata: {name: ''}", Category::Name, "metadata.name"),
+        ("metadata: {name: 5}", Category::Type, "metadata.name"),
+        ("metadata: {namespace: a_b}", Category::Name, "metadata.namespace"),
         (
             "metadata: {annotations: {signpost.dev/export: true}}",
-            SkipReason::Type,
+            Category::Type,
             "metadata.annotations[signpost.dev/export]",
         ),
-        ("metadata: 5", SkipReason::Type, "metadata"),
-        ("spec: {type: Loadbalancer}", SkipReason::Word, "spec.type"),
-        ("spec: {ports: null}", SkipReason::List, "spec.ports"),
-        ("spec: {ports: 80}", SkipReason::Type, "spec.ports"),
-        ("spec: {ports: [null]}", SkipReason::Type, "spec.ports[0]"),
-        ("spec: {ports: [{port: 0}]}", SkipReason::Port, "spec.ports[0].port"),
-        ("spec: {ports: [{name: a}]}", SkipReason::Port, "spec.ports[0].port"),
-        ("spec: {ports: [{port: 70000}]}", SkipReason::Port, "spec.ports[0].port"),
-        ("spec: {ports: [{port: -1}]}", SkipReason::Port, "spec.ports[0].port"),
-        ("spec: {ports: [{port: 80.5}]}", SkipReason::Type, "spec.ports[0].port"),
-        ("spec: {ports: [{port: http}]}", SkipReason::Type, "spec.ports[0].port"),
-        ("spec: {ports: [{name: a, port: 1}, {port: 2}]}", SkipReason::Port, "spec.ports[1].name"),
-        ("spec: {ports: [{name: a, port: 1}, {name: a, port: 2}]}", SkipReason::Port, "spec.ports[1].name"),
-        ("spec: {ports: [{name: A, port: 1}]}", SkipReason::Name, "spec.ports[0].name"),
-        ("spec: {ports: [{protocol: tcp, port: 1}]}", SkipReason::Word, "spec.ports[0].protocol"),
-        ("spec: {clusterIPs: [10.0.0.256]}", SkipReason::Address, "spec.clusterIPs[0]"),
-        ("spec: {clusterIPs: null, clusterIP: rubbish}", SkipReason::Address, "spec.clusterIP"),
-        ("spec: {clusterIPs: [10.0.0.1, 127.0.0.1]}", SkipReason::Address, "spec.clusterIPs[1]"),
-        ("spec: {selector: 5}", SkipReason::Type, "spec.selector"),
+        ("metadata: 5", Category::Type, "metadata"),
+        ("spec: {type: Loadbalancer}", Category::Word, "spec.type"),
+        ("spec: {ports: null}", Category::List, "spec.ports"),
+        ("spec: {ports: 80}", Category::Type, "spec.ports"),
+        ("spec: {ports: [null]}", Category::Type, "spec.ports[0]"),
+        ("spec: {ports: [{port: 0}]}", Category::Port, "spec.ports[0].port"),
+        ("spec: {ports: [{name: a}]}", Category::Port, "spec.ports[0].port"),
+        ("spec: {ports: [{port: 70000}]}", Category::Port, "spec.ports[0].port"),
+        ("spec: {ports: [{port: -1}]}", Category::Port, "spec.ports[0].port"),
+        ("spec: {ports: [{port: 80.5}]}", Category::Type, "spec.ports[0].port"),
+        ("spec: {ports: [{port: http}]}", Category::Type, "spec.ports[0].port"),
+        ("spec: {ports: [{name: a, port: 1}, {port: 2}]}", Category::Port, "spec.ports[1].name"),
+        ("spec: {ports: [{name: a, port: 1}, {name: a, port: 2}]}", Category::Port, "spec.ports[1].name"),
+        ("spec: {ports: [{name: A, port: 1}]}", Category::Name, "spec.ports[0].name"),
+        ("spec: {ports: [{protocol: tcp, port: 1}]}", Category::Word, "spec.ports[0].protocol"),
+        ("spec: {clusterIPs: [10.0.0.256]}", Category::Address, "spec.clusterIPs[0]"),
+        ("spec: {clusterIPs: null, clusterIP: rubbish}", Category::Address, "spec.clusterIP"),
+        ("spec: {clusterIPs: [10.0.0.1, 127.0.0.1]}", Category::Address, "spec.clusterIPs[1]"),
+        ("spec: {selector: 5}", Category::Type, "spec.selector"),
         (
             "status: {loadBalancer: {ingress: [{ip: 999.1.1.1}]}}",
-            SkipReason::Address,
+            Category::Address,
             "status.loadBalancer.ingress[0].ip",
         ),
         (
             "status: {loadBalancer: {ingress: [{ip: 'fe80::1%eth0'}]}}",
-            SkipReason::Address,
+            Category::Address,
             "status.loadBalancer.ingress[0].ip",
         ),
-        ("status: {loadBalancer: {ingress: 198.51.100.7}}", SkipReason::Type, "status.loadBalancer.ingress"),
+        ("status: {loadBalancer: {ingress: 198.51.100.7}}", Category::Type, "status.loadBalancer.ingress"),
     ];
     for &(patch, reason, path) in cases {
         match convert_service(patch, &cluster(ExportRule::All, &[])) {
             Converted::Malformed { key: k, problem } => {
-                assert_eq!((problem.reason(), problem.path()), (reason, Some(path)), "{patch}: {problem}");
+                assert_eq!((problem.category(), problem.path()), (reason, Some(path)), "{patch}: {problem}");
                 assert_eq!(
                     k.is_some(),
                     !patch.contains("name: ''") && !patch.contains("name: 5") && !patch.contains("metadata: 5"),

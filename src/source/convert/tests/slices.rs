@@ -1,5 +1,7 @@
 //! Tests of the conversion of EndpointSlices.
 
+use signpost_core::model::{Category, Reason};
+
 use super::*;
 use crate::source::convert::slices::IMPORT_CONTROLLERS;
 
@@ -65,50 +67,50 @@ fn slices_imported_from_other_clusters_are_ignored() {
         assert_eq!(converted, Converted::Ignored(key("web-x7k2p")), "{patch}");
     }
     let other_namespace = convert_slice("{}", &cluster(ExportRule::All, &["other"]));
-    assert_eq!(other_namespace, Converted::NotExported(key("web-x7k2p"), Obstacle::OtherNamespace));
+    assert_eq!(other_namespace, Converted::NotExported(key("web-x7k2p"), Reason::OtherNamespace));
     let deleted = convert_slice("metadata: {deletionTimestamp: x}", &cluster(ExportRule::All, &[]));
-    assert_eq!(deleted, Converted::NotExported(key("web-x7k2p"), Obstacle::BeingDeleted));
+    assert_eq!(deleted, Converted::NotExported(key("web-x7k2p"), Reason::BeingDeleted));
 }
 
 #[test]
 fn malformed_slices_are_rejected_with_the_path() {
-    let cases: &[(&str, SkipReason, &str)] = &[
-        ("metadata: {name: 'a b'}", SkipReason::Name, "metadata.name"),
-        ("metadata: {name: a..b}", SkipReason::Name, "metadata.name"),
+    let cases: &[(&str, Category, &str)] = &[
+        ("metadata: {name: 'a b'}", Category::Name, "metadata.name"),
+        ("metadata: {name: a..b}", Category::Name, "metadata.name"),
         (
             "metadata: {labels: {kubernetes.io/service-name: A}}",
-            SkipReason::Name,
+            Category::Name,
             "metadata.labels[kubernetes.io/service-name]",
         ),
         (
             "metadata: {labels: {kubernetes.io/service-name: 5}}",
-            SkipReason::Type,
+            Category::Type,
             "metadata.labels[kubernetes.io/service-name]",
         ),
-        ("addressType: IP", SkipReason::Word, "addressType"),
-        ("addressType: null", SkipReason::Word, "addressType"),
-        ("addressType: IPv6", SkipReason::Address, "endpoints[0].addresses[0]"),
-        ("endpoints: {}", SkipReason::Type, "endpoints"),
-        ("endpoints: [{addresses: null}]", SkipReason::List, "endpoints[0].addresses"),
-        ("endpoints: [{addresses: []}]", SkipReason::List, "endpoints[0].addresses"),
-        ("endpoints: [{}]", SkipReason::List, "endpoints[0].addresses"),
-        ("endpoints: [{addresses: [10.1.0.5, x]}]", SkipReason::Address, "endpoints[0].addresses[1]"),
-        ("endpoints: [{addresses: ['fd00::5']}]", SkipReason::Address, "endpoints[0].addresses[0]"),
-        ("endpoints: [{addresses: [127.0.0.1]}]", SkipReason::Address, "endpoints[0].addresses[0]"),
-        ("endpoints: [{addresses: [10.1.0.5], hostname: A_B}]", SkipReason::Name, "endpoints[0].hostname"),
+        ("addressType: IP", Category::Word, "addressType"),
+        ("addressType: null", Category::Word, "addressType"),
+        ("addressType: IPv6", Category::Address, "endpoints[0].addresses[0]"),
+        ("endpoints: {}", Category::Type, "endpoints"),
+        ("endpoints: [{addresses: null}]", Category::List, "endpoints[0].addresses"),
+        ("endpoints: [{addresses: []}]", Category::List, "endpoints[0].addresses"),
+        ("endpoints: [{}]", Category::List, "endpoints[0].addresses"),
+        ("endpoints: [{addresses: [10.1.0.5, x]}]", Category::Address, "endpoints[0].addresses[1]"),
+        ("endpoints: [{addresses: ['fd00::5']}]", Category::Address, "endpoints[0].addresses[0]"),
+        ("endpoints: [{addresses: [127.0.0.1]}]", Category::Address, "endpoints[0].addresses[0]"),
+        ("endpoints: [{addresses: [10.1.0.5], hostname: A_B}]", Category::Name, "endpoints[0].hostname"),
         (
             "endpoints: [{addresses: [10.1.0.5], conditions: {ready: 'yes'}}]",
-            SkipReason::Type,
+            Category::Type,
             "endpoints[0].conditions.ready",
         ),
-        ("ports: [{name: a, port: 70000}]", SkipReason::Port, "ports[0].port"),
-        ("ports: [{name: a, protocol: QUIC, port: 1}]", SkipReason::Word, "ports[0].protocol"),
-        ("ports: [{name: a, port: 1}, {name: a, port: 2}]", SkipReason::Port, "ports[1].name"),
+        ("ports: [{name: a, port: 70000}]", Category::Port, "ports[0].port"),
+        ("ports: [{name: a, protocol: QUIC, port: 1}]", Category::Word, "ports[0].protocol"),
+        ("ports: [{name: a, port: 1}, {name: a, port: 2}]", Category::Port, "ports[1].name"),
     ];
     for &(patch, reason, path) in cases {
         match convert_slice(patch, &cluster(ExportRule::All, &[])) {
             Converted::Malformed { key: Some(_), problem } => {
-                assert_eq!((problem.reason(), problem.path()), (reason, Some(path)), "{patch}: {problem}");
+                assert_eq!((problem.category(), problem.path()), (reason, Some(path)), "{patch}: {problem}");
             }
             other => panic!("{patch}: {other:?}"),
         }

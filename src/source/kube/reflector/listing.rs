@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind};
-use signpost_core::model::Label;
+use signpost_core::model::{Label, Reason};
 use signpost_core::pacing::yield_if_due;
 use tokio::time::Instant;
 
 use super::{KindContext, ResourceVersion};
 use crate::source::conditions::Conditions;
-use crate::source::convert::{Converted, ObjectProblem};
+use crate::source::convert::Converted;
 use crate::source::kube::client::{ApiError, encode_query, shorten};
 use crate::source::kube::encoding::{EncodedObject, Encoding, ListDecoder};
 use crate::source::kube::list::ListHead;
@@ -123,7 +123,7 @@ impl KindContext<'_> {
             }
             Converted::Object { object, .. } => result.objects.push(object),
             Converted::NotExported(..) | Converted::Ignored(_) => {}
-            Converted::Malformed { problem: ObjectProblem::Syntax { message }, .. } => return Err(message),
+            Converted::Malformed { problem: Reason::Syntax { message }, .. } => return Err(message),
             Converted::Malformed { key, .. } => result.keep.extend(key),
         }
         Ok(())

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use signpost_core::index::{ObjectKey, Requirement};
+use signpost_core::model::Reason;
 
 use super::KindContext;
-use crate::source::convert::ObjectProblem;
 use crate::source::kube::client::{ApiError, shorten};
 use crate::source::status::ErrorReason;
 
@@ -15,8 +15,8 @@ use crate::source::status::ErrorReason;
 const MAX_LOGGED_PROBLEMS: usize = 1_000;
 
 impl KindContext<'_> {
-    pub(super) fn report_problem(&self, key: Option<ObjectKey>, problem: &ObjectProblem, message: &str) {
-        self.cluster.feed.status.count_skipped(problem.reason());
+    pub(super) fn report_problem(&self, key: Option<ObjectKey>, problem: &Reason, message: &str) {
+        self.cluster.feed.status.count_skipped(problem.category());
         let mut logged = self.logged_problems.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() >= MAX_LOGGED_PROBLEMS {
             logged.clear();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use signpost_core::index::Update;
-use signpost_core::model::ClusterId;
+use signpost_core::model::{Category, ClusterId};
 use tempfile::TempDir;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{cluster, directory, limits, service, slice};
 use crate::source::manifests::*;
-use crate::source::status::{ErrorReason, SkipReason, SourceStatus};
+use crate::source::status::{ErrorReason, SourceStatus};
 use crate::source::{Feed, SharedClusterId, SourceMessage};
 
 /// Deadline for changes to take effect. They need a second, or ten seconds for a rescan, but longer on a
@@ -163,7 +163,7 @@ async fn edits_take_effect_and_invalid_files_keep_their_objects() {
     fs::remove_file(source.path("a.yaml")).unwrap();
     source.wait_for_services(&[]).await;
     assert!(source.status.last_contact().is_some());
-    assert_eq!(source.status.skipped(SkipReason::Port), 1);
+    assert_eq!(source.status.skipped(Category::Port), 1);
     source.stop().await;
 }
 
@@ -230,7 +230,7 @@ async fn a_missing_directory_keeps_its_objects_and_is_followed_again() {
         fs::remove_file(here.join("b.yaml")).unwrap();
         source.wait_for_services(&[("a", port)]).await;
     }
-    assert_eq!(source.status.skipped(SkipReason::Unreadable), 2, "one report each time the directory is missing");
+    assert_eq!(source.status.skipped(Category::Unreadable), 2, "one report each time the directory is missing");
     source.stop().await;
 }
 
@@ -316,7 +316,7 @@ async fn a_relist_sends_everything_and_an_unchanged_directory_nothing() {
         source.relist.notify_one();
         source.wait_until("another list", |source| source.status.lists() == request + 1).await;
     }
-    assert_eq!((source.status.relists(), source.status.skipped(SkipReason::Syntax)), (3, 1));
+    assert_eq!((source.status.relists(), source.status.skipped(Category::Syntax)), (3, 1));
     // A rewritten but unchanged file counts as contact, and nothing is sent. The next change causes the fifth list.
     let contact = source.status.last_contact();
     source.replace("a.yaml", &service("a", 1));

@@ -8,10 +8,9 @@ use super::listeners::serving_listeners;
 use crate::index::cluster::ClusterObjects;
 use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
 use crate::model::{
-    Alpn, AnnotationOverrides, ClaimFault, ClaimProblem, ClusterAddress, ClusterBackend, ClusterId, Condition,
-    Exposure, Gateway, GatewayAddresses, GatewayKey, GatewayListener, HTTPS_PORT, HostName, HostOrigin,
-    ListenerProtocol, Port, Protocol, Route, RouteKind, RouteParent, ServiceBinding, ServiceKey, UnreadyReason,
-    sorted_unique,
+    Alpn, AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Condition, Exposure, Gateway,
+    GatewayAddresses, GatewayKey, GatewayListener, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port,
+    Protocol, Reason, Route, RouteKind, RouteParent, ServiceBinding, ServiceKey, sorted_unique,
 };
 use crate::settings::Namespaces;
 
@@ -26,7 +25,7 @@ pub(super) struct BackendBuilder<'a> {
     pub objects: &'a ClusterObjects,
     /// Namespaces of the cluster that are read.
     pub namespaces: &'a Namespaces,
-    pub problems: &'a mut Vec<ClaimProblem>,
+    pub notes: &'a mut Vec<Note>,
 }
 
 /// Way by which traffic for the host name enters the cluster: an Ingress, or a route with one of its parents.
@@ -37,7 +36,7 @@ struct Attachment<'a> {
     ports: Vec<(NonZeroU16, ListenerProtocol)>,
     is_accepted: bool,
     services: Vec<ServiceKey>,
-    unready: Option<UnreadyReason>,
+    unready: Option<Reason>,
 }
 
 impl Attachment<'_> {
@@ -61,8 +60,8 @@ impl<'a> BackendBuilder<'a> {
         backends.min_by_key(|backend| (!backend.ready, backend.ingress.is_empty() && backend.hostnames.is_empty()))
     }
 
-    fn report(&mut self, route: &Route, fault: ClaimFault) {
-        self.problems.push(ClaimProblem { cluster: self.cluster, route: route.key.clone(), fault });
+    fn report(&mut self, route: &Route, reason: Reason) {
+        self.notes.push(Note { cluster: Some(self.cluster), subject: Some(route.key.to_string()), reason });
     }
 
     /// Returns the attachments of a route, and reports why it lacks some.
@@ -92,7 +91,7 @@ impl<'a> BackendBuilder<'a> {
         // The parents of a route can serve different ones of its host names.
         if let Some(gateway) = without_listener.filter(|_| attachments.is_empty() && *self.host != HostName::unnamed())
         {
-            self.report(route, ClaimFault::NoListener(gateway.clone()));
+            self.report(route, Reason::NoListener(gateway.clone()));
         }
         attachments
     }
@@ -113,26 +112,26 @@ impl<'a> BackendBuilder<'a> {
         let gateway = self.objects.hosts().gateways.get(key);
         if gateway.is_none() {
             let is_read = self.namespaces.allows(key.namespace.as_str());
-            let fault = if is_read { ClaimFault::MissingGateway } else { ClaimFault::UnreadGateway };
-            self.report(route, fault(key.clone()));
+            let reason = if is_read { Reason::MissingGateway } else { Reason::UnreadGateway };
+            self.report(route, reason(key.clone()));
         }
         gateway
     }
 
-    fn missing_address(&self, key: StoredKey, addresses: &GatewayAddresses) -> Option<UnreadyReason> {
+    fn missing_address(&self, key: StoredKey, addresses: &GatewayAddresses) -> Option<Reason> {
         let is_missing = addresses.is_empty() || self.objects.hosts().lost_addresses.contains_key(&key);
         is_missing.then(|| match key {
-            StoredKey::Route(key) => UnreadyReason::NoAddress(key.to_string()),
-            StoredKey::Gateway(key) => UnreadyReason::NoAddress(key.to_string()),
+            StoredKey::Route(key) => Reason::NoAddress { object: key.to_string() },
+            StoredKey::Gateway(key) => Reason::NoAddress { object: key.to_string() },
         })
     }
 
-    fn missing_endpoint(&self, route: &Route, services: &[ServiceKey]) -> Option<UnreadyReason> {
+    fn missing_endpoint(&self, route: &Route, services: &[ServiceKey]) -> Option<Reason> {
         if route.is_switched_off() {
-            return Some(UnreadyReason::SwitchedOff(route.key.clone()));
+            return Some(Reason::SwitchedOff { route: route.key.to_string() });
         }
         let is_ready = services.is_empty() || services.iter().any(|service| self.objects.is_ready(service));
-        (!is_ready).then(|| UnreadyReason::NoReadyEndpoint { route: route.key.clone(), services: services.to_vec() })
+        (!is_ready).then(|| Reason::NoReadyEndpoint { route: route.key.to_string(), services: services.to_vec() })
     }
 
     /// Returns the backend for routes behind Gateways and Ingresses.
@@ -198,7 +197,7 @@ impl<'a> BackendBuilder<'a> {
             let probe = parse(&attachment.route.annotations.probe)?;
             // The Gateway can belong to another team, so a route only selects among the ports that serve it.
             match probe.port.filter(|port| !ports.iter().any(|(number, _)| number == port)) {
-                Some(port) => self.report(attachment.route, ClaimFault::ProbePort(port)),
+                Some(port) => self.report(attachment.route, Reason::ProbePort(port)),
                 None => return Some(probe),
             }
             None
@@ -247,29 +246,23 @@ fn status_problem(
     parent: &RouteParent,
     gateways: [&Gateway; 2],
     listeners: &[&GatewayListener],
-) -> Option<UnreadyReason> {
+) -> Option<Reason> {
     if let Some(gateway) = gateways.into_iter().find(|gateway| gateway.programmed != Condition::True) {
-        return Some(UnreadyReason::NotProgrammed {
-            gateway: gateway.key.clone(),
-            condition: gateway.programmed.clone(),
-        });
+        return Some(Reason::NotProgrammed { gateway: gateway.key.clone(), condition: gateway.programmed.clone() });
     }
     if parent.accepted != Condition::True {
         let (gateway, condition) = (parent.gateway.clone(), parent.accepted.clone());
-        return Some(UnreadyReason::NotAccepted { route: route.key.clone(), gateway, condition });
+        return Some(Reason::NotAccepted { route: route.key.to_string(), gateway, condition });
     }
     if let Condition::False(_) = parent.resolved_refs {
-        return Some(UnreadyReason::UnresolvedRefs {
-            route: route.key.clone(),
-            condition: parent.resolved_refs.clone(),
-        });
+        return Some(Reason::UnresolvedRefs { route: route.key.to_string(), condition: parent.resolved_refs.clone() });
     }
     // Each port needs a working listener: without a certificate, a cluster serves HTTP but fails all HTTPS clients.
     let works = |listener: &&GatewayListener| !matches!(listener.programmed, Condition::False(_));
     let broken =
         listeners.iter().find(|listener| !listeners.iter().any(|other| other.port == listener.port && works(other)))?;
     let (listener, condition) = (broken.name.to_string(), broken.programmed.clone());
-    Some(UnreadyReason::ListenerNotProgrammed { gateway: parent.gateway.clone(), listener, condition })
+    Some(Reason::ListenerNotProgrammed { gateway: parent.gateway.clone(), listener, condition })
 }
 
 fn binding(port: NonZeroU16, protocol: ListenerProtocol) -> Option<ServiceBinding> {

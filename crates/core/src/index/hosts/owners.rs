@@ -6,12 +6,12 @@
 
 use super::backend::BackendBuilder;
 use crate::index::cluster::ClusterRef;
-use crate::model::{ClaimFault, ClaimProblem, ClusterId, FederatedService, HostName, Label, Route};
+use crate::model::{ClusterId, FederatedService, HostName, Label, Note, Reason, Route};
 use crate::names::Name;
 use crate::settings::{ClaimRule, Claimant, Config, Namespaces, Schema, check_claim};
 
-/// Maximum number of problems that are reported for one host name.
-const MAX_PROBLEMS: usize = 20;
+/// Maximum number of notes that are reported for one host name.
+const MAX_NOTES: usize = 20;
 
 /// Parts of the configuration that decide about claims.
 #[derive(Debug, Default)]
@@ -55,36 +55,33 @@ impl HostRules {
         }
         let mut service = FederatedService::new(host.clone(), Vec::new());
         if *host != HostName::unnamed() {
-            self.retain_owners(host, &mut claims, &mut service.problems);
+            self.retain_owners(host, &mut claims, &mut service.notes);
         }
         for (id, objects) in clusters {
             let routes: Vec<&Route> =
                 claims.iter().filter(|(cluster, _)| cluster == id).map(|(_, route)| route).collect();
-            let (namespaces, problems) = (&self.clusters[id.index()].namespaces, &mut service.problems);
-            service
-                .backends
-                .extend(BackendBuilder { host, cluster: *id, objects, namespaces, problems }.build(&routes));
+            let (namespaces, notes) = (&self.clusters[id.index()].namespaces, &mut service.notes);
+            service.backends.extend(BackendBuilder { host, cluster: *id, objects, namespaces, notes }.build(&routes));
         }
-        service.problems.sort();
-        service.problems.dedup();
-        service.problems.truncate(MAX_PROBLEMS);
+        service.notes.sort();
+        service.notes.dedup();
+        service.notes.truncate(MAX_NOTES);
         Some(service)
     }
 
-    /// Removes the claims that do not count and adds them to `problems`. The others are sorted by age, oldest first.
-    fn retain_owners(&self, host: &HostName, claims: &mut Vec<(ClusterId, Route)>, problems: &mut Vec<ClaimProblem>) {
-        let mut retain = |claims: &mut Vec<(ClusterId, Route)>,
-                          fault: &dyn Fn(ClusterId, &Route) -> Option<ClaimFault>| {
+    /// Removes the claims that do not count and adds them to `notes`. The others are sorted by age, oldest first.
+    fn retain_owners(&self, host: &HostName, claims: &mut Vec<(ClusterId, Route)>, notes: &mut Vec<Note>) {
+        let mut retain = |claims: &mut Vec<(ClusterId, Route)>, check: &dyn Fn(ClusterId, &Route) -> Option<Reason>| {
             claims.retain(|(cluster, route)| {
-                let Some(fault) = fault(*cluster, route) else { return true };
-                problems.push(ClaimProblem { cluster: *cluster, route: route.key.clone(), fault });
+                let Some(reason) = check(*cluster, route) else { return true };
+                notes.push(Note { cluster: Some(*cluster), subject: Some(route.key.to_string()), reason });
                 false
             });
         };
         let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
         let zones = self.zones.iter().filter(|(zone, _)| name.is_at_or_below(zone));
         let Some((zone, Some(rules))) = zones.max_by_key(|(zone, _)| zone.as_wire().len()) else {
-            return retain(claims, &|_, _| Some(ClaimFault::OutsideZones));
+            return retain(claims, &|_, _| Some(Reason::OutsideZones));
         };
         retain(claims, &|cluster, route| {
             let claimant = Claimant { cluster: &self.clusters[cluster.index()].name, namespace: &route.key.namespace };
@@ -100,7 +97,7 @@ impl HostRules {
             return;
         };
         let conflict =
-            ClaimFault::Conflict { cluster: self.clusters[cluster.index()].name.clone(), owner: owner.clone() };
+            Reason::ClaimConflict { cluster: self.clusters[cluster.index()].name.clone(), owner: owner.to_string() };
         retain(claims, &|_, route| (route.key.namespace != owner.namespace).then(|| conflict.clone()));
     }
 }

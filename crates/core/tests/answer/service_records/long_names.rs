@@ -57,9 +57,9 @@ fn a_service_name_that_is_too_long_is_reported_for_each_zone_that_exports_it() {
     {
         let backend = ClusterBackend { exported, export_created_at, ..load_balancer(0, "10.0.0.1", &["104.0.0.1"]) };
         let service = FederatedService::new(key.clone(), vec![backend]);
-        let omissions = server.publisher.publish(&key, Some(&service));
-        assert!(omissions.iter().all(|omission| omission.kind() == OmissionKind::LongName), "{omissions:?}");
-        assert_eq!(omissions.len(), expected, "{exported} {export_created_at:?}");
+        let notes = server.publisher.publish(&key, Some(&service));
+        assert!(notes.iter().all(|note| note.category() == signpost_core::model::Category::LongName), "{notes:?}");
+        assert_eq!(notes.len(), expected, "{exported} {export_created_at:?}");
     }
     assert_eq!(server.publisher.publish(&key, None), []);
 }

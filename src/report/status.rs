@@ -1,16 +1,25 @@
 //! Status of a running server, as JSON and as a table.
 
 mod control_plane;
-mod directives;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::pin::Pin;
 
 use serde::{Deserialize, Serialize};
+use signpost_core::control::HealthMonitor;
+use signpost_core::health::{EndpointStatus, HealthTracker, KeptReason, StatusCounts, VoterStatus};
+use signpost_core::index::ObjectKind;
+use signpost_core::load::LoadSubject;
+use signpost_core::model::votes::ProbedEndpoint;
+use signpost_core::model::{ClusterId, Label, Reason};
+use signpost_core::settings::{Listener, Schema, ZoneConfig};
 
 pub use self::control_plane::ControlPlaneStatus;
-pub use self::directives::{ClusterDirectives, DirectivesLookup, DirectivesRequest, NamedDirective, ServiceTarget};
-use crate::explain::{DirectiveStatus, age, columns};
+use super::directives::DirectiveStatus;
+use super::{Inspector, age, ago, columns, describe_view, notes, strings};
+
+const ROUTE_KINDS: [ObjectKind; 4] =
+    [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
 
 /// Status of the server and its clusters, verdicts on probed endpoints, and directives.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -132,10 +141,45 @@ pub struct HealthSummary {
     pub own_report_counted: Option<bool>,
 }
 
-/// Collects the status; called for each request.
-pub type StatusLookup = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ServerStatus> + Send>> + Send + Sync>;
-
 impl ServerStatus {
+    /// Reads the status. The caller adds `not_ready` and `federation`, which the driver does not know.
+    pub fn new(state: &Inspector<'_>) -> ServerStatus {
+        let (config, now) = (state.control.config(), state.now);
+        let voters = state.control.health().map(HealthMonitor::voters).unwrap_or_default();
+        let schema = |schema| match schema {
+            Schema::Federation => "federation",
+            Schema::Mcs => "mcs",
+            Schema::Hosts => "hosts",
+            Schema::Static => "static",
+        };
+        let zone =
+            |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema(zone.schema).to_owned() };
+        let listener = |listener: &Listener| ListenerStatus {
+            address: listener.address.to_string(),
+            view: describe_view(listener.policy.view, config),
+        };
+        let clusters = config.clusters_with_ids().zip(notes::claim_problems(state));
+        let directives = state.control.directives().tracked(now);
+        ServerStatus {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_seconds: now.0.as_secs(),
+            not_ready: Vec::new(),
+            warnings: strings(config.location_warnings()),
+            zones: config.zones.iter().map(zone).collect(),
+            listeners: config.listeners.iter().map(listener).collect(),
+            problems: match state.control.hostnames().unresolved_count() {
+                0 => Vec::new(),
+                1 => vec!["a load balancer's host name cannot be resolved".to_owned()],
+                count => vec![format!("{count} host names of load balancers cannot be resolved")],
+            },
+            names: state.control.publisher().name_count() as u64,
+            clusters: clusters.map(|((id, _), claims)| ClusterStatus::new(state, id, &voters, claims)).collect(),
+            health: state.control.health().map(HealthSummary::new),
+            directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
+            federation: None,
+        }
+    }
+
     /// Reports whether the server answers although it has no data from any cluster. `/readyz` ends this wait
     /// after `limits.syncWait`.
     pub fn has_no_data(&self) -> bool {
@@ -188,6 +232,59 @@ impl fmt::Display for ServerStatus {
 }
 
 impl ClusterStatus {
+    fn new(
+        state: &Inspector<'_>,
+        id: ClusterId,
+        voters: &[VoterStatus],
+        claim_problem: Option<String>,
+    ) -> ClusterStatus {
+        let config = state.control.config();
+        let cluster = config.cluster(id);
+        let (services, slices) = state.control.index().counts(id);
+        let from_snapshot = state.control.cluster(id).snapshot_time();
+        let coordinates = cluster.region.as_ref().and_then(|region| config.location.coordinates(region));
+        let failures = state.control.health().map(|health| ClusterFailures::new(health.tracker(), &cluster.name));
+        let ClusterFailures { has_failed, problems, note } = failures.unwrap_or_default();
+        // Many clusters only have Ingresses, so the lack of the Gateway API is no problem.
+        let missing = state.source(id).missing_kinds(cluster).into_iter();
+        let (not_installed, missing): (Vec<_>, _) =
+            missing.partition(|reason| matches!(reason, Reason::NoGatewayApi { .. }));
+        ClusterStatus {
+            name: cluster.name.to_string(),
+            state: match (from_snapshot, state.control.index().is_synced(id)) {
+                (Some(_), _) => SyncState::FromSnapshot,
+                (None, true) => SyncState::Synced,
+                (None, false) => SyncState::NotSynced,
+            },
+            snapshot_time: from_snapshot.map(|written| written.to_string()),
+            contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
+            failed: has_failed,
+            absent: state.control.is_absent(id),
+            unresponsive: state.control.cluster(id).is_unresponsive,
+            region: cluster.region.as_ref().map(|region| region.0.to_string()),
+            availability_zones: cluster.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
+            latitude: coordinates.map(|coordinates| coordinates.latitude()),
+            longitude: coordinates.map(|coordinates| coordinates.longitude()),
+            drained: state.control.directives().effect(&LoadSubject::Cluster(id)).drained,
+            services: services as u64,
+            endpoint_slices: slices as u64,
+            routes: cluster
+                .hosts
+                .then(|| ROUTE_KINDS.map(|kind| state.control.index().count(id, kind) as u64).iter().sum()),
+            problems: problems
+                .into_iter()
+                .chain(notes::cluster_problems(state, id, missing))
+                .chain(claim_problem)
+                .collect(),
+            notes: strings(not_installed).into_iter().chain(note).collect(),
+            voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
+                counted: voter.counted as u64,
+                ignored: voter.ignored.iter().sum::<usize>() as u64,
+                heartbeat_age_seconds: state.seconds_since(voter.last_heartbeat),
+            }),
+        }
+    }
+
     fn row(&self) -> [String; 8] {
         let dash = || "-".to_owned();
         let mut state = match (self.state, &self.snapshot_time) {
@@ -215,13 +312,30 @@ impl ClusterStatus {
         [
             self.name.clone(),
             state,
-            self.contact_age_seconds.map_or_else(|| "never".to_owned(), |seconds| format!("{} ago", age(seconds))),
+            ago(self.contact_age_seconds),
             if location.is_empty() { dash() } else { location.join(" ") },
             self.services.to_string(),
             self.endpoint_slices.to_string(),
             voters.unwrap_or_else(dash),
             self.routes.map(|routes| routes.to_string()).unwrap_or_default(),
         ]
+    }
+}
+
+impl HealthSummary {
+    fn new(health: &HealthMonitor) -> HealthSummary {
+        let tracker = health.tracker();
+        let StatusCounts { up, unknown, suspect, down } = tracker.status_counts();
+        HealthSummary {
+            quorum: if tracker.vote_counter().is_some() { "majority" } else { "local" }.to_owned(),
+            up: up as u64,
+            unknown: unknown as u64,
+            suspect: suspect as u64,
+            down: down as u64,
+            isolated: tracker.is_isolated(),
+            frozen: tracker.is_frozen(),
+            own_report_counted: health.is_own_report_counted(),
+        }
     }
 }
 
@@ -238,92 +352,60 @@ impl fmt::Display for HealthSummary {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Results of the probes of one cluster.
+#[derive(Debug, Default)]
+struct ClusterFailures {
+    /// True if the cluster has addresses that are removed or suspect, and none that works.
+    has_failed: bool,
+    /// Sentences about the failing addresses, one for each effect and reason.
+    problems: Vec<String>,
+    /// Sentence about the addresses that were never reached. This is normal for private networks and without IPv6.
+    note: Option<String>,
+}
 
-    #[test]
-    #[expect(clippy::too_many_lines, reason = "one complete status and its text")]
-    fn the_table_shows_clusters_and_problems() {
-        assert_eq!([0.4, 59.0, 60.0, 7_199.0, 100_000.0].map(age), ["0 s", "59 s", "1 min", "1 h", "1 d"]);
-        let cluster = |name: &str, state, snapshot: Option<&str>| ClusterStatus {
-            name: name.to_owned(),
-            state,
-            snapshot_time: snapshot.map(str::to_owned),
-            contact_age_seconds: (state == SyncState::Synced).then_some(2.0),
-            region: Some("us-east".to_owned()),
-            availability_zones: vec![],
-            latitude: Some(38.9),
-            longitude: Some(-77.4),
-            drained: state == SyncState::FromSnapshot,
-            failed: state == SyncState::Synced,
-            absent: false,
-            unresponsive: false,
-            services: 3,
-            endpoint_slices: 40,
-            routes: None,
-            notes: vec![],
-            problems: match state {
-                SyncState::FromSnapshot => vec!["cannot read Services: refused".to_owned()],
-                SyncState::Synced | SyncState::NotSynced => vec![],
-            },
-            voter: (state == SyncState::Synced).then_some(VoterReplicas {
-                counted: 2,
-                ignored: 1,
-                heartbeat_age_seconds: Some(1.0),
-            }),
+impl ClusterFailures {
+    fn new(tracker: &HealthTracker, cluster: &Label) -> ClusterFailures {
+        // First endpoint and number of endpoints by reason. `None`: they are removed.
+        let mut groups = BTreeMap::new();
+        let mut total = 0;
+        for endpoint in tracker.endpoints().filter(|endpoint| endpoint.cluster == *cluster) {
+            total += 1;
+            let reason = tracker.kept_reason(endpoint);
+            if reason.is_some() || tracker.status(endpoint) == Some(EndpointStatus::Down) {
+                groups.entry(reason).or_insert((endpoint, 0)).1 += 1;
+            }
+        }
+        let count = |reason| groups.get(&Some(reason)).map_or(0, |(_, count)| *count);
+        let failing: usize = groups.values().map(|(_, count)| count).sum();
+        let has_failed = failing == total && count(KeptReason::Reached) == 0 && count(KeptReason::NeverReached) < total;
+        let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedEndpoint, usize))| {
+            let first = first.host_port();
+            let subject = match count {
+                1 => format!("{first} fails and is"),
+                _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
+            };
+            format!("{subject} {}", reason.map_or_else(|| "removed from answers".to_owned(), describe_kept))
         };
-        let mut status = ServerStatus {
-            version: "1".to_owned(),
-            uptime_seconds: 7_200,
-            not_ready: vec![],
-            warnings: vec!["the distance to a is unknown".to_owned()],
-            zones: vec![ZoneStatus { name: "z.".to_owned(), schema: "federation".to_owned() }],
-            listeners: vec![ListenerStatus { address: "127.0.0.1:53".to_owned(), view: "external".to_owned() }],
-            names: 4,
-            clusters: vec![
-                cluster("a", SyncState::Synced, None),
-                cluster("bb", SyncState::FromSnapshot, Some("2026-01-01T00:00:00Z")),
-                ClusterStatus { absent: true, ..cluster("c", SyncState::NotSynced, None) },
-            ],
-            health: Some(HealthSummary {
-                quorum: "majority".to_owned(),
-                up: 1,
-                unknown: 2,
-                suspect: 3,
-                down: 4,
-                isolated: false,
-                frozen: true,
-                own_report_counted: Some(false),
-            }),
-            directives: vec![],
-            federation: Some(ControlPlaneStatus::Unavailable("127.0.0.1:8056: refused".to_owned())),
-            problems: vec!["a load balancer's host name cannot be resolved".to_owned()],
-        };
-        let expected = "\
-signpost 1, up 2 h, ready
-zones      z. (federation); 4 names of services and namespaces
-listeners  127.0.0.1:53 external
-health     1 up, 3 suspect, 4 down, 2 unknown (quorum: majority); the circuit breaker has paused removals; other clusters ignore the \
-                        reports of this instance
-warning    the distance to a is unknown
-problem    a load balancer's host name cannot be resolved
-problem    bb: cannot read Services: refused
-
-CLUSTER  STATE                                           LAST CONTACT  LOCATION  SERVICES  SLICES  VOTERS
-a        synced, failed                                  2 s ago       us-east   3         40      2 (1 ignored)
-bb       from snapshot of 2026-01-01T00:00:00Z, drained  never         us-east   3         40      -
-c        not synced, its names are NXDOMAIN              never         us-east   3         40      -
-
-federation status unavailable: 127.0.0.1:8056: refused
-";
-        assert_eq!(status.to_string(), expected);
-        let json = serde_json::to_string(&status).unwrap();
-        assert_eq!(serde_json::from_str::<ServerStatus>(&json).unwrap(), status);
-        // `/readyz` returns 200 after a while, even if no cluster has synced.
-        status.clusters = vec![cluster("a", SyncState::NotSynced, None)];
-        assert!(status.to_string().contains("up 2 h, answering without data: no cluster is synced\n"), "{status}");
-        status.clusters.push(cluster("b", SyncState::Synced, None));
-        assert!(status.to_string().contains("up 2 h, ready\n"), "{status}");
+        let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
+        ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }
     }
 }
+
+/// Returns the place of a failing address in answers, and the reason why it is not removed.
+pub(super) fn describe_kept(reason: KeptReason) -> String {
+    let because = match reason {
+        KeptReason::NeverReached => {
+            return "served as usual, because no probe has ever succeeded: a firewall may block the probes".to_owned();
+        }
+        KeptReason::Reached => {
+            return "still served, after equally near addresses, because probes from other places succeed".to_owned();
+        }
+        KeptReason::CircuitBreaker => "too many addresses failed at once (circuit breaker)".to_owned(),
+        KeptReason::Isolation => "probes fail in too many clusters at once".to_owned(),
+        KeptReason::TooFewVotes { down, needed } => format!("only {down} of the {needed} required votes are for down"),
+    };
+    format!("behind all working addresses; not removed, because {because}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 use tracing::warn;
 
-use crate::explain::age;
+use super::age;
 use crate::metrics::Metrics;
 use crate::net::rate_limit::network_with_number;
 

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use signpost_federation::controller::{ClusterStatus, FederationStatus, ObjectStatus};
 
-use crate::explain::columns;
+use crate::report::columns;
 
 /// Maximum number of objects that are shown.
 const MAX_OBJECTS: usize = 50;

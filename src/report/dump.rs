@@ -2,30 +2,33 @@
 //!
 //! The records of services come from the regular responder, so the export contains what clients get.
 
-mod hosts;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write as _;
+use std::iter::successors;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::stream::{self, Stream, StreamExt};
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::{RData, Record};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_admin::compute;
-use signpost_core::answer::{ServiceName, ServiceRecordType};
-use signpost_core::model::{FederatedKey, FederatedService, Label, ServiceKey};
+use signpost_core::answer::{ServiceName, ServiceRecordType, has_service_name};
+use signpost_core::model::{
+    FederatedKey, FederatedService, HTTPS_PORT, HTTPS_SCHEME, HostName, Label, ServiceBinding, ServiceKey,
+};
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
 use signpost_core::wire::rtype;
 use signpost_core::zonefile::{RrSet, ZoneData, type_number};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::config::{ActiveConfig, SharedConfig};
-use crate::explain::{self, ExplainError, ParsedAnswer, TableClient};
+use super::client::{ExplainError, ExplainRequest, TableClient, TableQuery, random_seed};
+use super::message::{self, record_text};
+use super::services::{ServiceScope, service_keys};
+use super::{ReportSources, SERVICES_PER_REQUEST};
 
 /// Record of a private type (RFC 6895 section 3.1) without data. It keeps a name without other records in
 /// existence, so that a server that loads the file answers NODATA and not NXDOMAIN.
@@ -52,85 +55,38 @@ pub enum DumpError {
     #[error("there is no zone {zone:?}: the configured zones are {known}")]
     Zone { zone: String, known: String },
     #[error("{0}")]
-    Client(ExplainError),
+    Client(#[from] ExplainError),
     #[error("another dump is in progress: try again in a few seconds")]
     Busy,
 }
 
-/// Keys of all services.
-pub type ServiceKeys = Pin<Box<dyn Future<Output = Vec<FederatedKey>> + Send>>;
-/// Services with the requested keys, without deleted ones.
-pub type ServiceList = Pin<Box<dyn Future<Output = Vec<FederatedService>> + Send>>;
-
-/// Access to the services of the federation.
-pub struct ServiceCatalog {
-    pub list_keys: Box<dyn Fn() -> ServiceKeys + Send + Sync>,
-    pub fetch: Box<dyn Fn(Vec<FederatedKey>) -> ServiceList + Send + Sync>,
-}
-
-/// Services per request to the publisher, which answers other requests in between.
-const SERVICES_PER_REQUEST: usize = 256;
-
-/// Exports the zones of the running server, one at a time, because an export can occupy a core for seconds.
-pub struct Dumper {
-    config: SharedConfig,
-    reader: TableReader,
-    catalog: ServiceCatalog,
-    /// Permit for one export.
-    permit: Arc<Semaphore>,
-}
-
-/// Export in progress. The permit also stays with a computation whose client has gone.
-struct RunningDump {
-    dump: Dump,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl Dumper {
-    pub fn new(config: SharedConfig, reader: TableReader, catalog: ServiceCatalog) -> Arc<Dumper> {
-        let permit = Arc::new(Semaphore::new(1));
-        Arc::new(Dumper { config, reader, catalog, permit })
-    }
-
-    /// Returns the zone file in parts, which are computed on other threads while the client receives the file. The
-    /// export ends when the stream is dropped.
-    pub async fn dump(
-        self: Arc<Dumper>,
-        request: DumpRequest,
-    ) -> Result<impl Stream<Item = Result<String, Infallible>> + use<>, DumpError> {
-        let permit = self.permit.clone().try_acquire_owned().map_err(|_| DumpError::Busy)?;
-        let dumper = self.clone();
-        let (dump, head) = compute(move || {
-            let ActiveConfig { config, zones } = &**dumper.config.load();
-            let (dump, head) = Dump::begin(config, dumper.reader.clone(), zones, &request)?;
-            Ok::<_, DumpError>((RunningDump { dump, _permit: permit }, head))
-        })
-        .await?;
-        let rest = stream::unfold((Some(dump), None), move |(running, keys)| {
-            let dumper = self.clone();
-            async move {
-                let mut running: RunningDump = running?;
-                let ServiceCatalog { list_keys, fetch } = &dumper.catalog;
-                let mut keys = match keys {
-                    Some(keys) => keys,
-                    None if running.dump.has_services() => list_keys().await.into_iter(),
-                    None => Vec::new().into_iter(),
-                };
-                let next: Vec<FederatedKey> = keys.by_ref().take(SERVICES_PER_REQUEST).collect();
-                if next.is_empty() {
-                    return Some((compute(move || running.dump.end()).await, (None, None)));
-                }
-                let services = fetch(next).await;
-                let (running, text) = compute(move || {
-                    let text = running.dump.services(&services);
-                    (running, text)
-                })
-                .await;
-                Some((text, (Some(running), Some(keys))))
+/// Returns a zone file of the running server in parts, which are computed on other threads while the client receives the
+/// file. The export ends when the stream is dropped.
+pub async fn stream(
+    sources: Arc<ReportSources>,
+    request: DumpRequest,
+) -> Result<impl Stream<Item = Result<String, Infallible>> + use<>, DumpError> {
+    let permit = sources.dump_permit.clone().try_acquire_owned().map_err(|_| DumpError::Busy)?;
+    let (active, reader) = (sources.config.load_full(), sources.reader.clone());
+    // The permit moves with the export, so that it also stays with a computation whose client has gone.
+    let (begun, permit) = compute(move || (Dump::begin(&active.config, reader, &active.zones, &request), permit)).await;
+    let (dump, head) = begun?;
+    let rest = stream::unfold(Some((dump, permit, None)), move |running| {
+        let inspector = sources.inspector.clone();
+        async move {
+            let (mut dump, permit, mut keys) = running?;
+            if keys.is_none() && dump.has_services() {
+                keys = Some(inspector.inspect(|state| service_keys(state, ServiceScope::Exported)).await?.into_iter());
             }
-        });
-        Ok(stream::iter([head]).chain(rest).map(Ok))
-    }
+            let next: Vec<FederatedKey> = keys.iter_mut().flatten().take(SERVICES_PER_REQUEST).collect();
+            if next.is_empty() {
+                return Some((compute(move || (dump.end(), permit).0).await, None));
+            }
+            let services = inspector.inspect(move |state| state.services(&next)).await?;
+            Some(compute(move || (dump.services(&services), Some((dump, permit, keys)))).await)
+        }
+    });
+    Ok(stream::iter([head]).chain(rest).map(Ok))
 }
 
 /// Export in progress: [`begin`](Dump::begin), then the services sorted by key, then [`end`](Dump::end).
@@ -167,14 +123,14 @@ impl Dump {
             return Err(DumpError::Zone { zone: request.zone.clone(), known });
         };
         let data = &zones[index];
-        let template = explain::ExplainRequest {
+        let template = ExplainRequest {
             name: data.apex.to_string(),
             rtype: "SOA".to_owned(),
             client: request.client,
             cluster: request.cluster.clone(),
             subnet: request.subnet,
         };
-        let client = TableClient::new(config, reader, &template).map_err(DumpError::Client)?;
+        let client = TableClient::new(config.clone(), reader, template, random_seed()?)?;
         let view = request.cluster.as_ref().map_or("external".to_owned(), |cluster| format!("internal to {cluster}"));
         let from = [request.client.map(|client| client.to_string()), request.subnet.map(|subnet| subnet.to_string())];
         let from: Vec<String> = from.into_iter().flatten().collect();
@@ -255,10 +211,10 @@ impl Dump {
     fn end_namespace(&mut self, out: &mut String) {
         if let (Some((namespace, false)), Some(suffix)) = (self.namespace.take(), &self.suffix) {
             let owner = format!("{namespace}.{suffix}");
-            let is_covered = self.has_wildcards && !self.client.is_service_name(&owner);
+            let is_covered = self.has_wildcards && !self.is_service_name(&owner);
             if !self.static_types.contains_key(&owner)
                 && !is_covered
-                && self.client.query(&owner, "A").is_ok_and(|answer| answer.exists())
+                && self.query(&owner, "A").is_ok_and(|answer| exists(&answer))
             {
                 self.write_placeholder(out, &owner);
                 self.write_challenges(out, &owner);
@@ -289,7 +245,7 @@ impl Dump {
             hosts.extend(self.write_service_name(out, &port_name, ServiceName::Port).unwrap_or_default());
         }
         for backend in &service.backends {
-            let cluster = &self.client.config().cluster(backend.cluster).name;
+            let cluster = &self.client.config.cluster(backend.cluster).name;
             hosts.extend(backend.pods.iter().map(|pod| format!("{}.{cluster}.{owner}", pod.hostname)));
             hosts.insert(format!("{cluster}.{owner}"));
         }
@@ -303,7 +259,7 @@ impl Dump {
     /// the name must not be in the file, which has the wildcard.
     fn write_service_name(&mut self, out: &mut String, owner: &str, kind: ServiceName) -> Option<BTreeSet<String>> {
         let types = ServiceRecordType::at(kind).map(ServiceRecordType::mnemonic);
-        let is_covered = self.has_wildcards && !self.client.is_service_name(owner);
+        let is_covered = self.has_wildcards && !self.is_service_name(owner);
         if is_covered { None } else { self.write_name(out, owner, types) }
     }
 
@@ -320,26 +276,30 @@ impl Dump {
         owner: &str,
         types: impl IntoIterator<Item = &'static str>,
     ) -> Option<BTreeSet<String>> {
-        let (mut hosts, mut exists, mut has_alias, before) = (BTreeSet::new(), false, false, out.len());
-        let static_types = self.static_types.get(owner);
+        let (mut hosts, mut has_name, mut has_alias, before) = (BTreeSet::new(), false, false, out.len());
+        let static_types = self.static_types.get(owner).cloned();
         for rtype in types {
-            let is_static = static_types.zip(type_number(rtype)).is_some_and(|(types, number)| types.contains(&number));
-            match self.client.query(owner, rtype) {
+            let is_static =
+                static_types.as_ref().zip(type_number(rtype)).is_some_and(|(types, number)| types.contains(&number));
+            match self.query(owner, rtype) {
                 Ok(answer) => {
                     // A CNAME must be the only record at its name, and each query may return that of another
                     // cluster.
-                    has_alias |= answer.records.iter().any(|record| record.owner == owner && record.is_alias);
-                    exists |= answer.exists();
+                    let records = || answer.answers.iter().filter(|record| is_at(record, owner));
+                    has_alias |= records().any(|record| matches!(record.data, RData::CNAME(_)));
+                    has_name |= exists(&answer);
                     if has_alias && (out.len() > before || static_types.is_some()) {
                         break;
                     }
-                    for record in answer.records.iter().filter(|record| record.owner == owner) {
+                    for record in records() {
                         if !is_static {
-                            let _ = writeln!(out, "{}", record.text);
+                            let _ = writeln!(out, "{}", record_text(record));
                         }
-                        hosts.extend(record.target.clone());
+                        if let RData::SRV(srv) = &record.data {
+                            hosts.insert(srv.target.to_string());
+                        }
                     }
-                    if answer.rcode == "SERVFAIL" {
+                    if answer.metadata.response_code == ResponseCode::ServFail {
                         let _ = writeln!(out, "; {owner} {rtype}: SERVFAIL, a cluster that may have it is not synced");
                     }
                 }
@@ -349,28 +309,100 @@ impl Dump {
         match static_types {
             Some(_) => {}
             None if out.len() > before => self.names += 1,
-            None if exists => self.write_placeholder(out, owner),
+            None if has_name => self.write_placeholder(out, owner),
             None => {}
         }
-        if exists {
+        if has_name {
             self.write_challenges(out, owner);
         }
-        exists.then_some(hosts)
+        has_name.then_some(hosts)
+    }
+
+    /// Writes the records of a host name, unless it belongs to another zone.
+    fn write_host(&mut self, out: &mut String, host: &HostName, service: &FederatedService) {
+        let zone = self.client.config.zone_of(host);
+        if service.backends.is_empty() || zone.is_none_or(|zone| zone.name != self.apex) {
+            return;
+        }
+        let owner = format!("{host}.");
+        if self.write_service_name(out, &owner, ServiceName::Host).is_none() {
+            return;
+        }
+        if host.wildcard_parent().is_none() {
+            return self.write_bindings(out, &owner, service);
+        }
+        // RFC 4592 section 2.1.1: only the first label can be a wildcard.
+        let challenge = self.challenged_names.is_some().then(|| "_acme-challenge".to_owned());
+        for prefix in binding_prefixes(service).into_iter().chain(challenge) {
+            let _ = writeln!(out, "; {prefix}.{owner} is omitted: a zone file cannot have a wildcard inside a name");
+        }
+    }
+
+    /// Writes the HTTPS and SVCB records that have names of their own below `owner`.
+    fn write_bindings(&mut self, out: &mut String, owner: &str, service: &FederatedService) {
+        for name in binding_prefixes(service).iter().map(|prefix| format!("{prefix}.{owner}")) {
+            self.write_service_name(out, &name, ServiceName::Binding);
+        }
+    }
+
+    /// Writes the ACME aliases of an existing name and of its ancestors in the zone, unless they are written already.
+    fn write_challenges(&mut self, out: &mut String, owner: &str) {
+        let Some(challenged) = &mut self.challenged_names else { return };
+        let apex = self.apex.to_string();
+        let names =
+            successors(Some(owner), |name| name.split_once('.').filter(|_| *name != apex).map(|(_, parent)| parent));
+        let names: Vec<&str> = names.take_while(|name| challenged.insert((*name).to_owned())).collect();
+        for name in names.into_iter().filter(|name| !name.starts_with("*.")) {
+            let alias = format!("_acme-challenge.{name}");
+            if self.static_types.contains_key(&alias) {
+                continue;
+            }
+            let records = self.query(&alias, "CNAME").into_iter().flat_map(|answer| answer.answers);
+            // The alias that a DNAME synthesizes comes after the DNAME, and must not be in the file.
+            for record in records.take(1).filter(|record| is_at(record, &alias)) {
+                self.names += 1;
+                let _ = writeln!(out, "{}", record_text(&record));
+            }
+        }
+    }
+
+    fn query(&mut self, name: &str, rtype: &str) -> Result<Message, ExplainError> {
+        Ok(self.client.set_question(name, rtype).query(|_| ())?.0)
+    }
+
+    /// Reports whether the name exists in the client's view because of a service. Otherwise, a wildcard of the zone
+    /// file may answer queries for it.
+    fn is_service_name(&mut self, name: &str) -> bool {
+        let check = |TableQuery { table, question, zone, context, .. }: TableQuery<'_>| {
+            zone.is_some_and(|zone| has_service_name(table, question, zone, context))
+        };
+        self.client.set_question(name, "A").query(check).is_ok_and(|(_, is_service_name)| is_service_name)
     }
 }
 
-impl ParsedAnswer {
-    /// Reports whether the zone has the name, with or without records of the type.
-    fn exists(&self) -> bool {
-        self.rcode == "NOERROR" && self.authoritative
-    }
+/// Reports whether the zone has the queried name, with or without records of the type.
+fn exists(answer: &Message) -> bool {
+    answer.metadata.response_code == ResponseCode::NoError && answer.metadata.authoritative
+}
+
+fn is_at(record: &Record, owner: &str) -> bool {
+    record.name.to_string() == owner
+}
+
+/// Returns the labels in front of the service's name at which its bindings have records (RFC 9460 sections 2.3 and 9.1).
+fn binding_prefixes(service: &FederatedService) -> BTreeSet<String> {
+    let prefix = |ServiceBinding { scheme, port, .. }: &ServiceBinding| match scheme.as_str() {
+        HTTPS_SCHEME => (*port != HTTPS_PORT).then(|| format!("_{port}._{scheme}")),
+        _ => Some(format!("_{scheme}")),
+    };
+    service.backends.iter().flat_map(|backend| &backend.bindings).filter_map(prefix).collect()
 }
 
 fn write_set(out: &mut String, owner: &Name, set: &RrSet) {
     for rdata in &set.rdatas {
         let data = match set.rtype {
             rtype::TXT => txt_text(rdata),
-            rtype => explain::rdata(rtype, rdata).unwrap_or_else(|| explain::generic_text(rtype, rdata)),
+            rtype => message::rdata(rtype, rdata).unwrap_or_else(|| message::generic_text(rtype, rdata)),
         };
         let _ = writeln!(out, "{owner} {} IN {data}", set.ttl);
     }
@@ -402,8 +434,8 @@ mod tests {
 
     #[test]
     fn records_without_a_common_format_are_written_generically() {
-        assert_eq!(explain::generic_text(65_300, &[1, 0xAB]), "TYPE65300 \\# 2 01ab");
-        assert_eq!(explain::generic_text(65_300, &[]), "TYPE65300 \\# 0");
+        assert_eq!(message::generic_text(65_300, &[1, 0xAB]), "TYPE65300 \\# 2 01ab");
+        assert_eq!(message::generic_text(65_300, &[]), "TYPE65300 \\# 0");
         assert_eq!(txt_text(b"\x03a\"b\x00\x02\\\xE4"), r#"TXT "a\"b" "" "\\\228""#);
     }
 }

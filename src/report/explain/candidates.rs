@@ -4,72 +4,133 @@ use std::net::IpAddr;
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
+use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::Tier;
-use signpost_core::model::FederatedKey;
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostOrigin, Note};
 use signpost_core::routing::Band;
 use signpost_core::settings::Config;
 
-use super::bindings::{binding, hints};
-use super::{ExplainRequest, ExplainedCandidate, ExplainedService, OmissionReason};
+use crate::report::client::ExplainRequest;
+use crate::report::message::{binding, hints};
+use crate::report::{notes, percent, strings};
 
-/// Reason why a service is not ready. Host names have more exact reasons, which replace this text.
-pub(super) const NO_READY_ENDPOINT: &str = "no ready endpoint";
+/// Backend of a service as the client's view sees it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExplainedCandidate {
+    pub cluster: String,
+    /// Number of the band (group of equally near clusters), from 1. `None`: the candidate is omitted.
+    pub band: Option<usize>,
+    pub tier: String,
+    /// Distance from the client's region in kilometres. `None`: one of the regions is unknown.
+    pub distance_km: Option<u32>,
+    pub ready: bool,
+    pub weight: u16,
+    /// Percentage of the answers that list clusters of the next band first, because of load or a gradual
+    /// drain.
+    pub shed_percent: u8,
+    pub overloaded: bool,
+    pub addresses: Vec<IpAddr>,
+    /// Addresses that this answer contains, as records or as hints of HTTPS and SVCB records.
+    pub returned: Vec<IpAddr>,
+    /// Hostnames that replace the addresses, as CNAME and as SRV targets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
+    /// Hostnames that this answer contains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub returned_aliases: Vec<String>,
+    /// Sentence that explains the band, or why the candidate is omitted.
+    pub reason: String,
+    /// Objects behind the candidate of a host name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<CandidateOrigin>,
+}
 
-/// Starting point of distances.
-#[derive(Clone, Copy)]
-pub(super) struct ClientOrigin<'a> {
-    pub region: Option<&'a str>,
-    /// The client has the same tier to all clusters.
+impl ExplainedCandidate {
+    /// Returns the hostnames, or else the addresses, each with whether this answer contains it.
+    pub fn targets(&self) -> Vec<(String, bool)> {
+        if self.aliases.is_empty() {
+            return self.addresses.iter().map(|a| (a.to_string(), self.returned.contains(a))).collect();
+        }
+        self.aliases.iter().map(|name| (name.clone(), self.returned_aliases.contains(name))).collect()
+    }
+}
+
+/// Objects from which a cluster's backend of a host name is made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CandidateOrigin {
+    /// Routes, Ingresses or the annotated Service, each as `KIND NAMESPACE/NAME`.
+    pub routes: Vec<String>,
+    /// Gateways whose addresses the candidate has, in the same form.
+    pub gateways: Vec<String>,
+    /// Backend Services, each as `NAMESPACE/SERVICE`.
+    pub services: Vec<String>,
+    /// Reason why the candidate is not ready. `None`: it is ready.
+    pub unready: Option<String>,
+}
+
+impl From<&HostOrigin> for CandidateOrigin {
+    fn from(origin: &HostOrigin) -> CandidateOrigin {
+        let (routes, gateways, services) =
+            (strings(&origin.routes), strings(&origin.gateways), strings(&origin.services));
+        CandidateOrigin { routes, gateways, services, unready: origin.unready.as_ref().map(ToString::to_string) }
+    }
+}
+
+/// Place of the client, from which distances are measured.
+pub(super) struct ClientOrigin {
+    pub region: Option<String>,
+    /// True if all clusters are equally near to the client.
     pub is_equidistant: bool,
 }
 
-/// Explains the place of each candidate in `message`, the answer to `request`.
-pub(super) fn explain_service(
+/// Backends and notes of a service, which have the reasons that the record table lacks.
+pub(super) struct ClusterNotes<'a> {
+    /// Configuration that the cluster IDs refer to. During a reload, it differs from that of the table.
+    pub config: &'a Config,
+    pub backends: Vec<ClusterBackend>,
+    pub notes: Vec<Note>,
+}
+
+impl ClusterNotes<'_> {
+    fn backend(&self, cluster: &str) -> Option<&ClusterBackend> {
+        self.backends.iter().find(|backend| self.config.cluster(backend.cluster).name.as_str() == cluster)
+    }
+}
+
+/// Explains the place of each candidate in `message`, the answer to `request`. Omitted candidates come last.
+pub(super) fn explain_candidates(
     config: &Config,
-    mut service: ServiceExplanation,
-    origin: ClientOrigin<'_>,
+    service: &ServiceExplanation,
+    origin: &ClientOrigin,
     request: &ExplainRequest,
     message: &Message,
-) -> ExplainedService {
-    // Order within a band.
-    service.candidates.sort_by_key(|candidate| {
-        let view = candidate.view.as_ref();
-        (view.is_some_and(|v| v.unresponsive), view.is_some_and(|v| v.failing), candidate.name.clone())
+    known: Option<&ClusterNotes<'_>>,
+) -> Vec<ExplainedCandidate> {
+    let included = IncludedCandidates::new(service);
+    let answer = AnswerTargets::new(service, request, message);
+    let mut candidates: Vec<&CandidateExplanation> = service.candidates.iter().collect();
+    candidates.sort_by_key(|candidate| {
+        let (band, view) = (included.band_number(candidate), candidate.view.as_ref());
+        (band.is_none(), band, view.is_some_and(|v| v.unresponsive), view.is_some_and(|v| v.failing), &candidate.name)
     });
-    let included = IncludedCandidates::new(&service);
-    let answer = AnswerTargets::new(&service, request, message);
-    let explain = |candidate| explain_candidate(config, candidate, origin, &included, &answer);
-    let mut candidates: Vec<ExplainedCandidate> = service.candidates.iter().map(explain).collect();
-    candidates.sort_by_key(|candidate| (candidate.band.is_none(), candidate.band));
-    let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has)| *has);
-    let families = families.map(|(name, _)| (*name).to_owned()).collect();
-    ExplainedService {
-        health: Vec::new(),
-        directives: Vec::new(),
-        loads: Vec::new(),
-        contacts: Vec::new(),
-        host: service.key.as_host().cloned(),
-        name: service.name,
-        ttl: service.ttl,
-        families,
-        withholds_ipv6: service.withholds_ipv6,
-        candidates,
-    }
+    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, &included, &answer, known)).collect()
 }
 
 fn explain_candidate(
     config: &Config,
     candidate: &CandidateExplanation,
-    origin: ClientOrigin<'_>,
+    origin: &ClientOrigin,
     included: &IncludedCandidates,
     answer: &AnswerTargets,
+    known: Option<&ClusterNotes<'_>>,
 ) -> ExplainedCandidate {
     let cluster = config.clusters.iter().find(|cluster| cluster.name.as_str() == candidate.name);
     let region = cluster.and_then(|cluster| cluster.region.as_ref()).map(|region| &*region.0);
     let tier = match tier_name(candidate.tier) {
         None if origin.is_equidistant => "equal distance",
-        None if origin.region.is_some() && origin.region == region => "same region",
+        None if origin.region.is_some() && origin.region.as_deref() == region => "same region",
         None => "another region",
         Some(tier) => tier,
     };
@@ -79,15 +140,19 @@ fn explain_candidate(
     let returned_aliases: Vec<String> =
         aliases.iter().filter(|name| answer.hostnames.contains(name)).cloned().collect();
 
+    let backend = known.and_then(|known| known.backend(&candidate.name));
+    let note = |categories: &[Category]| Some(notes::find(&known?.notes, backend?.cluster, categories)?.to_string());
+    let unready = note(&[Category::NotReady]).unwrap_or_else(|| "no ready endpoint".to_owned());
+    let no_address = note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned());
     let band = included.band_number(candidate);
     let mut reason = match band {
-        Ok(band) => band_reason(candidate, band, tier),
-        Err(omission) => omission.to_string(),
+        Some(band) => band_reason(candidate, band, tier, &unready),
+        None => format!("omitted: {}", omission(candidate, included, &no_address, &unready)),
     };
-    if band.is_ok() && !aliases.is_empty() {
+    if band.is_some() && !aliases.is_empty() {
         reason += "; hostname of its load balancer instead of addresses";
     }
-    if band.is_ok()
+    if band.is_some()
         && returned.is_empty()
         && returned_aliases.is_empty()
         && let Some(wants_ipv4) = answer.wants_ipv4
@@ -100,12 +165,11 @@ fn explain_candidate(
     }
     ExplainedCandidate {
         cluster: candidate.name.clone(),
-        band: band.ok(),
-        omission: band.err(),
+        band,
         reason,
-        origin: None,
+        origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         tier: tier.to_owned(),
-        distance_km: origin.region.zip(region).and_then(|(from, to)| distance_km(config, from, to)),
+        distance_km: origin.region.as_deref().zip(region).and_then(|(from, to)| distance_km(config, from, to)),
         ready: candidate.ready,
         weight: match (candidate.weight, &candidate.view) {
             // An included drained candidate counts with weight 1. Show the configured 0 instead.
@@ -119,11 +183,6 @@ fn explain_candidate(
         aliases,
         returned_aliases,
     }
-}
-
-/// Returns a part of 255 as a percentage, rounded down.
-pub fn percent(part: u8) -> u8 {
-    (u32::from(part) * 100 / 255) as u8
 }
 
 /// Properties of the candidates that the answer can contain. They tell why others are omitted.
@@ -157,13 +216,10 @@ impl IncludedCandidates {
         }
     }
 
-    /// Returns the number of the candidate's band, from 1, or the reason why no answer contains the candidate.
-    fn band_number(&self, candidate: &CandidateExplanation) -> Result<usize, OmissionReason> {
-        match &candidate.view {
-            _ if self.is_static => Err(OmissionReason::ReplacedByStatic),
-            Some(view) if is_selected(candidate) => Ok(self.bands.partition_point(|other| *other < view.band) + 1),
-            Some(_) | None => Err(omission(candidate, self)),
-        }
+    /// Returns the number of the candidate's band, from 1, or `None` if no answer contains the candidate.
+    fn band_number(&self, candidate: &CandidateExplanation) -> Option<usize> {
+        let view = candidate.view.as_ref().filter(|_| !self.is_static && is_selected(candidate))?;
+        Some(self.bands.partition_point(|other| *other < view.band) + 1)
     }
 }
 
@@ -213,28 +269,32 @@ impl AnswerTargets {
     }
 }
 
-/// Returns the reason why no answer contains the candidate.
-fn omission(candidate: &CandidateExplanation, included: &IncludedCandidates) -> OmissionReason {
-    let Some(view) = &candidate.view else {
-        return match () {
-            () if candidate.import => OmissionReason::ImportOfOtherCluster,
-            () if included.any_import => OmissionReason::ReplacedByImport,
-            () => OmissionReason::OnlyInsideCluster,
-        };
-    };
-    let has_no_target = view.addresses.is_empty() && view.aliases.is_empty();
-    match () {
-        () if has_no_target && candidate.headless => OmissionReason::NoReadyPod,
-        () if has_no_target => OmissionReason::NoAddress,
-        () if !candidate.ready && included.any_ready => OmissionReason::NotReady,
-        () if view.down.contains(&true) && included.any_up => OmissionReason::Down,
-        () if candidate.weight == 0 && included.any_undrained => OmissionReason::Drained,
-        () => OmissionReason::NoAddressOfFamily,
+/// Returns the reason why no answer to this client contains the candidate. `no_address` and `unready` are the sentences
+/// for a candidate without an address and for one that is not ready.
+fn omission<'a>(
+    candidate: &CandidateExplanation,
+    included: &IncludedCandidates,
+    no_address: &'a str,
+    unready: &'a str,
+) -> &'a str {
+    let has_no_target =
+        candidate.view.as_ref().is_some_and(|view| view.addresses.is_empty() && view.aliases.is_empty());
+    match &candidate.view {
+        _ if included.is_static => "the zone file has records at this name",
+        None if candidate.import => "its ServiceImport is only for clients in its cluster",
+        None if included.any_import => "clients in this cluster get the ServiceImport",
+        None => "not of type LoadBalancer, so only for clients in its cluster",
+        Some(_) if has_no_target && candidate.headless => "no ready pod",
+        Some(_) if has_no_target => no_address,
+        Some(_) if !candidate.ready && included.any_ready => unready,
+        Some(view) if view.down.contains(&true) && included.any_up => "external addresses are down",
+        Some(_) if candidate.weight == 0 && included.any_undrained => "drained",
+        Some(_) => "no address of the requested family",
     }
 }
 
 /// Returns the reason for the candidate's band.
-fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str) -> String {
+fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unready: &str) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
     let mut reasons = vec![format!("band {band}: {tier}")];
     if candidate.import {
@@ -253,7 +313,7 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str) -> Str
         reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
     if !candidate.ready {
-        reasons.push(format!("{NO_READY_ENDPOINT}, failing open"));
+        reasons.push(format!("{unready}, failing open"));
     }
     if candidate.weight == 0 {
         reasons.push("drained, failing open".to_owned());

@@ -1,17 +1,19 @@
 //! Conversion of requests to DNS queries, and of DNS answers to text.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query as Question};
 use hickory_proto::rr::rdata::opt::EdnsOption;
+use hickory_proto::rr::rdata::svcb::{SVCB, SvcParamValue};
 use hickory_proto::rr::{Name as QueryName, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinEncodable};
 use signpost_core::answer::ResponseAction;
 use signpost_core::{wire, zonefile};
 
-use super::bindings::{binding, binding_text};
-use super::{AnswerText, ExplainError, ExplainRequest};
+use super::client::{ExplainError, ExplainRequest};
+use super::strings;
 
 pub(super) fn encode_query(request: &ExplainRequest) -> Result<Vec<u8>, ExplainError> {
     // Some messages of hickory end with an empty value.
@@ -70,18 +72,6 @@ pub(super) fn record_text(record: &Record) -> String {
     }
 }
 
-pub(super) fn answer_text(message: &Message) -> AnswerText {
-    let texts = |records: &[Record]| records.iter().map(record_text).collect();
-    AnswerText {
-        rcode: rcode(message),
-        authoritative: message.metadata.authoritative,
-        truncated: message.metadata.truncation,
-        answers: texts(&message.answers),
-        authority: texts(&message.authorities),
-        additional: texts(&message.additionals),
-    }
-}
-
 pub(super) fn rcode(message: &Message) -> String {
     let code = message.metadata.response_code;
     match u16::from(code) {
@@ -96,7 +86,7 @@ pub(super) fn rcode(message: &Message) -> String {
 
 /// Formats type and data of a record as in zone files. `rdata` is uncompressed. Returns `None` for types
 /// whose format is not the same in all name servers.
-pub fn rdata(rtype: u16, rdata: &[u8]) -> Option<String> {
+pub(super) fn rdata(rtype: u16, rdata: &[u8]) -> Option<String> {
     let rtype = RecordType::from(rtype);
     let known = [
         RecordType::A,
@@ -124,7 +114,7 @@ pub fn rdata(rtype: u16, rdata: &[u8]) -> Option<String> {
 }
 
 /// Formats a record of any type as in RFC 3597 section 5.
-pub fn generic_text(rtype: u16, rdata: &[u8]) -> String {
+pub(super) fn generic_text(rtype: u16, rdata: &[u8]) -> String {
     let mut out = format!("TYPE{rtype} \\# {}", rdata.len());
     if !rdata.is_empty() {
         out.push(' ');
@@ -133,6 +123,46 @@ pub fn generic_text(rtype: u16, rdata: &[u8]) -> String {
         let _ = write!(out, "{octet:02x}");
     }
     out
+}
+
+/// Returns the data of an HTTPS or SVCB record.
+pub(super) fn binding(data: &RData) -> Option<&SVCB> {
+    match data {
+        RData::HTTPS(https) => Some(&https.0),
+        RData::SVCB(svcb) => Some(svcb),
+        _ => None,
+    }
+}
+
+/// Returns the addresses in `ipv4hint` and `ipv6hint`.
+pub(super) fn hints(binding: &SVCB) -> impl Iterator<Item = IpAddr> {
+    binding.svc_params.iter().flat_map(|(_, value)| match value {
+        SvcParamValue::Ipv4Hint(hint) => hint.0.iter().map(|address| IpAddr::V4(address.0)).collect(),
+        SvcParamValue::Ipv6Hint(hint) => hint.0.iter().map(|address| IpAddr::V6(address.0)).collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// Formats the data as in zone files (RFC 9460 section 2.1). Hickory ends lists with a comma, which that format does not
+/// allow. Returns `None` if a parameter is of another kind than those of generated records, or needs escapes.
+fn binding_text(binding: &SVCB) -> Option<String> {
+    let is_plain = |id: &String| id.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-./".contains(&octet));
+    let mut parts = vec![binding.svc_priority.to_string(), binding.target_name.to_string()];
+    for (_, value) in &binding.svc_params {
+        parts.push(match value {
+            SvcParamValue::Alpn(alpn) if alpn.0.iter().all(is_plain) => list("alpn", &alpn.0),
+            SvcParamValue::NoDefaultAlpn => "no-default-alpn".to_owned(),
+            SvcParamValue::Port(port) => format!("port={port}"),
+            SvcParamValue::Ipv4Hint(hint) => list("ipv4hint", &hint.0),
+            SvcParamValue::Ipv6Hint(hint) => list("ipv6hint", &hint.0),
+            _ => return None,
+        });
+    }
+    Some(parts.join(" "))
+}
+
+fn list(key: &str, values: &[impl Display]) -> String {
+    format!("{key}={}", strings(values).join(","))
 }
 
 #[cfg(test)]

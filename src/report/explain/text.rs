@@ -4,28 +4,11 @@ use std::fmt;
 
 use signpost_core::location::SUBNET_BITS;
 
+use super::details::{ClusterContact, EndpointHealth, PublishedLoad, ServiceDetails, VoteStatus};
 use super::{
-    AnswerText, CandidateOrigin, ClientLocation, ClusterContact, DirectiveStatus, EndpointHealth, ExplainedCandidate,
-    ExplainedService, Explanation, PublishedLoad, UnexportedBackend, VoteStatus,
+    AnswerText, CandidateOrigin, ClientLocation, ExplainedCandidate, ExplainedService, Explanation, UnexportedBackend,
 };
-
-/// Writes a table whose columns are as wide as their widest cell.
-pub fn columns<const N: usize>(f: &mut fmt::Formatter<'_>, indent: &str, rows: &[[String; N]]) -> fmt::Result {
-    let width = |n: usize| rows.iter().map(|row| row[n].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    for row in rows {
-        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        writeln!(f, "{indent}{}", cells.join("  ").trim_end())?;
-    }
-    Ok(())
-}
-
-/// Formats a duration in its largest full unit, such as `59 s` or `2 h`.
-pub fn age(seconds: f64) -> String {
-    let units = [(86_400.0, "d"), (3_600.0, "h"), (60.0, "min")];
-    let unit = units.iter().find(|(length, _)| seconds >= *length);
-    unit.map_or_else(|| format!("{seconds:.0} s"), |(length, unit)| format!("{:.0} {unit}", (seconds / length).floor()))
-}
+use crate::report::{age, ago, columns};
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,7 +93,7 @@ impl fmt::Display for ExplainedService {
             writeln!(f, "  * in this answer")?;
         }
         writeln!(f)?;
-        let ExplainedService { health, directives, loads, contacts, .. } = self;
+        let ServiceDetails { health, directives, loads, contacts } = &self.details;
         let origins =
             self.candidates.iter().filter_map(|candidate| Some((&candidate.cluster, candidate.origin.as_ref()?)));
         let origins: Vec<_> = origins.collect();
@@ -151,8 +134,7 @@ impl fmt::Display for CandidateOrigin {
 impl fmt::Display for ClusterContact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ClusterContact { cluster, contact_age_seconds, unresponsive, snapshot_time, unready_ports } = self;
-        let age = contact_age_seconds.map_or_else(|| "never".to_owned(), |seconds| format!("{} ago", age(seconds)));
-        write!(f, "{cluster}: {age}")?;
+        write!(f, "{cluster}: {}", ago(*contact_age_seconds))?;
         if let Some(time) = snapshot_time {
             write!(f, "; data from the snapshot of {time}")?;
         }
@@ -168,28 +150,6 @@ impl fmt::Display for PublishedLoad {
         let PublishedLoad { cluster, load, source, expires_seconds } = self;
         write!(f, "{cluster}: {:.0} %, from {source}", 100.0 * load)?;
         expires_seconds.map_or(Ok(()), |seconds| write!(f, ", expires in {}", age(seconds)))
-    }
-}
-
-impl fmt::Display for DirectiveStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let DirectiveStatus { cluster, service, action, phase, from, until, reason, lost } = self;
-        write!(f, "{action} {cluster}")?;
-        if let Some(service) = service {
-            write!(f, "/{service}")?;
-        }
-        write!(f, ": {phase}")?;
-        for (word, time) in [("from", from), ("until", until)] {
-            if let Some(time) = time {
-                write!(f, " {word} {time}")?;
-            }
-        }
-        if *lost {
-            write!(f, ", although its ConfigMap is gone")?;
-        }
-        // The reason is free text from an operator. Keep it short and on one line.
-        let reason: String = reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
-        if reason.is_empty() { Ok(()) } else { write!(f, " ({reason})") }
     }
 }
 

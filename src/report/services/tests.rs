@@ -8,7 +8,7 @@ fn service(key: &FederatedKey) -> ServiceSummary {
     let key = key.as_service().unwrap();
     let n: usize = key.name.as_str()[1..].parse().unwrap();
     let backend =
-        |cluster, state| BackendSummary::without_backend(&Label::parse(cluster).unwrap(), state, String::new());
+        |cluster: &str, state| BackendSummary { cluster: cluster.to_owned(), state, ..BackendSummary::default() };
     let mut clusters =
         vec![backend("a", if n.is_multiple_of(10) { ServiceState::Drained } else { ServiceState::Healthy })];
     if n.is_multiple_of(100) {
@@ -24,19 +24,15 @@ fn service(key: &FederatedKey) -> ServiceSummary {
     }
 }
 
-fn thousand_services() -> Overview {
-    let mut keys: Vec<FederatedKey> = (0..1_000).map(key).collect();
-    keys.sort();
-    Overview {
-        list_keys: Box::new(move |scope| {
-            let mut keys = keys.clone();
-            if scope == ServiceScope::All {
-                keys.push(key(1_000));
-            }
-            Box::pin(async move { keys })
-        }),
-        summarize: Box::new(|keys| Box::pin(async move { keys.iter().map(service).collect() })),
-    }
+/// Searches 1,000 exported services and one that is not exported.
+async fn search(filter: ServiceFilter) -> Result<ServicePage, ServiceFilterError> {
+    let list_keys = |scope| async move {
+        let mut keys: Vec<FederatedKey> = (0..1_000).map(key).collect();
+        keys.sort();
+        keys.extend((scope == ServiceScope::All).then(|| key(1_000)));
+        Some(keys)
+    };
+    ServicePage::search(&filter, list_keys, |keys| async move { Some(keys.iter().map(service).collect()) }).await
 }
 
 fn names(services: &[ServiceSummary]) -> Vec<String> {
@@ -45,8 +41,7 @@ fn names(services: &[ServiceSummary]) -> Vec<String> {
 
 #[tokio::test]
 async fn services_are_found_by_name_state_and_cluster() {
-    let overview = thousand_services();
-    let find = async |filter: ServiceFilter| overview.find(&filter).await.unwrap();
+    let find = async |filter: ServiceFilter| search(filter).await.unwrap();
     let filter = |search: &str, state: Option<&str>, cluster: Option<&str>, offset, limit| ServiceFilter {
         search: search.to_owned(),
         state: state.map(str::to_owned),
@@ -79,32 +74,14 @@ async fn services_are_found_by_name_state_and_cluster() {
 
 #[tokio::test]
 async fn invalid_filters_are_rejected() {
-    let overview = thousand_services();
-    let error = async |filter: ServiceFilter| overview.find(&filter).await.unwrap_err().to_string();
+    let error = async |filter: ServiceFilter| search(filter).await.unwrap_err().to_string();
     let misspelt = ServiceFilter { state: Some("dwon".to_owned()), ..ServiceFilter::default() };
     let names =
         "unhealthy, down, notReady, suspect, overloaded, drained, shedding, healthy, withheld, rejected, notExported";
     assert_eq!(error(misspelt).await, format!("state \"dwon\" is unknown: use {names}"));
     let limit = ServiceFilter { limit: Some(501), ..ServiceFilter::default() };
     assert_eq!(error(limit).await, "limit 501 is out of range (1 to 500)");
-    for state in ServiceState::ALL {
-        assert_eq!(serde_json::to_string(&state).unwrap(), format!("\"{}\"", state.name()));
+    for name in ServiceState::VARIANTS {
+        assert_eq!(serde_json::to_value(name.parse::<ServiceState>().unwrap()).unwrap(), *name);
     }
-}
-
-#[test]
-fn old_changes_are_dropped_and_numbers_continue() {
-    let log = ChangeLog::default();
-    assert_eq!(log.since(ChangesAfter::default()), RecentChanges { last: 0, changes: vec![] });
-    for n in 0..MAX_CHANGES + 10 {
-        log.add(ChangeKind::Service, Some("a"), Some(&key(n)), format!("change {n}"));
-    }
-    let all = log.since(ChangesAfter::default());
-    assert_eq!((all.last as usize, all.changes.len()), (MAX_CHANGES + 10, MAX_CHANGES));
-    assert_eq!(all.changes[0].number, 11);
-    assert_eq!(all.changes[0].service.as_deref(), Some("shop/s10"));
-    let new = log.since(ChangesAfter { after: all.last - 1 });
-    assert_eq!(new.changes.len(), 1);
-    assert_eq!(new.changes[0].text, format!("change {}", MAX_CHANGES + 9));
-    assert!(log.since(ChangesAfter { after: all.last }).changes.is_empty());
 }

@@ -1,0 +1,148 @@
+//! Client without a socket, which gets the same answers as a client of a listener.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use hickory_proto::op::Message;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use signpost_core::answer::{Client, Responder, Transport};
+use signpost_core::model::{ClusterId, ListenerPolicy, View, ViewRule};
+use signpost_core::settings::Config;
+use signpost_core::table::{ClientAddress, ClientContext, PinnedTable, TableReader, Zone};
+use signpost_core::wire;
+
+use super::message::{decode_answer, encode_query};
+
+/// Query to explain, and the client that sends it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExplainRequest {
+    /// Domain name, with or without the final dot.
+    pub name: String,
+    /// Record type, such as `A` or `TYPE65`.
+    #[serde(rename = "type", default = "default_type")]
+    pub rtype: String,
+    /// Source address of the query. The default is 127.0.0.1.
+    pub client: Option<IpAddr>,
+    /// Cluster whose internal view is queried. `None`: the external view.
+    pub cluster: Option<String>,
+    /// Client subnet option of the query (RFC 7871).
+    pub subnet: Option<IpNet>,
+}
+
+fn default_type() -> String {
+    "A".to_owned()
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ExplainError {
+    #[error("{0:?} is not a valid domain name: {1}")]
+    Name(String, String),
+    #[error("{0:?} is not a record type: use a name such as AAAA or a number such as TYPE65")]
+    Type(String),
+    #[error("there is no cluster {name:?}: the clusters are {known}")]
+    Cluster { name: String, known: String },
+    #[error("no listener serves the internal view of {0:?}: add one with `view: {{internal: {0}}}`")]
+    NoView(String),
+    #[error("the answer cannot be computed: {0}")]
+    Answer(String),
+}
+
+/// Client that queries the table directly.
+pub(super) struct TableClient {
+    pub config: Arc<Config>,
+    pub client: Client,
+    /// Address, cluster and subnet of all queries, with the name and type of the last one.
+    pub request: ExplainRequest,
+    reader: TableReader,
+    responder: Responder,
+    buffer: Vec<u8>,
+}
+
+/// Query as the table sees it.
+pub(super) struct TableQuery<'a> {
+    pub table: &'a PinnedTable<'a>,
+    pub question: &'a wire::Question,
+    /// `None`: the name is in no zone.
+    pub zone: Option<&'a Zone>,
+    pub view: View,
+    /// Address of the client subnet, if the listener uses it.
+    pub subnet: Option<IpAddr>,
+    pub context: ClientContext<'a>,
+}
+
+impl TableClient {
+    /// Creates the client of `request`. `seed` determines the random choices, such as the order of equal addresses.
+    pub fn new(
+        config: Arc<Config>,
+        reader: TableReader,
+        request: ExplainRequest,
+        seed: u64,
+    ) -> Result<TableClient, ExplainError> {
+        let client = client(&config, &request, internal_view(&config, &request)?);
+        let (responder, buffer) = (Responder::new(seed), vec![0; wire::MAX_TCP_MESSAGE]);
+        Ok(TableClient { config, client, request, reader, responder, buffer })
+    }
+
+    pub fn set_question(&mut self, name: &str, rtype: &str) -> &mut TableClient {
+        (self.request.name, self.request.rtype) = (name.to_owned(), rtype.to_owned());
+        self
+    }
+
+    /// Returns the answer to the question, and the result of `inspect`. Both come from the same version of the table.
+    pub fn query<T>(&mut self, inspect: impl FnOnce(TableQuery<'_>) -> T) -> Result<(Message, T), ExplainError> {
+        let octets = encode_query(&self.request)?;
+        let TableClient { reader, client, responder, buffer, .. } = self;
+        let (mut question, mut header) = (wire::Question::new(), wire::RequestHeader::default());
+        let is_query = wire::parse(&octets, &mut question, &mut header);
+        let subnet = is_query.ok().and_then(|()| header.edns?.subnet?.address());
+        let (reply, result) = reader.with(|table| {
+            let view = table.view(client.policy.view, &client.address, subnet.is_some());
+            let subnet = subnet.filter(|_| client.policy.client_subnet);
+            let address = || ClientAddress::new(subnet.as_ref().unwrap_or(&client.address), subnet.is_some());
+            let context = table.client_context(view, address);
+            let zone = table.find_zone(&question).map(|index| table.zone_at(index));
+            buffer[..octets.len()].copy_from_slice(&octets);
+            let reply = responder.answer(table, *client, buffer, octets.len());
+            (reply, inspect(TableQuery { table, question: &question, zone, view, subnet, context }))
+        });
+        Ok((decode_answer(reply, buffer)?, result))
+    }
+}
+
+pub fn random_seed() -> Result<u64, ExplainError> {
+    getrandom::u64().map_err(|error| ExplainError::Answer(error.to_string()))
+}
+
+/// Returns the cluster whose internal view the request asks for.
+fn internal_view(config: &Config, request: &ExplainRequest) -> Result<Option<ClusterId>, ExplainError> {
+    let Some(name) = &request.cluster else { return Ok(None) };
+    let found = config.clusters_with_ids().find(|(_, cluster)| cluster.name.as_str() == name);
+    let id = found.map(|(id, _)| id).ok_or_else(|| {
+        let known = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect::<Vec<_>>().join(", ");
+        ExplainError::Cluster { name: name.clone(), known }
+    })?;
+    match config.views().contains(&View::Internal(id)) {
+        true => Ok(Some(id)),
+        false => Err(ExplainError::NoView(config.cluster(id).name.to_string())),
+    }
+}
+
+/// Returns the client as the matching listener would see it. `cluster` is the cluster with the requested
+/// internal view.
+///
+/// For the external view, a listener with that view is preferred to one that selects the view by source
+/// address.
+fn client(config: &Config, request: &ExplainRequest, cluster: Option<ClusterId>) -> Client {
+    let fixed = |view| config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::Fixed(view));
+    let by_source = || config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::BySource);
+    let policy = match cluster {
+        Some(id) => ListenerPolicy::from(ViewRule::Fixed(View::Internal(id))),
+        None => {
+            let external = fixed(View::External).or_else(by_source);
+            external.unwrap_or_else(|| ViewRule::Fixed(View::External).into())
+        }
+    };
+    let address = request.client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    Client { address, policy, transport: Transport::Tcp, keepalive: 0 }
+}

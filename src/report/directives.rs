@@ -1,0 +1,226 @@
+//! Directives of one cluster, and the data that shows whether a new one would have an effect. The commands that
+//! write directives use both to check their target, and to wait until the answers have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use signpost_core::control::TrackedDirective;
+use signpost_core::index::ObjectKind;
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, HostName, Label, ServiceKey};
+
+use super::services::{ServiceScope, lists_services, service_keys};
+use super::{Inspector, strings};
+use crate::source;
+
+/// Maximum number of names that are returned as alternatives to an unknown service.
+const MAX_ALTERNATIVES: usize = 10_000;
+
+/// Query parameters of a request for [`ClusterDirectives`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectivesRequest {
+    /// Name of the cluster.
+    pub cluster: String,
+    /// `NAMESPACE/SERVICE` or a host name. `None`: the whole cluster.
+    pub service: Option<String>,
+}
+
+/// Directives of one cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterDirectives {
+    /// All clusters of the running server, including registered ones. If the requested one is not among them,
+    /// the fields after `uids` are empty.
+    pub clusters: Vec<String>,
+    /// UIDs of the namespaces `kube-system` that the server knows, by the name of their cluster.
+    #[serde(default)]
+    pub uids: BTreeMap<String, String>,
+    /// False if the server does not read directives of this cluster.
+    pub is_read: bool,
+    /// Namespace in the cluster from which they are read. `None`: they are read from manifests.
+    pub namespace: Option<String>,
+    /// The API server denies access to them.
+    pub is_denied: bool,
+    /// `None`: the request names no service, or the cluster's services are not known yet.
+    pub service: Option<ServiceTarget>,
+    /// Directives in the order of their names, including those that are over.
+    pub directives: Vec<NamedDirective>,
+    /// Answers reflect all of these directives.
+    pub is_applied: bool,
+}
+
+/// Service or host name that a directive concerns.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceTarget {
+    /// Clusters that export the service, or have a host name whose only backend it is. For a host name: clusters that
+    /// serve it.
+    pub exported_by: Vec<String>,
+    /// Services of the same namespace if no cluster exports the service. If there are none, all namespaces. For a
+    /// host name: the other host names.
+    pub alternatives: Vec<String>,
+    /// Ignored claims of the cluster on the host name, each with its route and the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored_claims: Vec<String>,
+    /// Directives drain the service in all clusters that are ready, so the answers still contain them.
+    pub fails_open: bool,
+}
+
+/// Directive with the name of its object.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NamedDirective {
+    pub name: String,
+    #[serde(flatten)]
+    pub status: DirectiveStatus,
+}
+
+/// Operator's instruction for a cluster or for one of its services.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DirectiveStatus {
+    pub cluster: String,
+    /// `NAMESPACE/SERVICE` or a host name. `None`: all services of the cluster.
+    pub service: Option<String>,
+    /// `drain`, `force-up`, `force-down` or `release`.
+    pub action: String,
+    /// `scheduled`, `shifting`, `active` or `over`.
+    pub phase: String,
+    /// Time (RFC 3339).
+    pub from: Option<String>,
+    pub until: Option<String>,
+    pub reason: String,
+    /// The ConfigMap was deleted together with its namespace. The directive stays in force.
+    #[serde(default)]
+    pub lost: bool,
+}
+
+impl DirectiveStatus {
+    pub(super) fn new(state: &Inspector<'_>, tracked: &TrackedDirective<'_>) -> DirectiveStatus {
+        let directive = tracked.directive;
+        DirectiveStatus {
+            cluster: state.cluster_name(tracked.cluster),
+            service: directive.service.as_ref().map(ToString::to_string),
+            action: directive.action.as_str().to_owned(),
+            phase: tracked.phase.label().to_owned(),
+            from: directive.from.as_ref().map(ToString::to_string),
+            until: directive.until.as_ref().map(ToString::to_string),
+            reason: directive.reason.to_string(),
+            lost: tracked.is_lost,
+        }
+    }
+}
+
+impl fmt::Display for DirectiveStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let DirectiveStatus { cluster, service, action, phase, from, until, reason, lost } = self;
+        write!(f, "{action} {cluster}")?;
+        if let Some(service) = service {
+            write!(f, "/{service}")?;
+        }
+        write!(f, ": {phase}")?;
+        for (word, time) in [("from", from), ("until", until)] {
+            if let Some(time) = time {
+                write!(f, " {word} {time}")?;
+            }
+        }
+        if *lost {
+            write!(f, ", although its ConfigMap is gone")?;
+        }
+        // The reason is free text from an operator. Keep it short and on one line.
+        let reason: String = reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
+        if reason.is_empty() { Ok(()) } else { write!(f, " ({reason})") }
+    }
+}
+
+impl ClusterDirectives {
+    pub fn new(state: &Inspector<'_>, request: &DirectivesRequest) -> ClusterDirectives {
+        let (config, now) = (state.control.config(), state.now);
+        let clusters = strings(config.cluster_names());
+        let uids = config.clusters.iter().zip(&state.sources);
+        let uids = uids.filter_map(|(cluster, source)| Some((cluster.name.to_string(), source.cluster_uid()?)));
+        let uids = uids.collect();
+        let name = Label::parse(&request.cluster).ok();
+        let Some((id, cluster)) = name.and_then(|name| config.find_cluster(&name)) else {
+            return ClusterDirectives { clusters, uids, ..ClusterDirectives::default() };
+        };
+        let service = request.service.as_ref().and_then(|service| service.parse().ok());
+        let directives = state.control.directives().tracked(now).into_iter().filter(|tracked| tracked.cluster == id);
+        let directives = directives.map(|tracked| NamedDirective {
+            name: tracked.key.name.to_string(),
+            status: DirectiveStatus::new(state, &tracked),
+        });
+        ClusterDirectives {
+            clusters,
+            uids,
+            is_read: cluster.kinds().contains(&ObjectKind::Directive),
+            namespace: source::directive_namespace(cluster).map(ToString::to_string),
+            is_denied: state.source(id).is_missing(ObjectKind::Directive),
+            service: service
+                .filter(|_| state.control.index().is_synced(id))
+                .map(|service| service_target(state, id, &service)),
+            directives: directives.collect(),
+            // A directive for a whole cluster can change more services than are compiled at once.
+            is_applied: state.control.pending_work().is_none() && !state.control.directives().is_due(now),
+        }
+    }
+}
+
+fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey) -> ServiceTarget {
+    let (config, directives) = (state.control.config(), state.control.directives());
+    let mut target = ServiceTarget::default();
+    if let Some(service) = state.control.index().service(key) {
+        let is_affected = |backend: &&ClusterBackend| match key {
+            FederatedKey::Service(key) => {
+                (lists_services(config) && backend.is_exported_anywhere())
+                    || is_behind_host(state, backend.cluster, key)
+            }
+            FederatedKey::Host(_) => true,
+        };
+        let affected = service.backends.iter().filter(is_affected);
+        target.exported_by = affected.map(|backend| state.cluster_name(backend.cluster)).collect();
+        target.fails_open = directives.service_effect(cluster, key).drained && directives.drains_all_backends(&service);
+        target.ignored_claims = strings(service.notes.iter().filter(|note| note.cluster == Some(cluster)));
+    }
+    if target.exported_by.is_empty() {
+        target.alternatives = match key {
+            FederatedKey::Service(key) => other_services(state, key),
+            FederatedKey::Host(host) => other_hosts(state, host),
+        };
+    }
+    target
+}
+
+/// Reports whether a Service is the only backend of a host name, so that its directives apply to the name.
+fn is_behind_host(state: &Inspector<'_>, cluster: ClusterId, key: &ServiceKey) -> bool {
+    let index = state.control.index();
+    let hosts = index.hosts_of_service(cluster, key).filter_map(|host| index.service(&host.into()));
+    let mut backends = hosts.flat_map(|host| host.backends).filter(|backend| backend.cluster == cluster);
+    backends.any(|backend| matches!(backend.routed_services(), [only] if only == key))
+}
+
+/// Returns the exported services in the namespace of `key`, or else the namespaces that have some.
+fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
+    let (mut names, mut namespaces) = (BTreeSet::new(), BTreeSet::new());
+    state.control.index().all_services().for_each(|service| {
+        if let Some(other) =
+            service.key.as_service().filter(|_| service.backends.iter().any(ClusterBackend::is_exported_anywhere))
+        {
+            if other.namespace == key.namespace {
+                names.insert(other.to_string());
+            }
+            namespaces.insert(other.namespace.to_string());
+        }
+    });
+    let names = if names.is_empty() { namespaces } else { names };
+    names.into_iter().take(MAX_ALTERNATIVES).collect()
+}
+
+/// Returns the host names that are served. The wildcards that cover `host` come first, so the limit never drops them.
+fn other_hosts(state: &Inspector<'_>, host: &HostName) -> Vec<String> {
+    let mut keys = service_keys(state, ServiceScope::Exported);
+    keys.retain(|key| key.as_host().is_some());
+    keys.sort_by_key(|key| !key.as_host().is_some_and(|other| other.covers(host)));
+    keys.truncate(MAX_ALTERNATIVES);
+    let served = state.services(&keys).into_iter().filter(|service| !service.backends.is_empty());
+    served.map(|service| service.key.to_string()).collect()
+}

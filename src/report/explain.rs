@@ -1,0 +1,303 @@
+//! Explanations of answers: the view, the client location, and each candidate cluster with its band (group
+//! of equally near clusters) and the reason.
+//!
+//! An explanation includes the answer itself, which the regular [`Responder`](signpost_core::answer::Responder)
+//! produces. It is available as text and as JSON.
+
+mod candidates;
+mod details;
+mod text;
+
+use std::iter::successors;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_proto::op::Message;
+use hickory_proto::rr::Record;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use signpost_core::answer::{self, ServiceExplanation};
+use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, ServiceKey, View, ViewRule};
+use signpost_core::settings::{Config, Schema};
+use signpost_core::table::TableReader;
+
+pub use self::candidates::{CandidateOrigin, ExplainedCandidate};
+use self::candidates::{ClientOrigin, ClusterNotes, explain_candidates};
+pub use self::details::ServiceDetails;
+pub use super::client::{ExplainError, ExplainRequest, random_seed};
+use super::client::{TableClient, TableQuery};
+use super::message::{rcode, record_text};
+use super::{Inspector, ReportSources, describe_view, notes};
+
+/// Time limit for the driver. After that, the explanation has only the data of the record table.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Answer to a query, with the reasons for it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Explanation {
+    pub question: ExplainRequest,
+    /// `external`, or `internal to CLUSTER`.
+    pub view: String,
+    /// Setting or address that determined the view.
+    pub view_reason: String,
+    /// Location of the client. `None` in an internal view, where the client is at the location of its cluster.
+    pub location: Option<ClientLocation>,
+    /// `None`: the name is in no zone of this server.
+    pub zone: Option<String>,
+    pub service: Option<ExplainedService>,
+    /// Clusters that have the service but do not export it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unexported: Vec<UnexportedBackend>,
+    /// Parts of the service that are missing from answers, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omissions: Vec<String>,
+    /// Further reasons why the name may be missing, such as clusters without CRDs or permissions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    pub answer: AnswerText,
+}
+
+/// Service of a cluster that does not export it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnexportedBackend {
+    pub cluster: String,
+    pub reason: String,
+}
+
+/// Location that determines the order of clusters in the external view.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientLocation {
+    /// Origin of `address` in the query: `client subnet` or `client address`.
+    pub address_source: String,
+    pub address: IpAddr,
+    /// `None`: the location of the address is unknown.
+    pub matched: Option<LocationMatch>,
+    /// True if all clusters are equally near to the client.
+    pub is_equidistant: bool,
+    /// SCOPE PREFIX-LENGTH of the answer (RFC 7871). `None`: the query has no client subnet.
+    pub scope: Option<u8>,
+}
+
+/// Entry of the location data that contains the client's address.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LocationMatch {
+    pub prefix: IpNet,
+    pub region: Option<String>,
+    /// Configuration key or file with the entry.
+    pub source: String,
+    /// Coordinates in degrees north and east, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latitude: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longitude: Option<f64>,
+}
+
+/// Finds the location of an address. It may read files, so it must not run on an async thread.
+pub type LocationLookup = Arc<dyn Fn(&Arc<Config>, IpAddr) -> Option<LocationMatch> + Send + Sync>;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExplainedService {
+    /// `SERVICE.NAMESPACE`, or the text of `host`.
+    pub name: String,
+    /// Host name or wildcard that answers. `None`: a service answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostName>,
+    /// Seconds.
+    pub ttl: u32,
+    /// Address families for which the service's own name has records.
+    pub families: Vec<String>,
+    /// True if the service's own name has no AAAA records although there are IPv6 addresses, because an available
+    /// cluster has only IPv4 (`families: common`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withholds_ipv6: bool,
+    /// Candidates in the order of their bands. Omitted ones are last.
+    pub candidates: Vec<ExplainedCandidate>,
+    #[serde(flatten)]
+    pub details: ServiceDetails,
+}
+
+/// DNS answer with its records in zone file format.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AnswerText {
+    pub rcode: String,
+    pub authoritative: bool,
+    pub truncated: bool,
+    pub answers: Vec<String>,
+    pub authority: Vec<String>,
+    pub additional: Vec<String>,
+}
+
+/// Explains an answer of the running server.
+pub async fn explain(sources: &ReportSources, request: ExplainRequest) -> Result<Explanation, ExplainError> {
+    let (config, reader, locate) =
+        (sources.config.load().config.clone(), sources.reader.clone(), sources.locate.clone());
+    let compute = move || TableAnswer::new(config, reader, request, random_seed()?, &locate);
+    let answer = Arc::new(signpost_admin::compute(compute).await?);
+    let for_driver = answer.clone();
+    let complete = sources.inspector.inspect(move |state| for_driver.explain(Some(state)));
+    Ok(tokio::time::timeout(DRIVER_TIMEOUT, complete).await.ok().flatten().unwrap_or_else(|| answer.explain(None)))
+}
+
+/// Answer to a query, and the data of the record table from which it was made.
+pub struct TableAnswer {
+    config: Arc<Config>,
+    /// Explanation without the service and the notes.
+    basics: Explanation,
+    message: Message,
+    service: Option<ServiceExplanation>,
+    origin: ClientOrigin,
+}
+
+impl TableAnswer {
+    /// Computes the answer. `seed` determines the random choices, such as the order of equal addresses. `locate` may read
+    /// files.
+    pub fn new(
+        config: Arc<Config>,
+        reader: TableReader,
+        request: ExplainRequest,
+        seed: u64,
+        locate: &LocationLookup,
+    ) -> Result<TableAnswer, ExplainError> {
+        let mut client = TableClient::new(config, reader, request, seed)?;
+        let (message, (view, subnet, scope, is_equidistant, zone, service)) = client.query(|query| {
+            let TableQuery { table, question, zone, view, subnet, context } = query;
+            let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
+            let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].tier == pair[1].tier);
+            (view, subnet, context.scope(), is_equidistant, zone.map(|zone| zone.name().to_string()), service)
+        })?;
+        let TableClient { config, client, request, .. } = client;
+        let location = (view == View::External).then(|| {
+            let address = subnet.unwrap_or(client.address).to_canonical();
+            let address_source = if subnet.is_some() { "client subnet" } else { "client address" }.to_owned();
+            let (matched, scope) = (locate(&config, address), subnet.map(|_| scope));
+            ClientLocation { address_source, address, matched, is_equidistant, scope }
+        });
+        let region = match view {
+            View::Internal(id) => {
+                config.clusters.get(id.index()).and_then(|cluster| Some(cluster.region.as_ref()?.0.to_string()))
+            }
+            View::External => location.as_ref().and_then(|location| location.matched.as_ref()?.region.clone()),
+        };
+        let view_reason = match (client.policy.view, view) {
+            (ViewRule::Fixed(_), View::Internal(_) | View::External) => "set by the listener".to_owned(),
+            (ViewRule::BySource, View::Internal(_)) => format!("{} is in its clientCidrs", client.address),
+            (ViewRule::BySource, View::External) if request.subnet.is_some() => {
+                "the query has a client subnet".to_owned()
+            }
+            (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
+        };
+        let origin = ClientOrigin { region, is_equidistant: is_equidistant && view == View::External };
+        let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
+        let basics =
+            Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
+        Ok(TableAnswer { config, basics, message, service, origin })
+    }
+
+    /// Explains the answer. Without `state`, the explanation lacks notes, objects, loads and health.
+    pub fn explain(&self, state: Option<&Inspector<'_>>) -> Explanation {
+        let mut explanation = self.basics.clone();
+        let name = format!("{}.", explanation.question.name.trim_end_matches('.')).to_ascii_lowercase();
+        let zone = self.config.zones.iter().find(|zone| Some(zone.name.to_string()) == explanation.zone);
+        // The service may be missing from the table, so its key comes from the name.
+        let key = zone.and_then(|zone| match zone.schema {
+            Schema::Federation => service_key(&name, &format!(".{}", zone.name)),
+            Schema::Mcs => service_key(&name, &format!(".svc.{}", zone.name)),
+            Schema::Hosts => Some(self.service.as_ref()?.key.clone()),
+            Schema::Static => None,
+        });
+        let (schema, is_unanswered) = (zone.map(|zone| zone.schema), self.message.answers.is_empty());
+        let (mut known, mut details) = (None, ServiceDetails::default());
+        if let Some((state, key)) = state.zip(key.as_ref()) {
+            let backends = state.control.index().service(key).map(|service| service.backends).unwrap_or_default();
+            let notes = notes::of_service(state, key, &backends, schema);
+            let is_candidate =
+                |name: &str| self.service.iter().flat_map(|service| &service.candidates).any(|c| c.name == name);
+            let unexported = notes.iter().filter(|note| is_unanswered && note.category() == Category::NotExported);
+            let unexported = unexported.filter_map(|note| {
+                Some(UnexportedBackend { cluster: state.cluster_name(note.cluster?), reason: note.to_string() })
+            });
+            explanation.unexported = unexported.filter(|backend| !is_candidate(&backend.cluster)).collect();
+            explanation.omissions = omissions(state, key, &notes);
+            details = ServiceDetails::new(state, key, &backends, is_candidate);
+            known = Some(ClusterNotes { config: state.control.config(), backends, notes });
+        }
+        if let Some(state) = state {
+            let lacks_host = schema == Some(Schema::Hosts) && key.is_none() && is_unanswered;
+            for other in claimable_names(&name, lacks_host).take_while(|other| Some(other) != key.as_ref()) {
+                explanation.omissions.extend(omissions(state, &other, state.control.notes().get(&other)));
+            }
+            explanation.notes = if lacks_host { notes::unknown_routes(state) } else { Vec::new() };
+        }
+        let Some(service) = &self.service else { return explanation };
+        if name.starts_with("_443._https.") {
+            explanation
+                .notes
+                .push("HTTPS records for port 443 are at the name itself (RFC 9460 section 9.1)".to_owned());
+        }
+        let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has)| *has);
+        explanation.service = Some(ExplainedService {
+            name: service.name.clone(),
+            host: service.key.as_host().cloned(),
+            ttl: service.ttl,
+            families: families.map(|(name, _)| (*name).to_owned()).collect(),
+            withholds_ipv6: service.withholds_ipv6,
+            candidates: explain_candidates(
+                &self.config,
+                service,
+                &self.origin,
+                &self.basics.question,
+                &self.message,
+                known.as_ref(),
+            ),
+            details,
+        });
+        explanation
+    }
+}
+
+impl AnswerText {
+    fn new(message: &Message) -> AnswerText {
+        let texts = |records: &[Record]| records.iter().map(record_text).collect();
+        AnswerText {
+            rcode: rcode(message),
+            authoritative: message.metadata.authoritative,
+            truncated: message.metadata.truncation,
+            answers: texts(&message.answers),
+            authority: texts(&message.authorities),
+            additional: texts(&message.additionals),
+        }
+    }
+}
+
+/// Returns a sentence for each part of a service that is missing from answers. The table of candidates explains
+/// undeclared addresses.
+fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<String> {
+    let is_shown =
+        |category: Category| category.is_skip() || category.is_omission() && category != Category::UndeclaredAddress;
+    notes.iter().filter(|note| is_shown(note.category())).map(|note| notes::sentence(state, key, note)).collect()
+}
+
+/// Returns the key in the two labels before `suffix`.
+fn service_key(name: &str, suffix: &str) -> Option<FederatedKey> {
+    let mut labels = name.strip_suffix(suffix)?.rsplit('.').map(|label| Label::parse(label).ok());
+    Some(ServiceKey { namespace: labels.next()??, name: labels.next()?? }.into())
+}
+
+/// Returns the host names whose routes could answer for `name`, best first: the name without leading labels such as
+/// `_443._https`, and the wildcards above it. A route without host names can be meant for any name that `is_missing`.
+fn claimable_names(name: &str, is_missing: bool) -> impl Iterator<Item = FederatedKey> {
+    let suffixes = |name| successors(Some(name), |name: &&str| Some(name.split_once('.')?.1));
+    let name = suffixes(name).find(|name| !name.starts_with('_')).unwrap_or_default();
+    let own = if name == "*." { Some(HostName::unnamed()) } else { HostName::parse(name).ok() };
+    let parents = suffixes(name.trim_start_matches("*.")).skip(1);
+    let wildcards =
+        parents.filter(|parent| !parent.is_empty()).filter_map(|parent| HostName::parse(&format!("*.{parent}")).ok());
+    let others = wildcards.chain(is_missing.then(HostName::unnamed));
+    own.map(|own| [own].into_iter().chain(others)).into_iter().flatten().map(FederatedKey::Host)
+}

@@ -1,0 +1,192 @@
+//! Parts of an explanation that the record table does not contain: probes, directives, loads and contacts.
+
+use serde::{Deserialize, Serialize};
+use signpost_core::control::{HealthMonitor, TrackedDirective};
+use signpost_core::health::Vote;
+use signpost_core::load::{LoadSource, LoadSubject};
+use signpost_core::model::votes::ProbedEndpoint;
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Moment};
+
+use crate::report::directives::DirectiveStatus;
+use crate::report::status::describe_kept;
+use crate::report::{Inspector, strings};
+
+/// State besides the objects that affects the answers for a service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ServiceDetails {
+    /// Probed external endpoints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub health: Vec<EndpointHealth>,
+    /// Directives for this service or for a whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directives: Vec<DirectiveStatus>,
+    /// Published loads that are in use, for the service and for the clusters that have it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub loads: Vec<PublishedLoad>,
+    /// Last contact with each cluster that has the service. Clusters from manifests are not listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub contacts: Vec<ClusterContact>,
+}
+
+/// Last contact with the API server of a cluster, which shows how current the cluster's data is, and the ports of the
+/// service that have no ready endpoint there.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterContact {
+    pub cluster: String,
+    /// Time since the last event or bookmark. `None`: no contact since the start.
+    pub contact_age_seconds: Option<f64>,
+    /// The API server has sent nothing for 60 s. The cluster comes last in its band.
+    pub unresponsive: bool,
+    /// Time when the snapshot in use was written (RFC 3339). `None`: the data is from the API server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_time: Option<String>,
+    /// Ports without a ready endpoint, if the service has ready endpoints for other ports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unready_ports: Vec<String>,
+}
+
+/// Load that a cluster published and that is in use.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PublishedLoad {
+    pub cluster: String,
+    /// Used part of the capacity, from 0 to 1.
+    pub load: f64,
+    /// `annotation of NAMESPACE/SERVICE`, `annotation of a route or Gateway`, `ServiceLoad NAMESPACE/SERVICE`, or
+    /// `ClusterLoad` for the whole cluster.
+    pub source: String,
+    /// Time until the load expires if it is not updated. `None`: it does not expire.
+    pub expires_seconds: Option<f64>,
+}
+
+/// Verdict on a probed external endpoint.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EndpointHealth {
+    pub cluster: String,
+    /// `ADDRESS:PORT`, or `NAME:PORT` for a load balancer with a hostname.
+    pub endpoint: String,
+    /// Probe in the syntax of the annotation `signpost.dev/probe`.
+    pub probe: String,
+    /// `up`, `unknown`, `suspect` or `down`.
+    pub health: String,
+    /// Place of a failing endpoint in answers, and the reason why it is not removed. `None`: it works or is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effect: Option<String>,
+    /// Votes in the configured order of the voters.
+    pub votes: Vec<VoteStatus>,
+}
+
+/// Vote of a cluster on an endpoint.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VoteStatus {
+    /// `None`: this instance, which decides alone.
+    pub cluster: Option<String>,
+    /// `up`, `down` or `abstains`.
+    pub vote: String,
+    /// Time since the last change of the voter's heartbeat. `None`: no report was received.
+    pub heartbeat_age_seconds: Option<f64>,
+}
+
+impl ServiceDetails {
+    /// Collects the details. `is_candidate` selects the clusters whose loads and contacts are shown, by their names.
+    pub(super) fn new(
+        state: &Inspector<'_>,
+        service: &FederatedKey,
+        backends: &[ClusterBackend],
+        is_candidate: impl Fn(&str) -> bool,
+    ) -> ServiceDetails {
+        let Inspector { control, now, .. } = *state;
+        let backend_in = |id: ClusterId| backends.iter().find(|backend| backend.cluster == id);
+        let concerns = |tracked: &TrackedDirective<'_>| {
+            let routed = backend_in(tracked.cluster).map(ClusterBackend::routed_services);
+            let is_only_backend = |key: &FederatedKey| matches!(routed, Some([only]) if key.as_service() == Some(only));
+            tracked.directive.service.as_ref().is_none_or(|key| key == service || is_only_backend(key))
+        };
+        let directives = control.directives().tracked(now).into_iter().filter(concerns);
+        let clusters =
+            || control.config().clusters_with_ids().filter(|(_, cluster)| is_candidate(cluster.name.as_str()));
+        let unready_ports = |id: ClusterId| backend_in(id).into_iter().flat_map(|backend| &backend.unready_ports);
+        let contacts = clusters().filter(|(_, cluster)| cluster.is_watched()).map(|(id, cluster)| ClusterContact {
+            cluster: cluster.name.to_string(),
+            contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
+            unresponsive: control.cluster(id).is_unresponsive,
+            snapshot_time: control.cluster(id).snapshot_time().map(|written| written.to_string()),
+            // Only named ports can be unready on their own, because an unnamed port is the only one.
+            unready_ports: strings(unready_ports(id).flat_map(|port| &port.name)),
+        });
+        ServiceDetails {
+            health: control.health().map(|health| endpoint_health(health, service, now)).unwrap_or_default(),
+            directives: directives.map(|tracked| DirectiveStatus::new(state, &tracked)).collect(),
+            loads: clusters().flat_map(|(id, _)| published_loads(state, id, service, backend_in(id))).collect(),
+            contacts: contacts.collect(),
+        }
+    }
+}
+
+/// Returns the current loads that a cluster has published for its backend of the service, for the backend Services
+/// of a host name, and for the whole cluster.
+fn published_loads(
+    state: &Inspector<'_>,
+    cluster: ClusterId,
+    service: &FederatedKey,
+    backend: Option<&ClusterBackend>,
+) -> Vec<PublishedLoad> {
+    let now = state.now;
+    let published = |subject: LoadSubject| {
+        let (load, origin) = state.control.loads().published(&subject, now)?;
+        Some(PublishedLoad {
+            cluster: state.cluster_name(cluster),
+            load: load.fraction(),
+            source: match (subject, origin) {
+                (LoadSubject::Service(_, FederatedKey::Host(_)), _) => "annotation of a route or Gateway".to_owned(),
+                (LoadSubject::Service(_, key), LoadSource::Annotation) => format!("annotation of {key}"),
+                (LoadSubject::Service(_, key), LoadSource::Object { .. }) => format!("ServiceLoad {key}"),
+                (LoadSubject::Cluster(_), _) => "ClusterLoad".to_owned(),
+            },
+            expires_seconds: match origin {
+                LoadSource::Annotation => None,
+                LoadSource::Object { until } => Some((until - now).as_secs_f64()),
+            },
+        })
+    };
+    let routed = backend.into_iter().flat_map(ClusterBackend::routed_services).cloned().map(FederatedKey::from);
+    let subjects = [service.clone()].into_iter().chain(routed).map(|key| LoadSubject::Service(cluster, key));
+    subjects.chain([LoadSubject::Cluster(cluster)]).filter_map(published).collect()
+}
+
+/// Returns the endpoints of a service with their status and votes, as `signpost explain` shows them.
+fn endpoint_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) -> Vec<EndpointHealth> {
+    let label = |vote| match vote {
+        Vote::Up => "up",
+        Vote::Down => "down",
+        Vote::Abstain => "abstains",
+    };
+    let endpoint_health = |endpoint: &ProbedEndpoint| {
+        let votes = match health.tracker().vote_counter() {
+            Some(vote_counter) => vote_counter
+                .votes(endpoint)
+                .map(|(cluster, vote, last_heartbeat)| VoteStatus {
+                    cluster: Some(cluster.to_string()),
+                    vote: label(vote).to_owned(),
+                    heartbeat_age_seconds: last_heartbeat.map(|at| (now - at).as_secs_f64()),
+                })
+                .collect(),
+            None => {
+                let vote = label(health.tracker().own_vote(endpoint)).to_owned();
+                vec![VoteStatus { cluster: None, vote, heartbeat_age_seconds: None }]
+            }
+        };
+        Some(EndpointHealth {
+            cluster: endpoint.cluster.to_string(),
+            endpoint: endpoint.host_port().to_string(),
+            probe: health.tracker().probe_description(endpoint),
+            health: health.tracker().status(endpoint)?.label().to_owned(),
+            effect: health.tracker().kept_reason(endpoint).map(describe_kept),
+            votes,
+        })
+    };
+    health.endpoints_of(service).iter().filter_map(endpoint_health).collect()
+}

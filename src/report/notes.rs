@@ -1,0 +1,121 @@
+//! Selection of the notes on a service or a cluster, and their sentences.
+
+use signpost_core::control::note_sentence;
+use signpost_core::index::{ObjectKey, Requirement};
+use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, Note, Reason, ServiceKey};
+use signpost_core::settings::{ClusterConfig, Schema};
+use signpost_core::table::{is_exported_to, missing_export};
+
+use super::Inspector;
+
+/// Returns all notes on a service or host name. `backends` are those in the index. `schema` is the schema of the zone in
+/// question; with `None`, an export to any zone counts.
+pub(super) fn of_service(
+    state: &Inspector<'_>,
+    key: &FederatedKey,
+    backends: &[ClusterBackend],
+    schema: Option<Schema>,
+) -> Vec<Note> {
+    // Notes on exports come first: the other notes of a cluster do not matter if it does not export the Service.
+    let mut notes = Vec::new();
+    if let FederatedKey::Service(key) = key {
+        for (id, cluster) in state.control.config().clusters_with_ids() {
+            notes.extend(
+                of_source(state, id, cluster, key, backends, schema).map(|reason| Note::in_cluster(id, reason)),
+            );
+        }
+    }
+    notes.extend_from_slice(state.control.notes().get(key));
+    let unready =
+        |backend: &ClusterBackend| Some(Note::in_cluster(backend.cluster, backend.origin.as_ref()?.unready.clone()?));
+    notes.extend(backends.iter().filter_map(unready));
+    notes
+}
+
+/// Returns the reasons why a cluster does not export a Service, or not its current version.
+fn of_source(
+    state: &Inspector<'_>,
+    id: ClusterId,
+    cluster: &ClusterConfig,
+    key: &ServiceKey,
+    backends: &[ClusterBackend],
+    schema: Option<Schema>,
+) -> impl Iterator<Item = Reason> {
+    let backend = backends.iter().find(|backend| backend.cluster == id);
+    let not_exported = match (backend, schema) {
+        (Some(backend), Some(schema)) if is_exported_to(backend, schema) => None,
+        (Some(backend), None) if backend.is_exported_anywhere() => None,
+        (Some(_), Some(Schema::Mcs)) => Some(Reason::NoServiceExport),
+        (Some(_), _) => Some(missing_export(cluster.export)),
+        // It is unknown whether the cluster has the Service. This matters only if no other cluster does.
+        (None, Some(_)) if backends.is_empty() && !cluster.namespaces.allows(key.namespace.as_str()) => {
+            Some(Reason::OtherNamespace)
+        }
+        (None, _) => None,
+    };
+    let object = ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() };
+    not_exported.into_iter().chain(state.source(id).conditions().service_note(&object, backend.is_some()))
+}
+
+/// Returns the first of the notes that concerns this cluster and has one of the categories.
+pub(super) fn find<'n>(notes: &'n [Note], cluster: ClusterId, categories: &[Category]) -> Option<&'n Note> {
+    notes.iter().find(|note| note.cluster == Some(cluster) && categories.contains(&note.category()))
+}
+
+/// Returns the complete sentence for a note of the service `key`. For a host name, it always names a route.
+pub fn sentence(state: &Inspector<'_>, key: &FederatedKey, note: &Note) -> String {
+    let sentence = note_sentence(state.control.config(), key, note);
+    if key.as_host().is_none() || note.subject.is_some() {
+        return sentence;
+    }
+    let backends = state.control.index().service(key).map(|service| service.backends).unwrap_or_default();
+    let mut backends = backends.iter().filter(|backend| note.cluster.is_none_or(|id| id == backend.cluster));
+    match backends.find_map(|backend| Some((backend.cluster, backend.origin.as_ref()?.routes.first()?))) {
+        Some((cluster, route)) => format!("{sentence} ({route} in {})", state.cluster_name(cluster)),
+        None => sentence,
+    }
+}
+
+/// Returns a sentence for each current problem of a cluster's source and of its data. `missing` are the reasons for
+/// missing kinds of objects.
+pub(super) fn cluster_problems(state: &Inspector<'_>, id: ClusterId, missing: Vec<Reason>) -> Vec<String> {
+    let conditions = state.source(id).conditions();
+    let mut problems = super::strings(conditions.read_failures());
+    let mut invalid = conditions.invalid();
+    let first = invalid.next().map(|(kind, key, reason)| format!("{} {key} {reason}", kind.name()));
+    problems.extend(first.map(|first| and_more(first, invalid.count())));
+    problems.extend(super::strings(missing.into_iter().chain(state.control.cluster_notes(id))));
+    problems
+}
+
+/// Returns one sentence about the ignored claims of each cluster, by its ID. One pass over the notes serves all clusters.
+pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
+    let mut clusters: Vec<Option<(String, usize)>> = vec![None; state.sources.len()];
+    for (key, note) in state.control.notes().select(Category::is_claim_problem) {
+        match note.cluster.and_then(|cluster| clusters.get_mut(cluster.index())) {
+            Some(Some((_, more))) => *more += 1,
+            Some(first) => *first = Some((format!("{key}: {note}"), 0)),
+            None => {}
+        }
+    }
+    clusters.into_iter().map(|cluster| cluster.map(|(first, more)| and_more(first, more))).collect()
+}
+
+/// Returns a sentence for each reason why routes of the clusters may be unknown.
+pub(super) fn unknown_routes(state: &Inspector<'_>) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for (id, cluster) in state.control.config().clusters_with_ids() {
+        let (name, source) = (&cluster.name, state.source(id));
+        let missing = source.missing_kinds(cluster).into_iter();
+        let missing = missing.filter(|reason| reason.category() == Category::RoutesUnknown);
+        sentences.extend(missing.map(|reason| format!("{name}: {reason}")));
+        let conditions = source.conditions();
+        let invalid = conditions.invalid().find(|(kind, ..)| kind.spec().requirement == Requirement::Hosts);
+        sentences.extend(invalid.map(|(kind, key, reason)| format!("{name}: {} {key} {reason}", kind.name())));
+    }
+    sentences
+}
+
+fn and_more(first: String, more: usize) -> String {
+    if more == 0 { first } else { format!("{first} (and {more} more)") }
+}

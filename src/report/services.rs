@@ -1,0 +1,411 @@
+//! List of services and host names with their states, for the status page.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use signpost_core::control::backend_shedding;
+use signpost_core::health::{Health, StatusCounts};
+use signpost_core::index::ObjectKey;
+use signpost_core::load::LoadSubject;
+use signpost_core::model::{
+    Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Label, Note, Reason, ServiceKey,
+};
+use signpost_core::settings::{Config, Schema};
+use signpost_core::table::IngressAddresses;
+use strum::{EnumString, VariantNames};
+
+use super::{Inspector, InspectorClient, SERVICES_PER_REQUEST, notes, percent};
+
+/// Maximum length of one page of services.
+const MAX_LIMIT: usize = 500;
+const DEFAULT_LIMIT: usize = 100;
+/// Time limit for determining the states of services. The result then covers only a part of them.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of pod addresses in the summary of a headless backend.
+const MAX_POD_ADDRESSES: usize = 16;
+
+/// Search terms for services. Each one that is set must match.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceFilter {
+    /// Part of `SERVICE.NAMESPACE` or of a host name.
+    #[serde(default)]
+    pub search: String,
+    /// Name of a [`ServiceState`], or `unhealthy` for all states that are worse than healthy.
+    pub state: Option<String>,
+    /// Cluster that has the service.
+    pub cluster: Option<String>,
+    /// Number of matching services to skip.
+    #[serde(default)]
+    pub offset: usize,
+    /// Maximum number of services to return, 1 to 500. The default is 100.
+    pub limit: Option<usize>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceFilterError {
+    #[error("state {state:?} is unknown: use unhealthy, {}", ServiceState::VARIANTS.join(", "))]
+    State { state: String },
+    #[error("limit {0} is out of range (1 to {MAX_LIMIT})")]
+    Limit(usize),
+}
+
+/// State of a service or of its backend in one cluster, from worst to best.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, EnumString, VariantNames,
+)]
+#[serde(rename_all = "camelCase")]
+#[strum(serialize_all = "camelCase")]
+pub enum ServiceState {
+    /// External addresses are all down.
+    Down,
+    /// Endpoints are all unready, or there is no address.
+    NotReady,
+    /// External addresses are partly suspect or down.
+    Suspect,
+    /// Listed after all clusters that are not overloaded.
+    Overloaded,
+    /// Omitted from answers because of a directive.
+    Drained,
+    /// A part of the answers lists other clusters first, because of load or a gradual drain.
+    Shedding,
+    #[default]
+    Healthy,
+    /// The configuration does not allow the addresses of the load balancer to be published.
+    Withheld,
+    /// A route claims the host name, but the claim is not allowed or the route has no Gateway.
+    Rejected,
+    /// The cluster has the service but does not export it, or the host name is in no zone.
+    NotExported,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StateFilter {
+    Any,
+    Unhealthy,
+    Only(ServiceState),
+}
+
+impl StateFilter {
+    fn parse(name: Option<&str>) -> Result<StateFilter, ServiceFilterError> {
+        match name {
+            None | Some("") => Ok(StateFilter::Any),
+            Some("unhealthy") => Ok(StateFilter::Unhealthy),
+            Some(name) => {
+                name.parse().map(StateFilter::Only).map_err(|_| ServiceFilterError::State { state: name.to_owned() })
+            }
+        }
+    }
+
+    fn matches(self, service: &ServiceSummary) -> bool {
+        match self {
+            StateFilter::Any => true,
+            StateFilter::Unhealthy => service.state < ServiceState::Healthy,
+            StateFilter::Only(state) => {
+                service.state == state || service.clusters.iter().any(|backend| backend.state == state)
+            }
+        }
+    }
+}
+
+/// Page of the matching services, sorted by namespace and name. Host names come after them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServicePage {
+    /// Services in the federation.
+    pub total: usize,
+    /// Services that match the filter.
+    pub matching: usize,
+    /// `matching` covers all services. False: the time limit was reached.
+    pub complete: bool,
+    pub services: Vec<ServiceSummary>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceSummary {
+    /// `None`: `name` is a host name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    pub name: String,
+    /// Overlaps of a host name with the zone file, each in one sentence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omissions: Vec<String>,
+    /// Worst state among the clusters.
+    pub state: ServiceState,
+    pub clusters: Vec<BackendSummary>,
+}
+
+/// Backend of a service in one cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackendSummary {
+    pub cluster: String,
+    pub state: ServiceState,
+    /// Reason why the cluster does not export the service, or has no external address for it. For a host name also
+    /// the reason why it is not ready, or why a claim is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// `loadBalancer`, or `clusterOnly` for a service that is visible only inside its cluster.
+    pub exposure: String,
+    pub ready: bool,
+    /// External addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Addresses for clients inside the cluster: clusterIPs, or those of the first ready pods of a headless
+    /// service.
+    pub inside: Vec<IpAddr>,
+    /// Ready pods of a headless service. `None`: not headless.
+    pub pods: Option<usize>,
+    /// Number of probed external endpoints that are up. The next three fields count the other verdicts.
+    pub up: usize,
+    pub suspect: usize,
+    pub down: usize,
+    pub unknown: usize,
+    /// Published load, from 0 to 1.
+    pub load: Option<f64>,
+    /// Percentage of the answers that list other clusters first.
+    pub shed_percent: u8,
+}
+
+fn has_host_zones(config: &Config) -> bool {
+    config.zones.iter().any(|zone| zone.schema == Schema::Hosts)
+}
+
+/// Reports whether Services are shown. They are not if they only matter as backends of routes.
+pub fn lists_services(config: &Config) -> bool {
+    !has_host_zones(config) || config.zones.iter().any(|zone| matches!(zone.schema, Schema::Federation | Schema::Mcs))
+}
+
+/// Services that a list contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceScope {
+    /// Services that a cluster exports or may export, and host names in the zones.
+    Exported,
+    /// All Services, including those that the clusters' export rules exclude. Most clusters have many of them.
+    All,
+}
+
+impl ServicePage {
+    /// Returns the page of services that `filter` asks for.
+    pub async fn find(filter: &ServiceFilter, client: &InspectorClient) -> Result<ServicePage, ServiceFilterError> {
+        let list_keys = |scope| client.inspect(move |state| service_keys(state, scope));
+        let summarize = |keys: Vec<FederatedKey>| client.inspect(move |state| summaries(state, &keys));
+        ServicePage::search(filter, list_keys, summarize).await
+    }
+
+    async fn search<K: Future<Output = Option<Vec<FederatedKey>>>, S: Future<Output = Option<Vec<ServiceSummary>>>>(
+        filter: &ServiceFilter,
+        list_keys: impl Fn(ServiceScope) -> K,
+        summarize: impl Fn(Vec<FederatedKey>) -> S,
+    ) -> Result<ServicePage, ServiceFilterError> {
+        let state = StateFilter::parse(filter.state.as_deref())?;
+        let limit = filter.limit.unwrap_or(DEFAULT_LIMIT);
+        if !(1..=MAX_LIMIT).contains(&limit) {
+            return Err(ServiceFilterError::Limit(limit));
+        }
+        let start = Instant::now();
+        let search = filter.search.trim().to_ascii_lowercase();
+        // Somebody who searches for a service wants to know why it is not exported.
+        let scope = match state {
+            StateFilter::Only(ServiceState::NotExported) => ServiceScope::All,
+            _ if !search.is_empty() => ServiceScope::All,
+            StateFilter::Any | StateFilter::Unhealthy | StateFilter::Only(_) => ServiceScope::Exported,
+        };
+        let keys = list_keys(scope).await.unwrap_or_default();
+        let total = keys.len();
+        let matches_search = |key: &FederatedKey| search.is_empty() || contains(key, &search);
+        let found: Vec<FederatedKey> = keys.into_iter().filter(matches_search).collect();
+        let cluster = filter.cluster.as_deref().filter(|name| !name.is_empty());
+        if state == StateFilter::Any && cluster.is_none() {
+            // Without these filters, only the services of this page need a summary.
+            let matching = found.len();
+            let page = found.into_iter().skip(filter.offset).take(limit).collect();
+            return Ok(ServicePage {
+                total,
+                matching,
+                complete: true,
+                services: summarize(page).await.unwrap_or_default(),
+            });
+        }
+        let mut page = ServicePage { total, matching: 0, complete: true, services: Vec::new() };
+        for keys in found.chunks(SERVICES_PER_REQUEST) {
+            if start.elapsed() > SEARCH_TIMEOUT {
+                page.complete = false;
+                break;
+            }
+            for service in summarize(keys.to_vec()).await.unwrap_or_default() {
+                let is_in = |name| service.clusters.iter().any(|backend| backend.cluster == name);
+                if !state.matches(&service) || !cluster.is_none_or(is_in) {
+                    continue;
+                }
+                if page.matching >= filter.offset && page.services.len() < limit {
+                    page.services.push(service);
+                }
+                page.matching += 1;
+            }
+        }
+        Ok(page)
+    }
+}
+
+/// Reports whether `SERVICE.NAMESPACE` or the host name contains `part`, which is in lower case.
+fn contains(key: &FederatedKey, part: &str) -> bool {
+    let (name, namespace) = match key {
+        FederatedKey::Service(key) => (key.name.as_str(), key.namespace.as_str()),
+        FederatedKey::Host(host) => return host.as_str().contains(part),
+    };
+    name.contains(part)
+        || namespace.contains(part)
+        || (part.contains('.') && format!("{name}.{namespace}").contains(part))
+}
+
+/// Returns the sorted keys of the services and host names.
+pub(super) fn service_keys(state: &Inspector<'_>, scope: ServiceScope) -> Vec<FederatedKey> {
+    let (config, index) = (state.control.config(), state.control.index());
+    let mut keys = index.keys();
+    if !lists_services(config) {
+        keys.retain(|key| key.as_host().is_some());
+    }
+    match scope {
+        ServiceScope::All if lists_services(config) => {
+            let parse = |key: &ObjectKey| {
+                Some(ServiceKey { namespace: Label::parse(&key.namespace).ok()?, name: Label::parse(&key.name).ok()? })
+            };
+            for source in &state.sources {
+                keys.extend(source.conditions().unexported_services().filter_map(parse).map(FederatedKey::from));
+            }
+            keys.sort();
+            keys.dedup();
+        }
+        // The index also has the Services that routes may lead to, and host names outside of the zones.
+        ServiceScope::Exported if has_host_zones(config) => {
+            let hosts = keys.split_off(keys.partition_point(|key| key.as_service().is_some()));
+            index.services(&std::mem::take(&mut keys), |key, service| {
+                keys.extend(service.is_some_and(FederatedService::is_exported).then(|| key.clone()));
+            });
+            let is_outside =
+                |key: &_| state.control.notes().get(key).iter().any(|note| note.reason == Reason::OutsideZones);
+            keys.extend(hosts.into_iter().filter(|key| !is_outside(key)));
+        }
+        ServiceScope::All | ServiceScope::Exported => {}
+    }
+    keys
+}
+
+/// Returns the summaries in the order of the keys, without deleted services.
+fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary> {
+    let mut summaries = Vec::with_capacity(keys.len());
+    state.control.index().services(keys, |key, service| summaries.extend(summarize(state, key, service)));
+    summaries
+}
+
+/// Returns the state of a service and of its backend in each cluster, or `None` if no cluster has it.
+fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&FederatedService>) -> Option<ServiceSummary> {
+    let health = state.control.health().map(|health| health.status_counts_of(key)).unwrap_or_default();
+    let mut backends = service.map(|service| service.backends.clone()).unwrap_or_default();
+    state.control.hostnames().add_addresses(&mut backends);
+    let notes = notes::of_service(state, key, &backends, None);
+    let summary = |backend: &ClusterBackend| {
+        let sums = health.get(&state.control.config().cluster(backend.cluster).name);
+        summarize_backend(state, key, backend, sums.copied().unwrap_or_default(), &notes)
+    };
+    // Ignored claims and Services that are not in the index have entries of their own.
+    let without_backend = |note: &Note| {
+        let (cluster, category) = (note.cluster?, note.category());
+        let backend_state = match category {
+            Category::NotExported if !backends.iter().any(|backend| backend.cluster == cluster) => {
+                ServiceState::NotExported
+            }
+            Category::OutsideZones => ServiceState::NotExported,
+            _ if category.is_claim_problem() && !matches!(note.reason, Reason::ProbePort(_)) => ServiceState::Rejected,
+            _ => return None,
+        };
+        let (cluster, reason, exposure) = (state.cluster_name(cluster), Some(note.to_string()), "clusterOnly".into());
+        Some(BackendSummary { cluster, state: backend_state, reason, exposure, ..BackendSummary::default() })
+    };
+    let clusters: Vec<_> = backends.iter().map(summary).chain(notes.iter().filter_map(without_backend)).collect();
+    let is_overlap = |note: &&Note| matches!(note.category(), Category::ReplacedByStatic | Category::Occluded);
+    let overlaps = notes.iter().filter(is_overlap).map(|note| notes::sentence(state, key, note));
+    let (namespace, name, omissions) = match key {
+        FederatedKey::Service(key) => (Some(key.namespace.to_string()), key.name.to_string(), Vec::new()),
+        FederatedKey::Host(host) => (None, host.to_string(), overlaps.collect()),
+    };
+    Some(ServiceSummary {
+        namespace,
+        name,
+        omissions,
+        state: clusters.iter().map(|backend| backend.state).min()?,
+        clusters,
+    })
+}
+
+fn summarize_backend(
+    state: &Inspector<'_>,
+    key: &FederatedKey,
+    backend: &ClusterBackend,
+    sums: StatusCounts,
+    notes: &[Note],
+) -> BackendSummary {
+    let (config, loads, now) = (state.control.config(), state.control.loads(), state.now);
+    let cluster = config.cluster(backend.cluster);
+    let whole = LoadSubject::Cluster(backend.cluster);
+    let directives = state.control.directives();
+    let effect = directives.backend_effect(key, backend);
+    let of_cluster = loads.shedding(&whole).combine(directives.effect(&whole).shedding());
+    let shed = backend_shedding(loads, directives, key, backend).combine(of_cluster);
+    let routed = backend.routed_services().iter().cloned().map(FederatedKey::from);
+    let own_loads =
+        routed.chain([key.clone()]).filter_map(|key| loads.load(&LoadSubject::Service(backend.cluster, key), now));
+    let load = own_loads.map(|load| load.fraction()).reduce(f64::max);
+    let addresses = match backend.exposure {
+        Exposure::LoadBalancer => IngressAddresses::new(backend, cluster).internal,
+        Exposure::ClusterOnly => Vec::new(),
+    };
+    let (pods, inside) = match &backend.cluster_address {
+        ClusterAddress::Virtual(addresses) => (None, addresses.clone()),
+        ClusterAddress::Headless => {
+            let addresses = backend.pods.iter().flat_map(|pod| pod.addresses.iter().copied());
+            (Some(backend.pods.len()), addresses.take(MAX_POD_ADDRESSES).collect())
+        }
+    };
+    let not_down = sums.up + sums.unknown + sums.suspect;
+    // An address that only clients inside clusters get is no problem.
+    let missing = notes::find(notes, backend.cluster, &[Category::NotExported, Category::NoAddress]);
+    let missing = missing.filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. }));
+    let has_no_address = addresses.is_empty() && (missing.is_some() || inside.is_empty());
+    let backend_state = match effect.forced_health {
+        _ if missing.is_some_and(|note| note.category() == Category::NotExported) => ServiceState::NotExported,
+        Some(Health::Down) => ServiceState::Down,
+        None if sums.down > 0 && not_down == 0 => ServiceState::Down,
+        _ if !backend.ready => ServiceState::NotReady,
+        _ if matches!(missing, Some(Note { reason: Reason::Withheld { .. }, .. })) => ServiceState::Withheld,
+        _ if has_no_address => ServiceState::NotReady,
+        None if sums.down + sums.suspect > 0 => ServiceState::Suspect,
+        _ if state.control.cluster(backend.cluster).is_mass_unready => ServiceState::Suspect,
+        _ if shed.overloaded => ServiceState::Overloaded,
+        _ if effect.drained => ServiceState::Drained,
+        _ if shed.fraction > 0 => ServiceState::Shedding,
+        _ => ServiceState::Healthy,
+    };
+    BackendSummary {
+        cluster: cluster.name.to_string(),
+        state: backend_state,
+        reason: missing.or(notes::find(notes, backend.cluster, &[Category::NotReady])).map(ToString::to_string),
+        exposure: match backend.exposure {
+            Exposure::LoadBalancer => "loadBalancer",
+            Exposure::ClusterOnly => "clusterOnly",
+        }
+        .to_owned(),
+        pods,
+        ready: backend.ready,
+        addresses,
+        inside,
+        up: sums.up,
+        suspect: sums.suspect,
+        down: sums.down,
+        unknown: sums.unknown,
+        load: load.or_else(|| loads.load(&whole, now).map(|load| load.fraction())),
+        shed_percent: percent(shed.fraction),
+    }
+}
+
+#[cfg(test)]
+mod tests;
