@@ -237,10 +237,11 @@ impl<'a> ServiceView<'a> {
     ) {
         scratch.swap_bands_by_load(random, |candidate| targets.selection.includes(&candidate.state));
         scratch.draw_address_order(random, affinity);
-        let (mut count, mut longest, mut length) = (0, 0, 0);
+        let (mut count, mut longest, mut length, mut worst_priority) = (0, 0, 0, 0);
         self.for_each_target(targets, scratch, |target| {
             let size = size(&target.name);
             (count, longest, length) = (count + 1, longest.max(size), length + size);
+            worst_priority = target.numbers[0];
             count < MAX_SAMPLED_TARGETS
         });
         let mut limit = usize::from(self.max_pods).min(MAX_RRSET_OCTETS / longest.max(1));
@@ -250,7 +251,17 @@ impl<'a> ServiceView<'a> {
         if count <= limit {
             return;
         }
-        // Number of records with the priority that is included partly, and of those before it.
+        // Usually all records have the best priority, and need not be visited again.
+        let (priority, same, before) =
+            if worst_priority == 0 { (0, count, 0) } else { self.find_sampled_priority(targets, scratch, limit) };
+        let wanted = limit.saturating_sub(before) as u32;
+        targets.sample =
+            Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(random.draw()) });
+    }
+
+    /// Returns the priority of which an answer with `limit` records contains only a part, the number of records with
+    /// this priority, and the number of records with better priorities.
+    fn find_sampled_priority(&self, targets: &Targets<'_>, scratch: &Scratch, limit: usize) -> (u16, usize, usize) {
         let (mut priority, mut same, mut before) = (0, 0, 0);
         self.for_each_target(targets, scratch, |target| {
             if target.numbers[0] != priority {
@@ -262,8 +273,6 @@ impl<'a> ServiceView<'a> {
             same += 1;
             before + same < MAX_SAMPLED_TARGETS
         });
-        let wanted = limit.saturating_sub(before) as u32;
-        targets.sample =
-            Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(random.draw()) });
+        (priority, same, before)
     }
 }
