@@ -8,7 +8,7 @@
 //!   here, it refuses 44 for this reason.
 //! * It takes `@` in record data for a label instead of the origin. It refuses UTF-8 in texts, names of algorithms in
 //!   DS records, and some of the SVCB examples in RFC 9460 appendix D.
-//! * It lacks `$GENERATE` and eleven of our record types, and does not check data in the form of RFC 3597.
+//! * It lacks `$GENERATE` and ten of our record types, and does not check data in the form of RFC 3597.
 //! * Its errors name neither the field nor its value, and often state the following line.
 //!
 //! The reader has no hooks for extensions, so the lexer and the directives would have to stay. The crate's record types
@@ -75,6 +75,7 @@ pub struct Soa {
     pub serial: u32,
 }
 
+/// Records with the same owner and type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RrSet {
     pub rtype: u16,
@@ -85,6 +86,7 @@ pub struct RrSet {
 }
 
 impl ZoneData {
+    /// Returns the RRset with this owner and type. Wildcards are not expanded.
     pub fn set(&self, owner: &Name, rtype: u16) -> Option<&RrSet> {
         self.sets.get(owner)?.iter().find(|set| set.rtype == rtype)
     }

@@ -93,7 +93,7 @@ impl ObjectKind {
         self.spec().store == Store::Votes
     }
 
-    /// Returns `None` if the index does not store this kind.
+    /// Returns the kind under which the index stores the objects; `None` if another part stores them.
     #[inline]
     pub fn indexed(self) -> Option<IndexedKind> {
         match self.spec().store {

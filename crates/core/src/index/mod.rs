@@ -143,7 +143,7 @@ impl Index {
         IndexChanges { services: sorted_unique_paced(services), ..IndexChanges::default() }
     }
 
-    /// Returns the time of the next call of [`Index::tick`].
+    /// Returns the time at which [`Index::tick`] has to be called next.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.clusters.iter().filter_map(ClusterObjects::next_deadline).min()
     }
@@ -200,6 +200,7 @@ impl Index {
         self.clusters[cluster.index()].exceeded_limits()
     }
 
+    /// Reports whether the cluster's objects are visible, because each needed kind has been listed.
     pub fn is_synced(&self, cluster: ClusterId) -> bool {
         self.clusters[cluster.index()].is_synced()
     }

@@ -112,7 +112,7 @@ impl Position {
     }
 }
 
-/// Fault with its place.
+/// Fault with the place in a file that causes it.
 pub(super) type LocatedFault = (Position, ZoneFileFault);
 
 /// RRset while the file is parsed.

@@ -18,8 +18,8 @@ pub(super) fn parse_range(text: &str) -> Option<StepBy<RangeInclusive<u32>>> {
     (first <= last).then(|| (first..=last).step_by(step))
 }
 
-/// Returns the text of a record with `$` in place of the number. Data in one pair of quotes is written out, as in
-/// `MX "10 mail-$"`.
+/// Returns the text of a record with `$` in place of the number. If all data is in one pair of quotes, as in
+/// `MX "10 mail-$"`, the quotes are removed.
 pub(super) fn template(owner: &Token<'_>, header: &[Token<'_>], data: &[Token<'_>]) -> String {
     let mut out = owner.raw.to_owned();
     for token in header {

@@ -34,7 +34,7 @@ const KEYS: [(&str, u16); 9] = [
     ("ohttp", OHTTP),
 ];
 
-/// Encodes parameters like `alpn=h2,h3 port=8443`. Errors complete the sentence "the data is wrong".
+/// Encodes parameters like `alpn=h2,h3 port=8443`. An error is the reason in [`super::ZoneFileFault::Refused`].
 pub(super) fn encode<'w, 't: 'w>(words: impl Iterator<Item = &'w Token<'t>>) -> Result<Vec<u8>, String> {
     let mut parameters = BTreeMap::new();
     for word in words {

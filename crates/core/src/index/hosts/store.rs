@@ -15,6 +15,7 @@ pub(super) struct RouteStore {
     seed: u64,
     /// Routes by their ids.
     routes: Vec<Option<StoredRoute>>,
+    /// Ids of removed routes, which new routes reuse.
     unused: Vec<RouteId>,
     /// Lists of parents that are in use. Most routes have the same few.
     parents: HashSet<Arc<Vec<RouteParent>>>,
@@ -24,7 +25,7 @@ pub(super) struct RouteStore {
 
 #[derive(Debug)]
 struct StoredRoute {
-    /// The route without its parents.
+    /// Route without its parents, encoded with postcard.
     encoded: Box<[u8]>,
     parents: Arc<Vec<RouteParent>>,
 }
@@ -96,7 +97,7 @@ impl RouteStore {
         self.references = paced(std::mem::take(&mut self.references)).collect();
     }
 
-    /// Returns the routes that have a reference. Hashes can collide, so the result rarely contains other routes, too.
+    /// Returns the routes that are found by `reference`. Hashes can collide, so the result rarely contains other routes, too.
     pub fn ids(&self, reference: Reference<'_>) -> impl Iterator<Item = RouteId> + use<'_> {
         let hash = self.hash(reference);
         self.references.range((hash, 0)..=(hash, RouteId::MAX)).map(|(_, id)| *id)
