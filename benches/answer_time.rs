@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use signpost::metrics::Metrics;
-use signpost::net::datagram::{AnswerHandler, DatagramBatch};
+use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp::{self, Batch, Handler, WaitMode};
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
@@ -27,6 +27,7 @@ use signpost_core::settings::AnswerMode;
 use signpost_core::table::{GeoMap, RuntimeOverrides};
 use signpost_core::test_support::{TestServer, cluster, config, key, load_balancer, zone};
 use signpost_core::wire::MAX_UDP_PAYLOAD;
+use signpost_core::wire::batch::DatagramBatch;
 use signpost_testkit::bench::client_networks;
 use signpost_testkit::bench::queries::{self, CLUSTERS, Mix, SERVICES, ZONE};
 

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use signpost::metrics::Metrics;
+use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp;
 use signpost_core::health::Health;
 use signpost_core::model::{ClusterBackend, FederatedService, View, ViewRule};
@@ -104,7 +105,8 @@ fn bench(rounds: usize, time: Duration) -> Result<(), Box<dyn std::error::Error>
     let metrics = Metrics::new();
     let policy = ViewRule::Fixed(View::External).into();
     let socket = sockets.pop().ok_or("no socket was bound")?;
-    let (worker, stopper) = udp::UdpWorker::new(socket, policy, server.reader.clone(), 1, metrics.udp_worker());
+    let (worker, stopper) =
+        udp::UdpWorker::new(socket, AnswerHandler::new(policy, server.reader.clone(), 1, metrics.udp_worker()));
     let thread = thread::Builder::new().name(RESPONDER_THREAD.to_owned()).spawn(move || worker.run())?;
     let mut measurements: Vec<Vec<Measurement>> = VERDICTS_PER_SECOND.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {

@@ -37,7 +37,6 @@ use sd_notify::NotifyState;
 use signals::Signals;
 use signpost_core::memory;
 use signpost_core::settings::{Config, Listener};
-use signpost_core::table::TableReader;
 use signpost_core::zonefile::ZoneFileError;
 use snapshot_writer::SnapshotTask;
 use sources::Sources;
@@ -51,13 +50,13 @@ use crate::admin::AdminState;
 use crate::config::ConfigErrors;
 use crate::net::connections::Connections;
 use crate::net::hand_over::InheritedSockets;
-use crate::net::xdp::XdpService;
-use crate::net::{BindError, BoundListener};
+use crate::net::{BindError, BoundListener, Resources};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::{InspectorClient, describe_view};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
 use crate::source::{self};
+use signpost_xdp::XdpService;
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
@@ -137,7 +136,7 @@ struct Daemon {
     path: PathBuf,
     started: Instant,
     config: Arc<Config>,
-    reader: TableReader,
+    resources: Resources,
     driver_status: Arc<DriverStatus>,
     inspector: InspectorClient,
     sources: Sources,
@@ -265,9 +264,7 @@ impl Daemon {
     fn serve(&mut self, listener: Listener, bound: BoundListener) {
         info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), "serving");
         let stop = CancellationToken::new();
-        let bound = bound.with_query_log(self.query_log.clone());
-        let running =
-            bound.serve(self.reader.clone(), self.connections.clone(), self.admin_state.metrics.clone(), stop.clone());
+        let running = bound.serve(&self.resources, self.connections.clone(), stop.clone());
         self.listeners.insert(listener.without_xdp(), ActiveListener { stop, running });
     }
 

@@ -8,7 +8,6 @@
 mod encoding;
 mod histogram;
 mod labels;
-mod xdp;
 
 use std::hint::cold_path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,10 +15,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 pub use histogram::Histogram;
-pub use labels::{AdminRefusal, CloseReason, DatagramDrop, LabelSet, LimitAction, QueryLogResult, ReloadResult};
+pub use labels::{AdminRefusal, CloseReason, LabelSet, LimitAction, QueryLogResult, ReloadResult};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::metrics::Scrape;
-pub use xdp::{XdpCounter, XdpMetrics};
+use signpost_core::wire::batch::DatagramDrop;
+use signpost_xdp::XdpMetrics;
 
 /// Metrics of this process.
 pub struct Metrics {
@@ -126,6 +126,18 @@ struct TransportCounters {
 }
 
 impl TransportCounters {
+    /// Counts equal answers. Several threads may do this at the same time.
+    fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
+        let answers = &self.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS];
+        answers.counter(outcome.rcode).fetch_add(count, Relaxed);
+        if outcome.truncated {
+            self.truncated.counter(outcome.view).fetch_add(count, Relaxed);
+        }
+        if outcome.fails_open {
+            self.failed_open.counter(outcome.view).fetch_add(count, Relaxed);
+        }
+    }
+
     fn add(&self, other: &TransportCounters) {
         for (sum, more) in self.answers.iter().flatten().zip(other.answers.iter().flatten()) {
             sum.add(more);
@@ -169,6 +181,11 @@ impl UdpCounters {
                 increment_unshared(self.own.failed_open.counter(outcome.view));
             }
         }
+    }
+
+    /// Counts several equal answers.
+    pub fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
+        self.own.count_answers(outcome, zone, count);
     }
 
     /// Records the time from receiving to sending for `answers` answers that took the same `time`.
@@ -219,14 +236,7 @@ impl Drop for UdpCounters {
 impl TcpCounters {
     /// Counts an answer like [`UdpCounters::count_answer`].
     pub fn count_answer(&self, outcome: AnswerOutcome, zone: u8) {
-        let counts = &self.shared.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS];
-        counts.counter(outcome.rcode).fetch_add(1, Relaxed);
-        if outcome.truncated {
-            self.shared.truncated.counter(outcome.view).fetch_add(1, Relaxed);
-        }
-        if outcome.fails_open {
-            self.shared.failed_open.counter(outcome.view).fetch_add(1, Relaxed);
-        }
+        self.shared.count_answers(outcome, zone, 1);
     }
 
     /// Records durations like [`UdpCounters::record_duration`].
@@ -300,6 +310,13 @@ impl Metrics {
         (count, all().map(|counters| counters.limited_network.swap(0, Relaxed)).max().filter(|number| *number != 0))
     }
 
+    /// Exports the metrics of an interface with XDP until they are dropped.
+    pub fn add_xdp_interface(&self, metrics: &Arc<XdpMetrics>) {
+        let mut interfaces = lock(&self.xdp);
+        interfaces.retain(|interface| interface.strong_count() > 0);
+        interfaces.push(Arc::downgrade(metrics));
+    }
+
     pub fn tcp(&self) -> &TcpCounters {
         &self.tcp
     }
@@ -363,7 +380,7 @@ impl Metrics {
         self.write_answers(Transport::Udp.label(), &udp, &mut scrape);
         self.write_answers(Transport::Tcp.label(), &self.tcp.shared, &mut scrape);
         self.write_transports(&udp, &mut scrape);
-        self.write_xdp(&mut scrape);
+        lock(&self.xdp).iter().filter_map(Weak::upgrade).for_each(|interface| interface.write(&mut scrape));
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
         let mut histograms = vec![encoding::histogram(

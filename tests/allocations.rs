@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use signpost::metrics::Metrics;
+use signpost::net::datagram::AnswerHandler;
 use signpost::net::proxy_protocol::Proxies;
 use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
@@ -291,14 +292,10 @@ fn a_udp_worker_allocates_nothing() {
     for (view, header) in [(external, &[][..]), (internal, &[][..]), (external, &LOCAL_PROXY_HEADER[..])] {
         let (address, mut sockets) = udp::bind("127.0.0.1:0".parse().unwrap(), 1, 1 << 20).unwrap();
         let socket = sockets.remove(0);
-        let counters = metrics.udp_worker();
-        let (worker, stopper) = udp::UdpWorker::new(socket, ViewRule::Fixed(view).into(), reader.clone(), 1, counters);
+        let handler = AnswerHandler::new(ViewRule::Fixed(view).into(), reader.clone(), 1, metrics.udp_worker());
         let proxies: Arc<[IpNet]> =
             if header.is_empty() { [].into() } else { ["127.0.0.1/32".parse::<IpNet>().unwrap()].into() };
-        let worker = match Proxies::new(&proxies) {
-            Some(proxies) => worker.with_proxies(proxies),
-            None => worker,
-        };
+        let (worker, stopper) = udp::UdpWorker::new(socket, handler.with_proxies(Proxies::new(&proxies)));
         let before = WATCHED_ALLOCATIONS.load(Ordering::Relaxed);
         let thread = thread::spawn(move || {
             WATCHED.set(true);

@@ -10,9 +10,9 @@ use std::thread;
 use std::time::Duration;
 
 use signpost::metrics::{Metrics, UdpCounters};
-use signpost::net::datagram::DatagramBatch;
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
 use signpost_core::random::Random;
+use signpost_core::wire::batch::DatagramBatch;
 use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
 use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};
 use signpost_testkit::process::{Process, ProcessOptions};
@@ -262,8 +262,7 @@ pub fn serve_echo(address: &str, length: &str) -> io::Result<()> {
 fn echo(socket: udp::Socket, core: usize, length: usize) -> thread::JoinHandle<io::Result<()>> {
     thread::spawn(move || {
         udp::pin_to_core(core);
-        let (worker, _stopper) =
-            UdpWorker::with_handler(socket, Echo { length, counters: Metrics::new().udp_worker() });
+        let (worker, _stopper) = UdpWorker::new(socket, Echo { length, counters: Metrics::new().udp_worker() });
         worker.run()
     })
 }

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use signpost::net::xdp::bpf::Link;
 use signpost_testkit::bench::queries::{CLUSTERS, ExpectedAddresses};
 use signpost_testkit::bench::server_data;
 use signpost_testkit::signpost::http_get;
 use signpost_testkit::{free_port, loopback, try_wait_for};
+use signpost_xdp::bpf::Link;
 
 use crate::generator::{ExpectedReply, Generator, Tally};
 use crate::network::{self, Cores, Wire};

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use signpost::net::xdp::bpf::Link;
 use signpost_core::random::Random;
 use signpost_testkit::bench::queries::{CLUSTERS, ExpectedAddresses, Mix, check_answer, write_burst};
 use signpost_testkit::frames;
+use signpost_xdp::bpf::Link;
 
 use crate::Result;
 use crate::network::Wire;

@@ -15,8 +15,8 @@ use std::{env, io, thread};
 
 use rustix::process::{Pid, geteuid};
 use rustix::thread::{CpuSet, LinkNameSpaceType, move_into_link_name_space, sched_setaffinity};
-use signpost::net::xdp::bpf::{Link, Program};
 use signpost_testkit::veth::{CLIENT, SERVER, enable_gro};
+use signpost_xdp::bpf::{Link, Program};
 
 use crate::Result;
 

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use signpost::net::xdp::assembler::Condition::{AtLeast, Equal, Greater, Less, NotEqual};
-use signpost::net::xdp::assembler::Register::{R0, R1, R2, R3, R4, R6, R7, R8, R9};
-use signpost::net::xdp::assembler::Size::{U8, U16, U32, U64};
-use signpost::net::xdp::assembler::{Action, Assembler, Helper, Label, Register, context};
-use signpost::net::xdp::bpf::{Program, SharedMemory};
+use signpost_xdp::assembler::Condition::{AtLeast, Equal, Greater, Less, NotEqual};
+use signpost_xdp::assembler::Register::{R0, R1, R2, R3, R4, R6, R7, R8, R9};
+use signpost_xdp::assembler::Size::{U8, U16, U32, U64};
+use signpost_xdp::assembler::{Action, Assembler, Helper, Label, Register, context};
+use signpost_xdp::bpf::{Program, SharedMemory};
 
 /// Port of the servers.
 pub const PORT: u16 = 53;

@@ -234,7 +234,7 @@ impl Daemon {
                 self.serve(listener.clone(), socket);
             }
         }
-        self.xdp.configure(&config.listeners, Some(self.query_log.clone()));
+        self.xdp.configure(&config.listeners);
         Ok(())
     }
 

@@ -32,13 +32,13 @@ use crate::config::ActiveConfig;
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
-use crate::net::xdp::XdpService;
-use crate::net::{self, BindError};
+use crate::net::{self, BindError, Resources};
 use crate::query_log::QueryLog;
 use crate::report::ReportSources;
 use crate::report::rate_limit::LimitReports;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::registrations::Registrations;
+use signpost_xdp::XdpService;
 
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
@@ -74,7 +74,9 @@ impl Daemon {
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
         publisher.set_geo_map(geo_map);
-        let xdp = XdpService::start(reader.clone(), metrics.clone()).map_err(DaemonError::Xdp)?;
+        let resources =
+            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: Some(query_log.clone()) };
+        let xdp = XdpService::start(resources.clone()).map_err(DaemonError::Xdp)?;
         let labels = metrics.clone();
         publisher.label_zones(move |zone| labels.zone_label(zone));
         let location_watcher =
@@ -110,7 +112,7 @@ impl Daemon {
             started,
             sync_deadline: Some(Instant::now() + config.limits.sync_wait),
             config,
-            reader,
+            resources,
             driver_status,
             inspector,
             sources,
@@ -193,7 +195,7 @@ impl Daemon {
         for (listener, bound) in bound_listeners {
             self.serve(listener, bound);
         }
-        self.xdp.configure(&self.config.listeners, Some(self.query_log.clone()));
+        self.xdp.configure(&self.config.listeners);
         self.sync_deadline = None;
         self.admin_state.readiness.set(Vec::new());
         info!(after_ms = self.started.elapsed().as_millis() as u64, "ready");

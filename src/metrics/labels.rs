@@ -1,25 +1,7 @@
 //! Values of the labels of the server's counters.
 
 use signpost_core::answer::{DropReason, RcodeClass, Transport, ViewClass};
-
-/// Reason why a datagram was dropped before it was parsed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DatagramDrop {
-    /// Source port 0: no reply can reach it.
-    SourcePort,
-    /// Unspecified, broadcast or multicast source address.
-    SourceAddress,
-    /// Broadcast or multicast destination address: replies from many servers would amplify an attack.
-    DestinationAddress,
-    /// Longer than a receive buffer, so the datagram is truncated.
-    Oversized,
-    /// Missing or malformed PROXY header in a datagram of a proxy.
-    ProxyHeader,
-    /// PROXY header above the maximum length.
-    LongProxyHeader,
-    /// PROXY header of a peer that is not a known proxy.
-    UnknownProxy,
-}
+use signpost_core::wire::batch::DatagramDrop;
 
 /// Treatment of a response that exceeds the response rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

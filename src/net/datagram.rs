@@ -5,97 +5,17 @@
 //! [`AnswerHandler::answer`] between receiving and sending.
 
 use std::hint::cold_path;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::model::ListenerPolicy;
 use signpost_core::table::{PinnedTable, TableReader};
-use signpost_core::wire::{MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
+use signpost_core::wire::batch::{BATCH, DatagramBatch};
 
-use crate::metrics::{DatagramDrop, UdpCounters};
+use crate::metrics::UdpCounters;
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};
 use crate::net::rate_limit::RateLimiter;
 use crate::net::unix_time;
 use crate::query_log::Sampler;
-
-/// Maximum number of datagrams in a batch. Larger batches do not reduce the cost of a query measurably.
-pub const BATCH: usize = 32;
-const _: () = assert!(BATCH <= u32::BITS as usize, "a `u32` has a bit for each datagram of a batch");
-/// Size of a receive buffer in octets. All queries are far shorter, and UDP answers have at most 1,232 octets.
-pub const SLOT_SIZE: usize = 2048;
-const _: () = assert!(MAX_PROXY_HEADER + MAX_UDP_PAYLOAD <= SLOT_SIZE, "a long query fits together with its header");
-
-/// Datagrams that a transport has received together. Each `index` must be less than [`received`](Self::received).
-pub trait DatagramBatch {
-    /// Returns the number of entries, at most [`BATCH`].
-    fn received(&self) -> usize;
-
-    /// Returns the receive buffer of a datagram.
-    fn buffer(&mut self, index: usize) -> &mut [u8; SLOT_SIZE];
-
-    /// Returns a datagram, or `None` for an empty entry. A socket returns such an entry after its shutdown.
-    fn datagram(&mut self, index: usize) -> Option<Datagram<'_>>;
-
-    /// Returns the datagram if it has a valid IPv4 source and may be answered, which is the usual case. This is a
-    /// faster form of [`admit_any`](Self::admit_any), which decides if the result is `None`.
-    fn admit_ipv4(&self, index: usize) -> Option<Admitted<'_, Ipv4Addr>>;
-
-    /// Returns the datagram, or the reason why it must not be answered. Returns `None` for an empty entry.
-    #[inline(never)]
-    fn admit_any(&mut self, index: usize) -> Option<Result<Admitted<'_, IpAddr>, DatagramDrop>> {
-        let query = self.datagram(index)?;
-        Some(query.admit().map(|address| (address, &*query.buffer, query.length)))
-    }
-
-    /// Replaces the source address and the length of a datagram. An answer goes to the source address that the
-    /// datagram has when the batch is sent.
-    fn replace(&mut self, index: usize, source: SocketAddr, length: usize);
-
-    /// Makes a datagram an empty entry.
-    fn discard(&mut self, index: usize);
-
-    /// Queues the first `length` octets of a datagram's buffer as its answer.
-    fn reply(&mut self, index: usize, length: usize);
-}
-
-/// Received datagram with its sender and its buffer.
-pub struct Datagram<'a> {
-    pub source: SocketAddr,
-    /// The datagram was sent to a broadcast or multicast address.
-    pub is_group_destination: bool,
-    /// The datagram was longer than `buffer`.
-    pub truncated: bool,
-    /// Length of the datagram in `buffer`.
-    pub length: usize,
-    /// The whole receive buffer. An answer replaces the datagram in it.
-    pub buffer: &'a mut [u8; SLOT_SIZE],
-}
-
-impl Datagram<'_> {
-    /// Returns the source address, or the reason why the datagram must not be answered.
-    #[inline]
-    pub(super) fn admit(&self) -> Result<IpAddr, DatagramDrop> {
-        let source = self.source.ip();
-        let group = match source {
-            IpAddr::V4(a) => a.is_broadcast() || a.is_multicast(),
-            IpAddr::V6(a) => a.is_multicast(),
-        };
-        if self.source.port() == 0 {
-            Err(DatagramDrop::SourcePort)
-        } else if group || source.is_unspecified() {
-            Err(DatagramDrop::SourceAddress)
-        } else if self.is_group_destination {
-            Err(DatagramDrop::DestinationAddress)
-        } else if self.truncated {
-            Err(DatagramDrop::Oversized)
-        } else {
-            Ok(source)
-        }
-    }
-}
-
-/// Source address, receive buffer and length of a datagram that may be answered.
-pub type Admitted<'a, Address> = (Address, &'a [u8; SLOT_SIZE], usize);
 
 /// Handler that answers queries from the answer table.
 pub struct AnswerHandler {
@@ -118,14 +38,14 @@ impl AnswerHandler {
         AnswerHandler { policy, reader, responder, limiter, counters, sampler: None, proxies: None }
     }
 
-    /// Enables the query log.
-    pub fn set_sampler(&mut self, sampler: Sampler) {
-        self.sampler = Some(sampler);
+    /// Enables the query log, unless `sampler` is `None`.
+    pub fn with_sampler(self, sampler: Option<Sampler>) -> AnswerHandler {
+        AnswerHandler { sampler, ..self }
     }
 
     /// Expects PROXY headers in the datagrams of these peers.
-    pub fn set_proxies(&mut self, proxies: Proxies) {
-        self.proxies = Some(DatagramProxies::new(proxies));
+    pub fn with_proxies(self, proxies: Option<Proxies>) -> AnswerHandler {
+        AnswerHandler { proxies: proxies.map(DatagramProxies::new), ..self }
     }
 
     /// Writes each answer over its query and queues it. Does not allocate, lock or make system calls.
@@ -224,25 +144,4 @@ fn set_bits(mut set: u32) -> impl Iterator<Item = usize> {
         set &= set.wrapping_sub(1);
         first
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_sources_and_destinations_are_rejected() {
-        let admit = |source: &str, is_group_destination, truncated| {
-            let source = source.parse().unwrap();
-            Datagram { source, is_group_destination, truncated, length: 0, buffer: &mut [0; SLOT_SIZE] }.admit()
-        };
-        assert_eq!(admit("192.0.2.1:53", false, false), Ok("192.0.2.1".parse().unwrap()));
-        assert_eq!(admit("[2001:db8::1]:53", false, false), Ok("2001:db8::1".parse().unwrap()));
-        assert_eq!(admit("192.0.2.1:0", false, false), Err(DatagramDrop::SourcePort));
-        for group in ["0.0.0.0:1", "255.255.255.255:1", "224.0.0.1:1", "[::]:1", "[ff02::1]:1"] {
-            assert_eq!(admit(group, false, false), Err(DatagramDrop::SourceAddress), "{group}");
-        }
-        assert_eq!(admit("192.0.2.1:53", true, false), Err(DatagramDrop::DestinationAddress));
-        assert_eq!(admit("192.0.2.1:53", false, true), Err(DatagramDrop::Oversized));
-    }
 }

@@ -1,7 +1,7 @@
 //! Listeners: UDP worker threads and TCP connections.
 //!
 //! [`bind`] opens a listener's sockets, [`BoundListener::serve`] starts its threads and tasks, and
-//! [`RunningListener`] waits for their end. [`xdp`] can take the UDP queries before they reach the sockets.
+//! [`RunningListener`] waits for their end. The crate `signpost_xdp` can take the UDP queries before they reach the sockets.
 
 pub mod connections;
 pub mod datagram;
@@ -10,7 +10,7 @@ pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod tcp;
 pub mod udp;
-pub mod xdp;
+mod xdp;
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use signpost_core::answer::Transport;
-use signpost_core::model::ListenerPolicy;
 use signpost_core::settings::{Limits, Listener};
 use signpost_core::table::TableReader;
 use socket2::{Domain, Socket, Type};
@@ -32,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
+use crate::net::datagram::AnswerHandler;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::proxy_protocol::Proxies;
 use crate::net::tcp::{ResponderPool, StreamTiming};
@@ -44,13 +44,32 @@ const BACKLOG: i32 = 1024;
 /// port, which may be in use for TCP.
 const MAX_PORT_ATTEMPTS: usize = 16;
 
+/// Parts of the server that every transport needs to answer queries.
+#[derive(Clone)]
+pub struct Resources {
+    pub reader: TableReader,
+    pub metrics: Arc<Metrics>,
+    /// Log that receives a sample of the queries; `None`: no query is logged.
+    pub query_log: Option<Arc<QueryLog>>,
+}
+
+impl Resources {
+    /// Creates the handler with which one worker answers the datagrams of a listener.
+    fn datagram_handler(&self, listener: &Listener) -> io::Result<AnswerHandler> {
+        let handler =
+            AnswerHandler::new(listener.policy, self.reader.clone(), random_seed()?, self.metrics.udp_worker());
+        let seed = random_seed()?;
+        let sampler = self.query_log.as_ref().map(|log| log.sampler(seed));
+        Ok(handler.with_sampler(sampler).with_proxies(Proxies::new(&listener.proxies)))
+    }
+}
+
 /// Sockets of a listener that does not answer queries yet.
 pub struct BoundListener {
     listener: Listener,
     udp: Vec<udp::Socket>,
     tcp: std::net::TcpListener,
     timing: StreamTiming,
-    query_log: Option<Arc<QueryLog>>,
 }
 
 /// Listener that answers queries.
@@ -138,9 +157,9 @@ pub fn bind_or_adopt(
     let (udp, tcp) = (inherited.remove(SocketRole::Udp, address), inherited.remove(SocketRole::Tcp, address).pop());
     let Some(tcp) = tcp.filter(|_| !udp.is_empty()) else { return bind(listener, limits, key) };
     let failed = |source| BindError { address, transport: Transport::Udp, key: key.to_owned(), source };
-    let (_, udp) = udp::adopt(udp, address, limits.udp_workers, limits.udp_receive_buffer).map_err(failed)?;
+    let udp = udp::adopt(udp, address, limits.udp_workers, limits.udp_receive_buffer).map_err(failed)?;
     let timing = StreamTiming::new(listener.policy.view, limits);
-    Ok(BoundListener { listener: listener.clone(), udp, tcp: tcp.into(), timing, query_log: None })
+    Ok(BoundListener { listener: listener.clone(), udp, tcp: tcp.into(), timing })
 }
 
 fn bind_once(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
@@ -149,7 +168,7 @@ fn bind_once(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundLis
         .map_err(failed(listener.address, Transport::Udp))?;
     let tcp = bind_tcp(address).map_err(failed(address, Transport::Tcp))?;
     let timing = StreamTiming::new(listener.policy.view, limits);
-    Ok(BoundListener { listener: Listener { address, ..listener.clone() }, udp, tcp, timing, query_log: None })
+    Ok(BoundListener { listener: Listener { address, ..listener.clone() }, udp, tcp, timing })
 }
 
 fn bind_tcp(address: SocketAddr) -> io::Result<std::net::TcpListener> {
@@ -178,71 +197,44 @@ impl BoundListener {
         self
     }
 
-    /// Enables the query log.
-    pub fn with_query_log(mut self, log: Arc<QueryLog>) -> BoundListener {
-        self.query_log = Some(log);
-        self
-    }
-
     /// Answers queries until `stop`. It must be called within a tokio runtime. If a thread or task cannot be
     /// started, [`RunningListener::next_exit`] returns its [`TaskExit`] immediately.
-    pub fn serve(
-        self,
-        reader: TableReader,
-        connections: Connections,
-        metrics: Arc<Metrics>,
-        stop: CancellationToken,
-    ) -> RunningListener {
-        let BoundListener { listener, udp, tcp, timing, query_log } = self;
-        let Listener { address, policy, proxies, xdp: _ } = listener;
-        let proxies = Proxies::new(&proxies);
-        let mut tasks = JoinSet::new();
-        let mut sockets = Vec::with_capacity(udp.len());
+    pub fn serve(self, resources: &Resources, connections: Connections, stop: CancellationToken) -> RunningListener {
+        let BoundListener { listener, udp, tcp, timing } = self;
+        let (address, workers) = (listener.address, udp.len());
+        let (mut tasks, mut sockets) = (JoinSet::new(), Vec::new());
         let handed_over = Arc::new(AtomicBool::new(false));
-        let workers = udp.len();
         for (number, socket) in udp.into_iter().enumerate() {
-            let start = WorkerSetup {
-                name: format!("udp {address} worker {number}"),
-                socket,
-                policy,
-                proxies: proxies.clone(),
-                reader: reader.clone(),
-                metrics: Arc::clone(&metrics),
-                query_log: query_log.clone(),
-                core: udp::core_for_worker(number, workers),
-            };
-            sockets.extend(start.spawn(&mut tasks, stop.clone(), handed_over.clone()));
+            let handler = resources.datagram_handler(&listener);
+            let worker = handler.and_then(|handler| WorkerThread::start(socket, handler, number, workers));
+            sockets.extend(worker.iter().map(|worker| worker.stopper.socket()));
+            let (stop, handed_over) = (stop.clone(), handed_over.clone());
+            let task = async move { worker?.supervise(stop, handed_over).await };
+            tasks.spawn(TaskExit::of(format!("udp {address} worker {number}"), task));
         }
         let tcp_to_hand_over = tcp.try_clone().ok();
-        let name = format!("tcp {address}");
-        let service = random_seed().map(|seed| {
-            let responders = ResponderPool::new(reader, seed, query_log);
-            tcp::TcpService {
-                policy,
-                proxies,
-                timing,
-                connections,
-                metrics,
-                responders,
-                handed_over: handed_over.clone(),
-            }
+        let service = random_seed().map(|seed| tcp::TcpService {
+            policy: listener.policy,
+            proxies: Proxies::new(&listener.proxies),
+            timing,
+            connections,
+            metrics: resources.metrics.clone(),
+            responders: ResponderPool::new(resources.reader.clone(), seed, resources.query_log.clone()),
+            handed_over: handed_over.clone(),
         });
-        tasks.spawn(async move {
-            let error = serve_tcp(tcp, service, stop).await.err();
-            TaskExit { name, error: error.map(|e| e.to_string()) }
-        });
+        tasks.spawn(TaskExit::of(format!("tcp {address}"), async move {
+            tcp::serve(tokio::net::TcpListener::from_std(tcp)?, service?, stop).await;
+            Ok(())
+        }));
         RunningListener { address, tasks, udp: sockets, tcp: tcp_to_hand_over, handed_over }
     }
 }
 
-async fn serve_tcp(
-    listener: std::net::TcpListener,
-    service: io::Result<tcp::TcpService>,
-    stop: CancellationToken,
-) -> io::Result<()> {
-    let listener = tokio::net::TcpListener::from_std(listener)?;
-    tcp::serve(listener, service?, stop).await;
-    Ok(())
+impl TaskExit {
+    /// Runs a task, and returns how it ended.
+    async fn of(name: String, task: impl Future<Output = io::Result<()>>) -> TaskExit {
+        TaskExit { name, error: task.await.err().map(|error| error.to_string()) }
+    }
 }
 
 /// Returns a random number from the operating system. Each thread that answers queries needs one.
@@ -256,87 +248,42 @@ fn unix_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 
-struct WorkerSetup {
-    name: String,
-    socket: udp::Socket,
-    policy: ListenerPolicy,
-    proxies: Option<Proxies>,
-    reader: TableReader,
-    metrics: Arc<Metrics>,
-    query_log: Option<Arc<QueryLog>>,
-    core: Option<usize>,
+/// Thread of a UDP worker. Dropping this value stops the worker.
+struct WorkerThread {
+    thread: thread::JoinHandle<()>,
+    /// Result of the worker. A panic closes the channel without a result.
+    ended: oneshot::Receiver<io::Result<()>>,
+    stopper: udp::Stopper,
 }
 
-impl WorkerSetup {
-    /// Starts the thread, and a task that ends with it.
-    fn spawn(
-        self,
-        tasks: &mut JoinSet<TaskExit>,
-        stop: CancellationToken,
-        handed_over: Arc<AtomicBool>,
-    ) -> Option<Arc<udp::Socket>> {
-        let name = self.name.clone();
-        match self.start_thread() {
-            Ok((thread, ended, stopper)) => {
-                let socket = stopper.socket();
-                tasks.spawn(supervise_worker(name, thread, ended, stopper, stop, handed_over));
-                Some(socket)
-            }
-            Err(error) => {
-                tasks.spawn(async move { TaskExit { name, error: Some(error.to_string()) } });
-                None
-            }
-        }
-    }
-
-    fn start_thread(self) -> io::Result<(thread::JoinHandle<()>, oneshot::Receiver<io::Result<()>>, udp::Stopper)> {
-        let seed = random_seed()?;
-        let (mut worker, stopper) =
-            udp::UdpWorker::new(self.socket, self.policy, self.reader, seed, self.metrics.udp_worker());
-        if let Some(log) = self.query_log {
-            worker = worker.with_sampler(log.sampler(random_seed()?));
-        }
-        if let Some(proxies) = self.proxies {
-            worker = worker.with_proxies(proxies);
-        }
+impl WorkerThread {
+    /// Starts one of the `workers` of a listener.
+    fn start(socket: udp::Socket, handler: AnswerHandler, number: usize, workers: usize) -> io::Result<WorkerThread> {
+        let (worker, stopper) = udp::UdpWorker::new(socket, handler);
         let (sender, ended) = oneshot::channel();
-        let core = self.core;
         let thread = thread::Builder::new().name("udp".into()).spawn(move || {
-            if let Some(core) = core {
-                udp::pin_to_core(core);
-            }
+            udp::pin_worker(number, workers);
             // Sending fails only if the runtime has ended, and the result is then not needed.
             let _ = sender.send(worker.run());
         })?;
-        Ok((thread, ended, stopper))
+        Ok(WorkerThread { thread, ended, stopper })
     }
-}
 
-/// Stops the worker at `stop` or when this task is aborted. Returns how it ended.
-async fn supervise_worker(
-    name: String,
-    thread: thread::JoinHandle<()>,
-    mut ended: oneshot::Receiver<io::Result<()>>,
-    stopper: udp::Stopper,
-    stop: CancellationToken,
-    handed_over: Arc<AtomicBool>,
-) -> TaskExit {
-    let result = tokio::select! {
-        biased;
-        result = &mut ended => result,
-        () = stop.cancelled() => {
-            if handed_over.load(Ordering::Relaxed) { stopper.stop_keeping_socket() } else { stopper.stop() }
-            ended.await
-        }
-    };
-    let error = match result {
-        Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some("it panicked; please report this".to_owned()),
-    };
-    // The thread has sent its result, so joining it does not block the runtime.
-    let joined = thread.join();
-    TaskExit { name, error: error.or_else(|| joined.err().map(|_| "it panicked; please report this".to_owned())) }
+    /// Stops the worker at `stop`, and returns how it ended.
+    async fn supervise(self, stop: CancellationToken, handed_over: Arc<AtomicBool>) -> io::Result<()> {
+        let WorkerThread { thread, mut ended, stopper } = self;
+        let result = tokio::select! {
+            biased;
+            result = &mut ended => result,
+            () = stop.cancelled() => {
+                if handed_over.load(Ordering::Relaxed) { stopper.stop_keeping_socket() } else { stopper.stop() }
+                ended.await
+            }
+        };
+        // The worker has ended, so joining its thread does not block the runtime.
+        let _ = thread.join();
+        result.unwrap_or_else(|_| Err(io::Error::other("it panicked; please report this")))
+    }
 }
 
 impl RunningListener {

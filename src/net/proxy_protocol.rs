@@ -10,8 +10,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use signpost_core::wire::{ProxyHeader, ProxyHeaderError};
 
-use crate::metrics::{CloseReason, DatagramDrop, UdpCounters};
-use crate::net::datagram::{BATCH, DatagramBatch};
+use crate::metrics::{CloseReason, UdpCounters};
+use signpost_core::wire::batch::{BATCH, DatagramBatch, DatagramDrop};
 
 /// Addresses of the proxies. All their queries must have a header, and queries of other peers must not.
 #[derive(Clone)]

@@ -77,8 +77,9 @@ fn serve_table(
     stop: CancellationToken,
 ) -> TestListener {
     let metrics = Metrics::new();
+    let resources = Resources { reader, metrics: Arc::clone(&metrics), query_log: None };
     let address = bound.address();
-    let serving = bound.serve(reader, connections.clone(), Arc::clone(&metrics), stop.clone());
+    let serving = bound.serve(&resources, connections.clone(), stop.clone());
     TestListener { address, metrics, connections, stop, serving }
 }
 
@@ -337,16 +338,17 @@ async fn dropping_a_listener_ends_its_threads() {
 async fn a_worker_panic_is_reported() {
     let (_, sockets) = udp::bind("127.0.0.1:0".parse().unwrap(), 1, 1 << 16).unwrap();
     let socket = sockets.into_iter().next().unwrap();
-    let (_, stopper) = udp::UdpWorker::new(socket, EXTERNAL.into(), empty_table(), 0, Metrics::new().udp_worker());
+    let handler = AnswerHandler::new(EXTERNAL.into(), empty_table(), 0, Metrics::new().udp_worker());
+    let (_, stopper) = udp::UdpWorker::new(socket, handler);
     let (sender, ended) = oneshot::channel();
     let thread = thread::spawn(move || {
         let _sender: oneshot::Sender<io::Result<()>> = sender;
         std::panic::resume_unwind(Box::new("as if it had panicked"));
     });
     let (stop, handed_over) = (CancellationToken::new(), Arc::default());
-    let ended = supervise_worker("udp worker".to_owned(), thread, ended, stopper, stop, handed_over);
+    let ended = WorkerThread { thread, ended, stopper }.supervise(stop, handed_over);
     let ended = timeout(DEADLINE, ended).await.unwrap();
-    assert!(ended.error.is_some_and(|e| e.contains("panicked")));
+    assert!(ended.is_err_and(|error| error.to_string().contains("panicked")));
 }
 
 #[track_caller]

@@ -12,15 +12,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-use signpost_core::model::ListenerPolicy;
-use signpost_core::table::TableReader;
+use signpost_core::wire::batch::{DatagramBatch, TIMING_INTERVAL};
 
 pub use self::socket::{Socket, adopt, bind};
 pub use self::sys::{Batch, WaitMode};
 use crate::metrics::UdpCounters;
-use crate::net::datagram::{AnswerHandler, DatagramBatch};
-use crate::net::proxy_protocol::Proxies;
-use crate::query_log::Sampler;
+use crate::net::datagram::AnswerHandler;
 
 /// Minimum number of datagrams in a batch after which the worker expects more datagrams soon.
 const BUSY_BATCH: usize = 4;
@@ -29,8 +26,6 @@ const BUSY_BATCH: usize = 4;
 const RECEIVE_ATTEMPTS: usize = 8;
 /// Maximum number of batches that are still answered after the stop: 8,192 datagrams.
 const MAX_BATCHES_AT_STOP: usize = 256;
-/// Number of batches per measurement of the answer time. Reading the clock twice costs as much as a query.
-const TIMING_INTERVAL: u32 = 64;
 /// Pause after a receive error such as lack of memory, so that the worker does not use a whole core.
 const ERROR_PAUSE: Duration = Duration::from_millis(1);
 
@@ -83,40 +78,17 @@ pub struct UdpWorker<H = AnswerHandler> {
     socket: Arc<Socket>,
     stopping: Arc<AtomicBool>,
     handler: H,
-    timer: BatchTimer,
-}
-
-impl UdpWorker {
-    pub fn new(
-        socket: Socket,
-        policy: ListenerPolicy,
-        reader: TableReader,
-        seed: u64,
-        counters: UdpCounters,
-    ) -> (UdpWorker, Stopper) {
-        UdpWorker::with_handler(socket, AnswerHandler::new(policy, reader, seed, counters))
-    }
-
-    /// Enables the query log.
-    pub fn with_sampler(mut self, sampler: Sampler) -> UdpWorker {
-        self.handler.set_sampler(sampler);
-        self
-    }
-
-    /// Expects PROXY headers in the datagrams of these peers.
-    pub fn with_proxies(mut self, proxies: Proxies) -> UdpWorker {
-        self.handler.set_proxies(proxies);
-        self
-    }
+    /// Number of handled batches, with overflow.
+    batches: u32,
 }
 
 impl<H: Handler> UdpWorker<H> {
-    pub fn with_handler(socket: Socket, handler: H) -> (UdpWorker<H>, Stopper) {
+    pub fn new(socket: Socket, handler: H) -> (UdpWorker<H>, Stopper) {
         let socket = Arc::new(socket);
         let stopping = Arc::new(AtomicBool::new(false));
         let (keep_socket, to_stop) = (AtomicBool::new(false), Arc::clone(&stopping));
         let stopper = Stopper { socket: Arc::clone(&socket), stopping: to_stop, keep_socket };
-        (UdpWorker { socket, stopping, handler, timer: BatchTimer::default() }, stopper)
+        (UdpWorker { socket, stopping, handler, batches: 0 }, stopper)
     }
 
     /// Runs until the [`Stopper`] ends it, then answers the remaining queries. Returns an error only if later
@@ -168,7 +140,8 @@ impl<H: Handler> UdpWorker<H> {
     }
 
     fn handle(&mut self, batch: &mut Batch) {
-        let started = self.timer.start();
+        let started = self.batches.is_multiple_of(TIMING_INTERVAL).then(Instant::now);
+        self.batches = self.batches.wrapping_add(1);
         self.handler.handle(batch);
         let answers = batch.queued();
         batch.send(&self.socket, self.handler.counters());
@@ -189,28 +162,13 @@ impl Handler for AnswerHandler {
     }
 }
 
-/// Selects the batches whose answer time is measured.
-#[derive(Default)]
-pub(super) struct BatchTimer {
-    /// Number of batches until the next measured one.
-    until_timed: u32,
-}
-
-impl BatchTimer {
-    /// Returns the current time if the batch that starts now is measured.
-    #[inline]
-    pub fn start(&mut self) -> Option<Instant> {
-        let started = (self.until_timed == 0).then(Instant::now);
-        self.until_timed = self.until_timed.checked_sub(1).unwrap_or(TIMING_INTERVAL - 1);
-        started
-    }
-}
-
-/// Returns the core for the worker with this number. Returns `None` if there are more workers than cores, because the
-/// scheduler then distributes them better than a fixed assignment.
-pub(super) fn core_for_worker(number: usize, workers: usize) -> Option<usize> {
+/// Pins the calling thread, which is the worker with this number, to its own core. Does nothing if there are more
+/// workers than cores, because the scheduler then distributes them better than a fixed assignment.
+pub(super) fn pin_worker(number: usize, workers: usize) {
     let cores = allowed_cores();
-    cores.get(number).copied().filter(|_| workers <= cores.len())
+    if workers <= cores.len() {
+        pin_to_core(cores[number]);
+    }
 }
 
 /// Returns the CPU cores that this process may run on.

@@ -1,104 +1,45 @@
-//! DNS over UDP without the kernel's network stack. An XDP program in the driver of an interface redirects the queries
-//! to AF_XDP sockets. The listener's UDP sockets get every packet that it passes on, and all packets while XDP fails.
-//!
-//! - [`XdpService`] keeps an `attachment` running on each configured interface.
-//! - `program` generates the XDP program with the [`assembler`], and [`bpf`] loads it.
-//! - A `worker` answers the frames of one [`socket`] through [`datagram`](super::datagram). `frame` handles the headers.
-//! - `cache` lets the program itself answer frequent questions.
-
-pub mod assembler;
-mod attachment;
-pub mod bpf;
-mod cache;
-mod frame;
-pub mod interface;
-mod mapping;
-mod program;
-pub mod socket;
-mod supervisor;
-mod worker;
+//! Connection to the crate `signpost_xdp`, whose workers answer with the same handler as those of the sockets.
 
 use std::io;
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
-use std::sync::{Arc, mpsc};
-use std::thread;
+use std::sync::Arc;
+use std::time::Duration;
 
 use signpost_core::settings::Listener;
 use signpost_core::table::TableReader;
+use signpost_xdp::{AnswerCounter, Batch, Handler, Server, XdpMetrics};
 
-pub use self::attachment::{XdpError, missing_capabilities};
-use self::supervisor::Supervisor;
-use crate::metrics::Metrics;
-use crate::query_log::QueryLog;
+use super::datagram::AnswerHandler;
+use super::{Resources, udp};
 
-/// Handle of the thread that attaches XDP programs and repeats failed attempts. Dropping it stops XDP.
-pub struct XdpService {
-    /// `None` after the stop.
-    running: Option<(mpsc::Sender<Request>, thread::JoinHandle<()>)>,
-}
-
-type Request = Box<dyn FnOnce(&mut Supervisor) + Send>;
-
-impl XdpService {
-    /// Starts the thread, in the network namespace of the calling thread. It sleeps until a listener uses XDP.
-    pub fn start(reader: TableReader, metrics: Arc<Metrics>) -> io::Result<XdpService> {
-        let (sender, requests) = mpsc::channel();
-        let thread = thread::Builder::new().name("xdp-supervisor".into());
-        let thread = thread.spawn(move || Supervisor::new(reader, metrics).run(&requests))?;
-        Ok(XdpService { running: Some((sender, thread)) })
+impl Server for Resources {
+    fn reader(&self) -> &TableReader {
+        &self.reader
     }
 
-    /// Serves those of the listeners that use XDP from now on. Interfaces whose listeners have not changed keep
-    /// running. This does not wait, because a driver can need seconds to attach a program.
-    pub fn configure(&self, listeners: &[Listener], query_log: Option<Arc<QueryLog>>) {
-        let listeners = listeners.to_vec();
-        self.send(move |supervisor| supervisor.configure(&listeners, query_log));
+    fn handler(&self, listener: &Listener) -> io::Result<Box<dyn Handler>> {
+        Ok(Box::new(self.datagram_handler(listener)?))
     }
 
-    /// Stops answering on the interfaces of these addresses until the next [`configure`](Self::configure). Blocks.
-    pub fn suspend(&self, addresses: Vec<SocketAddr>) {
-        if !addresses.is_empty() {
-            self.call(move |supervisor| supervisor.suspend(&addresses));
-        }
+    fn answer_counter(&self) -> AnswerCounter {
+        let counters = self.metrics.udp_worker();
+        Box::new(move |outcome, zone, count| counters.count_answers(outcome, zone, count))
     }
 
-    /// Returns the links that attach the programs, for a successor process. Many drivers reset the interface when the
-    /// first program is attached or the last one is detached; sharing the link avoids both. Blocks.
-    pub fn links(&self) -> Vec<(SocketAddr, OwnedFd)> {
-        self.call(|supervisor| supervisor.links()).unwrap_or_default()
+    fn export(&self, metrics: &Arc<XdpMetrics>) {
+        self.metrics.add_xdp_interface(metrics);
     }
 
-    /// Offers the links of a predecessor to the next [`configure`](Self::configure).
-    pub fn inherit(&self, links: Vec<OwnedFd>) {
-        self.send(move |supervisor| supervisor.inherit(links));
-    }
-
-    /// Sends new queries to the sockets, answers the remaining ones, and detaches the programs. Blocks.
-    pub fn stop(&mut self) {
-        if let Some((sender, thread)) = self.running.take() {
-            drop(sender);
-            // A panic has been printed, and the sockets have answered since then.
-            let _ = thread.join();
-        }
-    }
-
-    fn call<T: Send + 'static>(&self, request: impl FnOnce(&mut Supervisor) -> T + Send + 'static) -> Option<T> {
-        let (sender, result) = mpsc::channel();
-        self.send(move |supervisor| drop(sender.send(request(supervisor))));
-        result.recv().ok()
-    }
-
-    fn send(&self, request: impl FnOnce(&mut Supervisor) + Send + 'static) {
-        if let Some((sender, _)) = &self.running {
-            // Sending fails only after a panic of the thread.
-            let _ = sender.send(Box::new(request));
-        }
+    fn pin_worker(&self, number: usize, workers: usize) {
+        udp::pin_worker(number, workers);
     }
 }
 
-impl Drop for XdpService {
-    fn drop(&mut self) {
-        self.stop();
+impl Handler for AnswerHandler {
+    fn handle(&mut self, batch: &mut Batch) {
+        self.answer(batch);
+    }
+
+    fn record_duration(&mut self, answers: u64, time: Duration) {
+        self.counters.record_duration(answers, time);
     }
 }

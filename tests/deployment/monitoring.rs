@@ -32,8 +32,11 @@ struct ExportedMetrics {
 impl ExportedMetrics {
     /// Reads the names from the source, in which each of them is a string literal.
     fn read() -> ExportedMetrics {
-        let code: String =
-            ["src", "crates/core/src"].into_iter().flat_map(source_files).map(|file| file.code).collect();
+        let code: String = ["src", "crates/core/src", "crates/xdp/src"]
+            .into_iter()
+            .flat_map(source_files)
+            .map(|file| file.code)
+            .collect();
         let names = |code: &str| -> Vec<String> {
             code.split('"').filter(|literal| literal.starts_with("signpost_")).map(str::to_owned).collect()
         };

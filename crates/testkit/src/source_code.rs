@@ -15,7 +15,7 @@ pub fn source_files(directory: &str) -> Vec<SourceFile> {
     let root = crate::repository().join(directory);
     let mut files = Vec::new();
     collect(&root, &mut files);
-    assert!(files.len() > 20, "only {} source files in {}", files.len(), root.display());
+    assert!(files.len() > 10, "only {} source files in {}", files.len(), root.display());
     let read = |file: PathBuf| {
         let text = fs::read_to_string(&file).unwrap();
         let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();

@@ -6,10 +6,10 @@ use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 use signpost_core::settings::Listener;
 
-use crate::net::xdp::interface::{DriverFeatures, Interface, driver_name};
-use crate::net::xdp::socket::LOCKED_MEMORY;
-use crate::net::xdp::{XdpError, missing_capabilities};
 use crate::source::kube::diagnose::Finding;
+use signpost_xdp::interface::{DriverFeatures, Interface, driver_name};
+use signpost_xdp::socket::LOCKED_MEMORY;
+use signpost_xdp::{XdpError, missing_capabilities};
 
 /// Returns findings with the names of their interfaces.
 pub(super) fn check_interfaces(listeners: &[Listener]) -> Vec<(&str, Finding)> {

@@ -34,24 +34,17 @@ pub fn bind(address: SocketAddr, workers: u16, receive_buffer: u32) -> io::Resul
     first.inner.bind(&address.into())?;
     first.inner.set_reuse_port(true)?;
     let bound = first.inner.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut sockets = vec![first];
-    for _ in 1..workers {
-        let next = Socket::new(address, receive_buffer)?;
-        next.inner.set_reuse_port(true)?;
-        next.inner.bind(&bound.into())?;
-        sockets.push(next);
-    }
-    Ok((bound, sockets))
+    Ok((bound, adopt(vec![first.inner.into()], bound, workers, receive_buffer)?))
 }
 
-/// Uses the sockets of an earlier process with the same address, and binds more if there are fewer than
+/// Uses sockets that are bound to `address` already, such as those of an earlier process, and binds more if there are fewer than
 /// workers. If there are more, all are used, because queries in the others would be lost.
 pub fn adopt(
     inherited: Vec<OwnedFd>,
     address: SocketAddr,
     workers: u16,
     receive_buffer: u32,
-) -> io::Result<(SocketAddr, Vec<Socket>)> {
+) -> io::Result<Vec<Socket>> {
     let wildcard = address.ip().is_unspecified();
     let mut sockets: Vec<Socket> =
         inherited.into_iter().map(|socket| Socket { inner: socket.into(), wildcard }).collect();
@@ -61,7 +54,7 @@ pub fn adopt(
         next.inner.bind(&address.into())?;
         sockets.push(next);
     }
-    Ok((address, sockets))
+    Ok(sockets)
 }
 
 impl Socket {

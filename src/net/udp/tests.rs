@@ -9,7 +9,7 @@ use socket2::{Domain, Type};
 
 use super::*;
 use crate::metrics::Metrics;
-use crate::net::datagram::BATCH;
+use signpost_core::wire::batch::BATCH;
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 pub(super) const ANY_PORT: &str = "127.0.0.1:0";
@@ -114,13 +114,8 @@ fn a_shut_down_socket_yields_no_datagram() {
     let (_, mut sockets) = bind_some(1);
     let metrics = Metrics::new();
     let reader = crate::net::tests::empty_table();
-    let (worker, stopper) = UdpWorker::new(
-        sockets.remove(0),
-        signpost_core::model::ViewRule::BySource.into(),
-        reader,
-        0,
-        metrics.udp_worker(),
-    );
+    let handler = AnswerHandler::new(ViewRule::BySource.into(), reader, 0, metrics.udp_worker());
+    let (worker, stopper) = UdpWorker::new(sockets.remove(0), handler);
     let waiting = thread::spawn(move || {
         let mut batch = Batch::for_socket(&worker.socket);
         let received = batch.receive(&worker.socket, WaitMode::ForOne);

@@ -1,12 +1,12 @@
 //! Reloads, handovers, failed attempts to attach and the death of the process, all under load.
 
-use signpost::net::xdp::assembler::{Action, Assembler};
-use signpost::net::xdp::bpf::{Link, Program};
-use signpost::net::xdp::interface::Interface;
-use signpost::net::xdp::socket::XdpSocket;
 use signpost_testkit::frames::FrameClient;
 use signpost_testkit::veth::{SERVER, VethPair};
 use signpost_testkit::{check_equal, wait_for};
+use signpost_xdp::assembler::{Action, Assembler};
+use signpost_xdp::bpf::{Link, Program};
+use signpost_xdp::interface::Interface;
+use signpost_xdp::socket::XdpSocket;
 
 use super::load::Load;
 use super::server::{Files, QUEUES, SOCKETS, SOURCES, WORKER, XdpServer, answer_data, query, server_address};

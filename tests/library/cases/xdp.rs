@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use hickory_proto::op::Message;
 use signpost::metrics::Metrics;
+use signpost::net::Resources;
+use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp::{self, UdpWorker};
-use signpost::net::xdp::XdpService;
 use signpost_core::answer::{Client, Transport};
 use signpost_core::model::ListenerPolicy;
 use signpost_core::settings::{Listener, XdpSettings};
@@ -18,6 +19,7 @@ use signpost_testkit::frames::FrameClient;
 use signpost_testkit::signpost::metric;
 use signpost_testkit::veth::{SERVER, VethPair};
 use signpost_testkit::{check_equal, wait_for};
+use signpost_xdp::XdpService;
 
 use super::{Case, CaseFederation, MIN_CASES, ObjectSource, REPETITIONS, read_case_files};
 
@@ -87,17 +89,18 @@ fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint]
     let metrics = Metrics::new();
     let listeners: Vec<[Listener; 3]> =
         endpoints.iter().enumerate().map(|(n, endpoint)| endpoint.listeners(n)).collect();
-    let start = || XdpService::start(reader.clone(), Arc::clone(&metrics));
+    let start =
+        || XdpService::start(Resources { reader: reader.clone(), metrics: Arc::clone(&metrics), query_log: None });
     let mut service = pair.server.enter(start).expect("a new thread");
-    service.configure(listeners.as_flattened(), None);
+    service.configure(listeners.as_flattened());
     wait_for("the XDP program", DEADLINE, || check_equal(xdp_metric(&metrics, "queues", ""), 1));
     let frames = FrameClient::open(pair);
     let mut sent = 0;
     for (endpoint, listeners) in endpoints.iter().zip(&listeners) {
         // The ports with XDP have no sockets, so only XDP can answer on them.
         let (_, mut sockets) = pair.server.enter(|| udp::bind(listeners[0].address, 1, 1 << 16)).expect("a free port");
-        let (worker, stopper) =
-            UdpWorker::new(sockets.remove(0), endpoint.policy, reader.clone(), 7, metrics.udp_worker());
+        let handler = AnswerHandler::new(endpoint.policy, reader.clone(), 7, metrics.udp_worker());
+        let (worker, stopper) = UdpWorker::new(sockets.remove(0), handler);
         let thread = thread::spawn(|| worker.run());
         for _ in 0..REPETITIONS {
             for (case, client) in cases.iter().filter(|(_, client)| Endpoint::of(*client) == *endpoint) {

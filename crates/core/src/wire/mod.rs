@@ -1,6 +1,7 @@
 //! DNS messages: parser for queries and writer for responses. Both work on slices and do not allocate. A query may
 //! follow a header of the PROXY protocol.
 
+pub mod batch;
 mod edns;
 mod plain_query;
 mod proxy_header;

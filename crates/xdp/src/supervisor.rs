@@ -8,16 +8,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use signpost_core::settings::Listener;
-use signpost_core::table::TableReader;
 use tracing::{info, warn};
 
-use super::Request;
-use super::attachment::{Attachment, XdpError};
+use super::attachment::Attachment;
 use super::bpf::Link;
 use super::interface::Interface;
-use super::worker::Environment;
-use crate::metrics::{Metrics, XdpCounter, XdpMetrics};
-use crate::query_log::QueryLog;
+use crate::metrics::{XdpCounter, XdpMetrics};
+use crate::{Server, XdpError};
 
 /// Time between checks of an interface, and between updates of the metrics that the kernel counts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -30,9 +27,12 @@ const PROBATION: Duration = Duration::from_secs(2);
 /// it stops, and the kernel releases the queue of a closed socket some milliseconds later.
 const MAX_DELAY_FOR_RELEASE: Duration = Duration::from_millis(800);
 
+/// Function that [`XdpService`](super::XdpService) runs on the thread of the supervisor.
+pub(super) type Request = Box<dyn FnOnce(&mut Supervisor) + Send>;
+
 /// State of the thread behind [`XdpService`](super::XdpService).
 pub(super) struct Supervisor {
-    environment: Environment,
+    server: Arc<dyn Server>,
     interfaces: BTreeMap<String, Supervised>,
     inherited: Vec<Link>,
 }
@@ -55,9 +55,8 @@ struct Supervised {
 }
 
 impl Supervisor {
-    pub fn new(reader: TableReader, metrics: Arc<Metrics>) -> Supervisor {
-        let environment = Environment { reader, metrics, query_log: None };
-        Supervisor { environment, interfaces: BTreeMap::new(), inherited: Vec::new() }
+    pub fn new(server: Arc<dyn Server>) -> Supervisor {
+        Supervisor { server, interfaces: BTreeMap::new(), inherited: Vec::new() }
     }
 
     /// Runs until the sender of the requests is dropped.
@@ -72,15 +71,14 @@ impl Supervisor {
             }
             for (name, interface) in &mut self.interfaces {
                 if interface.due.is_some_and(|due| due <= Instant::now()) {
-                    let delay = interface.maintain(name, &self.environment);
+                    let delay = interface.maintain(name, &self.server);
                     interface.due = Some(Instant::now() + delay);
                 }
             }
         }
     }
 
-    pub fn configure(&mut self, listeners: &[Listener], query_log: Option<Arc<QueryLog>>) {
-        self.environment.query_log = query_log;
+    pub fn configure(&mut self, listeners: &[Listener]) {
         let mut wanted: BTreeMap<&str, Vec<Listener>> = BTreeMap::new();
         for listener in listeners {
             if let Some(xdp) = &listener.xdp {
@@ -91,6 +89,8 @@ impl Supervisor {
         for (name, listeners) in wanted {
             let interface = self.interfaces.entry(name.to_owned()).or_insert_with(|| {
                 let index = Interface::find(name).ok().map(|interface| interface.index);
+                let metrics = Arc::new(XdpMetrics::new(name));
+                self.server.export(&metrics);
                 Supervised {
                     listeners: Vec::new(),
                     attachment: None,
@@ -98,7 +98,7 @@ impl Supervisor {
                         .inherited
                         .extract_if(.., |link| index.is_some() && link.interface().ok() == index)
                         .next(),
-                    metrics: self.environment.metrics.xdp_interface(name),
+                    metrics,
                     due: None,
                     retry_delay: MIN_RETRY_DELAY,
                     attached_at: Instant::now(),
@@ -135,10 +135,10 @@ impl Supervisor {
 
 impl Supervised {
     /// Checks or starts the attachment. Returns the time until the next call.
-    fn maintain(&mut self, name: &str, environment: &Environment) -> Duration {
+    fn maintain(&mut self, name: &str, server: &Arc<dyn Server>) -> Duration {
         let result = match &mut self.attachment {
             Some(attachment) => attachment.check(name),
-            None => self.attach(name, environment),
+            None => self.attach(name, server),
         };
         let Err(error) = result else {
             if self.attached_at.elapsed() > PROBATION {
@@ -164,8 +164,8 @@ impl Supervised {
         delay
     }
 
-    fn attach(&mut self, name: &str, environment: &Environment) -> Result<(), XdpError> {
-        let attachment = Attachment::start(name, &self.listeners, &mut self.link, environment, &self.metrics)?;
+    fn attach(&mut self, name: &str, server: &Arc<dyn Server>) -> Result<(), XdpError> {
+        let attachment = Attachment::start(name, &self.listeners, &mut self.link, server, &self.metrics)?;
         let (queues, zero_copy, cache) = (attachment.queues(), attachment.is_zero_copy(), attachment.has_cache());
         info!(queues, zero_copy, cache, "XDP is active on {name}");
         (self.attachment, self.attached_at) = (Some(attachment), Instant::now());

@@ -8,17 +8,13 @@ use std::time::{Duration, Instant};
 
 use signpost_core::model::ListenerPolicy;
 use signpost_core::settings::Listener;
-use signpost_core::table::TableReader;
+use signpost_core::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE, TIMING_INTERVAL};
 
 use super::cache::{Cache, CacheFiller};
 use super::frame::{self, FrameError};
 use super::socket::{Frame, XdpSocket};
-use crate::metrics::{Metrics, XdpCounter, XdpMetrics};
-use crate::net::datagram::{Admitted, AnswerHandler, BATCH, Datagram, DatagramBatch, SLOT_SIZE};
-use crate::net::proxy_protocol::Proxies;
-use crate::net::random_seed;
-use crate::net::udp::BatchTimer;
-use crate::query_log::QueryLog;
+use crate::metrics::{XdpCounter, XdpMetrics};
+use crate::{Handler, Server};
 
 /// Maximum time that a worker sleeps. It only notices the stop when it is awake.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
@@ -27,21 +23,16 @@ const MAX_SLEEP_WHILE_SENDING: Duration = Duration::from_millis(1);
 /// Maximum time for sending the last answers after the stop.
 const MAX_STOP_TIME: Duration = Duration::from_millis(500);
 
-/// Parts of the server that all workers use.
-pub(super) struct Environment {
-    pub reader: TableReader,
-    pub metrics: Arc<Metrics>,
-    pub query_log: Option<Arc<QueryLog>>,
-}
-
+/// Worker of one receive queue.
 pub(super) struct Worker {
     socket: XdpSocket,
-    /// In the order of the interface's listeners, whose positions are their numbers in the cache.
+    /// Listeners of the interface. The position of a listener is its number in the keys of the cache.
     listeners: Vec<ListenerQueue>,
     frames: Vec<Frame>,
     cache: Option<CacheFiller>,
     metrics: Arc<XdpMetrics>,
-    timer: BatchTimer,
+    /// Number of handled batches, with overflow.
+    batches: u32,
 }
 
 /// Listener with its queries of the current batch.
@@ -49,23 +40,24 @@ struct ListenerQueue {
     address: SocketAddr,
     /// Policy for the cache; `None`: the listener does not use it.
     cached_policy: Option<ListenerPolicy>,
-    handler: AnswerHandler,
+    handler: Box<dyn Handler>,
     batch: Batch,
 }
 
-/// Copies of queries. The handler needs [`SLOT_SIZE`] octets for each, which is more than a frame has.
-struct Batch {
+/// Queries to one listener that were received together. They are copies, because the handler needs [`SLOT_SIZE`]
+/// octets for each, which is more than a frame has.
+pub struct Batch {
     slots: Box<[Slot]>,
     /// Frame of each used slot.
     frames: Vec<Frame>,
 }
 
-/// The size is no power of two, so that the slots use different sets of the CPU's cache.
+/// Buffer of one query. Its size is no power of two, so that the slots use different sets of the CPU's cache.
 #[derive(Clone)]
 #[repr(C, align(64))]
 struct Slot {
     buffer: [u8; SLOT_SIZE],
-    /// `None`: discarded.
+    /// Sender of the query; `None` if the query was discarded.
     source: Option<SocketAddr>,
     length: usize,
     reply_length: Option<usize>,
@@ -76,36 +68,21 @@ impl Worker {
     pub fn new(
         socket: XdpSocket,
         listeners: &[Listener],
-        environment: &Environment,
+        server: &dyn Server,
         metrics: Arc<XdpMetrics>,
         cache: Option<Arc<Cache>>,
     ) -> io::Result<Worker> {
-        let Environment { reader, query_log, .. } = environment;
         let queue = |listener: &Listener| {
-            let counters = environment.metrics.udp_worker();
-            let mut handler = AnswerHandler::new(listener.policy, reader.clone(), random_seed()?, counters);
-            if let Some(proxies) = Proxies::new(&listener.proxies) {
-                handler.set_proxies(proxies);
-            }
-            if let Some(log) = query_log {
-                handler.set_sampler(log.sampler(random_seed()?));
-            }
+            let handler = server.handler(listener)?;
             let slot = Slot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
             let batch = Batch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) };
             let cached_policy = listener.xdp.as_ref().filter(|xdp| xdp.cache).map(|_| listener.policy);
             Ok(ListenerQueue { address: listener.address, cached_policy, handler, batch })
         };
         let listeners = listeners.iter().map(queue).collect::<io::Result<_>>()?;
-        let seed = random_seed()?;
-        let cache = cache.map(|cache| CacheFiller::new(cache, reader.clone(), metrics.clone(), seed));
-        Ok(Worker {
-            socket,
-            listeners,
-            frames: Vec::with_capacity(BATCH),
-            cache,
-            metrics,
-            timer: BatchTimer::default(),
-        })
+        let seed = getrandom::u64()?;
+        let cache = cache.map(|cache| CacheFiller::new(cache, server.reader().clone(), metrics.clone(), seed));
+        Ok(Worker { socket, listeners, frames: Vec::with_capacity(BATCH), cache, metrics, batches: 0 })
     }
 
     /// Runs until `stopping` is set, then answers the remaining frames. Returns an error if the socket is unusable.
@@ -129,7 +106,8 @@ impl Worker {
     }
 
     fn handle_batch(&mut self) -> io::Result<()> {
-        let started = self.timer.start();
+        let started = self.batches.is_multiple_of(TIMING_INTERVAL).then(Instant::now);
+        self.batches = self.batches.wrapping_add(1);
         self.metrics.add(XdpCounter::WorkerPackets, self.frames.len() as u64);
         self.distribute_frames();
         let mut answers = 0;
@@ -137,7 +115,7 @@ impl Worker {
             if batch.frames.is_empty() {
                 continue;
             }
-            handler.answer(batch);
+            handler.handle(batch);
             for (mut frame, slot) in batch.frames.drain(..).zip(&batch.slots) {
                 match slot.reply_length {
                     Some(length) => {
@@ -151,7 +129,7 @@ impl Worker {
         }
         self.socket.flush()?;
         if let Some(started) = started {
-            self.listeners[0].handler.counters.record_duration(answers, started.elapsed());
+            self.listeners[0].handler.record_duration(answers, started.elapsed());
         }
         Ok(())
     }
@@ -191,14 +169,17 @@ impl Worker {
 }
 
 impl DatagramBatch for Batch {
+    #[inline]
     fn received(&self) -> usize {
         self.frames.len()
     }
 
+    #[inline]
     fn buffer(&mut self, index: usize) -> &mut [u8; SLOT_SIZE] {
         &mut self.slots[index].buffer
     }
 
+    #[inline]
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>> {
         let Slot { buffer, source, length, .. } = &mut self.slots[index];
         Some(Datagram { source: (*source)?, is_group_destination: false, truncated: false, length: *length, buffer })
@@ -214,15 +195,18 @@ impl DatagramBatch for Batch {
     }
 
     /// The reply always goes to the sender of the frame, which is the proxy if the source was replaced.
+    #[inline]
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize) {
         let slot = &mut self.slots[index];
         (slot.source, slot.length) = (Some(source), length);
     }
 
+    #[inline]
     fn discard(&mut self, index: usize) {
         self.slots[index].source = None;
     }
 
+    #[inline]
     fn reply(&mut self, index: usize, length: usize) {
         self.slots[index].reply_length = Some(length);
     }

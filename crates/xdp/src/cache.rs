@@ -24,8 +24,7 @@ use signpost_core::table::{ChangeObserver, ResponseRate, TableReader};
 pub(super) use self::filler::CacheFiller;
 use self::layout::{ENTRIES, HashKeys, Key, WAYS, entry, queue};
 use super::bpf::SharedMemory;
-use crate::metrics::UdpCounters;
-use crate::net::random_seed;
+use crate::AnswerCounter;
 
 /// Time for which the program answers after [`Cache::renew_lease`].
 const LEASE: Duration = Duration::from_secs(1);
@@ -54,11 +53,11 @@ impl Cache {
         let cache = Arc::new(Cache {
             memory: SharedMemory::new(queue::start(queues) / 8)?,
             queues,
-            keys: HashKeys::new(&mut Random::new(random_seed()?)),
+            keys: HashKeys::new(&mut Random::new(getrandom::u64()?)),
             writer: Mutex::new(Writer { stored: 0, entries: vec![(0, 0); ENTRIES], counters: Vec::new() }),
         });
         for number in 0..queues {
-            cache.word(queue::start(number) + queue::RANDOM).store(random_seed()?, Ordering::Relaxed);
+            cache.word(queue::start(number) + queue::RANDOM).store(getrandom::u64()?, Ordering::Relaxed);
         }
         // Unused entries have the epoch 0.
         cache.invalidate();
@@ -154,13 +153,13 @@ impl Writer {
 
 /// Adds the answers that the program has counted to the server's metrics.
 pub(super) struct CacheMeter {
-    metrics: UdpCounters,
+    count: AnswerCounter,
     counted: [u64; queue::COUNTER_COUNT],
 }
 
 impl CacheMeter {
-    pub fn new(metrics: UdpCounters) -> CacheMeter {
-        CacheMeter { metrics, counted: [0; queue::COUNTER_COUNT] }
+    pub fn new(count: AnswerCounter) -> CacheMeter {
+        CacheMeter { count, counted: [0; queue::COUNTER_COUNT] }
     }
 
     /// Counts the answers since the last call, and returns their number.
@@ -171,7 +170,7 @@ impl CacheMeter {
             let counter = |queue| cache.word(queue::start(queue) + queue::COUNTERS + 8 * number);
             let total: u64 = (0..cache.queues).map(|queue| counter(queue).load(Ordering::Relaxed)).sum();
             let new = total.saturating_sub(std::mem::replace(&mut self.counted[number], total));
-            self.metrics.count_answers(outcome, zone_label, new);
+            (self.count)(outcome, zone_label, new);
             answers += new;
         }
         answers

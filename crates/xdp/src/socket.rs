@@ -6,18 +6,22 @@
 //!
 //! Source: <https://docs.kernel.org/networking/af_xdp.html>
 
-#![allow(unsafe_code, reason = "socket options, and rings that are shared with the kernel")]
+#![allow(unsafe_code, reason = "poll, and rings that are shared with the kernel")]
 
 use std::io;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::ptr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use rustix::io::Errno;
+use rustix::net::xdp::{
+    SocketAddrXdp, SocketAddrXdpFlags, XDP_PGOFF_RX_RING, XDP_PGOFF_TX_RING, XDP_UMEM_PGOFF_COMPLETION_RING,
+    XDP_UMEM_PGOFF_FILL_RING, XdpOptionsFlags, XdpRingOffset, XdpStatistics, XdpUmemReg, XdpUmemRegFlags,
+};
+use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, socket_with, sockopt};
 use signpost_core::memory::prefetch;
-use socket2::{Domain, Type};
 
 use super::mapping::Mapping;
 
@@ -59,42 +63,36 @@ pub struct Frame {
 impl XdpSocket {
     /// Binds a socket to a queue. Unless `copy` is set, it uses zero copy if the driver supports this.
     pub fn bind(interface: u32, queue: u32, copy: bool) -> io::Result<XdpSocket> {
-        let handle = SocketHandle(Arc::new(socket2::Socket::new(Domain::from(libc::AF_XDP), Type::RAW, None)?.into()));
+        let socket = socket_with(AddressFamily::XDP, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+        let handle = SocketHandle(Arc::new(socket));
         let memory = Mapping::anonymous(LOCKED_MEMORY)?;
-        let registration = libc::xdp_umem_reg {
+        let registration = XdpUmemReg {
             addr: memory.pointer::<u8>(0, LOCKED_MEMORY) as u64,
             len: LOCKED_MEMORY as u64,
             chunk_size: CHUNK_SIZE as u32,
             headroom: 0,
-            flags: 0,
+            flags: XdpUmemRegFlags::empty(),
             tx_metadata_len: 0,
         };
-        handle.set_option(libc::XDP_UMEM_REG, &registration)?;
-        for ring in [libc::XDP_UMEM_FILL_RING, libc::XDP_TX_RING, libc::XDP_UMEM_COMPLETION_RING] {
-            handle.set_option(ring, &CHUNKS)?;
-        }
-        handle.set_option(libc::XDP_RX_RING, &RECEIVE_ENTRIES)?;
-        let offsets: libc::xdp_mmap_offsets = handle.option(libc::XDP_MMAP_OFFSETS)?;
+        sockopt::set_xdp_umem_reg(&handle, registration)?;
+        sockopt::set_xdp_umem_fill_ring_size(&handle, CHUNKS)?;
+        sockopt::set_xdp_tx_ring_size(&handle, CHUNKS)?;
+        sockopt::set_xdp_umem_completion_ring_size(&handle, CHUNKS)?;
+        sockopt::set_xdp_rx_ring_size(&handle, RECEIVE_ENTRIES)?;
+        let offsets = sockopt::xdp_mmap_offsets(&handle)?;
         let mut socket = XdpSocket {
-            fill: Ring::new(&handle, libc::XDP_UMEM_PGOFF_FILL_RING, offsets.fr)?,
-            receive: Ring::new(&handle, libc::XDP_PGOFF_RX_RING as u64, offsets.rx)?,
-            transmit: Ring::new(&handle, libc::XDP_PGOFF_TX_RING as u64, offsets.tx)?,
-            completion: Ring::new(&handle, libc::XDP_UMEM_PGOFF_COMPLETION_RING, offsets.cr)?,
+            fill: Ring::new(&handle, XDP_UMEM_PGOFF_FILL_RING, offsets.fr)?,
+            receive: Ring::new(&handle, XDP_PGOFF_RX_RING, offsets.rx)?,
+            transmit: Ring::new(&handle, XDP_PGOFF_TX_RING, offsets.tx)?,
+            completion: Ring::new(&handle, XDP_UMEM_PGOFF_COMPLETION_RING, offsets.cr)?,
             handle,
             memory,
         };
         (0..LOCKED_MEMORY).step_by(CHUNK_SIZE).for_each(|start| socket.fill.push(start as u64));
         socket.fill.publish_pushed();
-        let address = libc::sockaddr_xdp {
-            sxdp_family: libc::AF_XDP as u16,
-            sxdp_flags: libc::XDP_USE_NEED_WAKEUP | if copy { libc::XDP_COPY } else { 0 },
-            sxdp_ifindex: interface,
-            sxdp_queue_id: queue,
-            sxdp_shared_umem_fd: 0,
-        };
-        let (fd, size) = (socket.handle.0.as_raw_fd(), size_of_val(&address) as u32);
-        // SAFETY: the pointer and the size describe `address`.
-        check(unsafe { libc::bind(fd, ptr::from_ref(&address).cast(), size) } as isize)?;
+        let mut flags = SocketAddrXdpFlags::XDP_USE_NEED_WAKEUP;
+        flags.set(SocketAddrXdpFlags::XDP_COPY, copy);
+        rustix::net::bind(&socket.handle, &SocketAddrXdp::new(flags, interface, queue))?;
         Ok(socket)
     }
 
@@ -170,60 +168,23 @@ impl XdpSocket {
 
 impl SocketHandle {
     /// Returns the kernel's counters since the socket was created.
-    pub fn statistics(&self) -> io::Result<libc::xdp_statistics> {
-        self.option(libc::XDP_STATISTICS)
+    pub fn statistics(&self) -> io::Result<XdpStatistics> {
+        Ok(sockopt::xdp_statistics(self)?)
     }
 
     /// Reports whether the driver uses the socket's memory directly.
     pub fn is_zero_copy(&self) -> bool {
-        self.option::<u32>(libc::XDP_OPTIONS).is_ok_and(|flags| flags & libc::XDP_OPTIONS_ZEROCOPY != 0)
+        sockopt::xdp_options(self).is_ok_and(|flags| flags.contains(XdpOptionsFlags::XDP_OPTIONS_ZEROCOPY))
     }
 
     fn start_transmission(&self) -> io::Result<()> {
-        // SAFETY: there is no buffer.
-        match check(unsafe { libc::send(self.0.as_raw_fd(), ptr::null(), 0, libc::MSG_DONTWAIT) }) {
+        match rustix::net::send(self, &[], SendFlags::DONTWAIT) {
             // The driver is busy, has dropped a frame or has no link. The remaining frames stay in the ring.
-            Err(error)
-                if matches!(
-                    error.raw_os_error(),
-                    Some(libc::EAGAIN | libc::EBUSY | libc::ENOBUFS | libc::ENETDOWN)
-                ) =>
-            {
-                Ok(())
-            }
-            other => other,
-        }
-    }
-
-    fn set_option<T>(&self, name: i32, value: &T) -> io::Result<()> {
-        let (fd, size) = (self.0.as_raw_fd(), size_of::<T>() as u32);
-        // SAFETY: the pointer and the size describe `value`.
-        check(unsafe { libc::setsockopt(fd, libc::SOL_XDP, name, ptr::from_ref(value).cast(), size) } as isize)
-    }
-
-    fn option<T: Integers>(&self, name: i32) -> io::Result<T> {
-        let (mut value, mut size) = (std::mem::MaybeUninit::<T>::zeroed(), size_of::<T>() as u32);
-        let fd = self.0.as_raw_fd();
-        // SAFETY: the kernel writes at most `size` octets, and all bits are valid for integers.
-        unsafe {
-            check(libc::getsockopt(fd, libc::SOL_XDP, name, value.as_mut_ptr().cast(), &mut size) as isize)?;
-            Ok(value.assume_init())
+            Ok(_) | Err(Errno::AGAIN | Errno::BUSY | Errno::NOBUFS | Errno::NETDOWN) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 }
-
-/// Type of a socket option.
-///
-/// # Safety
-///
-/// The type must consist of integers, so that all bit patterns are valid.
-unsafe trait Integers {}
-// SAFETY: this is an integer.
-unsafe impl Integers for u32 {}
-// SAFETY: all fields are integers.
-unsafe impl Integers for libc::xdp_statistics {}
-// SAFETY: all fields are structures of integers.
-unsafe impl Integers for libc::xdp_mmap_offsets {}
 
 impl AsFd for SocketHandle {
     fn as_fd(&self) -> BorrowedFd<'_> {
@@ -231,14 +192,10 @@ impl AsFd for SocketHandle {
     }
 }
 
-fn check(result: isize) -> io::Result<()> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-}
-
 /// Ring between this process and the kernel. This process either only pushes or only pops.
 struct Ring<T, const ENTRIES: u32 = CHUNKS> {
     mapping: Mapping,
-    offsets: libc::xdp_ring_offset,
+    offsets: XdpRingOffset,
     /// Number of entries that this process has pushed or popped, with overflow.
     position: u32,
     /// Number of entries that the kernel had pushed at the last look, with overflow.
@@ -247,7 +204,7 @@ struct Ring<T, const ENTRIES: u32 = CHUNKS> {
 }
 
 impl<T: Copy, const ENTRIES: u32> Ring<T, ENTRIES> {
-    fn new(socket: &SocketHandle, ring: u64, offsets: libc::xdp_ring_offset) -> io::Result<Self> {
+    fn new(socket: &SocketHandle, ring: u64, offsets: XdpRingOffset) -> io::Result<Self> {
         let mapping = Mapping::of(socket.as_fd(), ring, offsets.desc as usize + ENTRIES as usize * size_of::<T>())?;
         Ok(Ring { mapping, offsets, position: 0, produced: 0, entries: PhantomData })
     }
@@ -290,7 +247,8 @@ impl<T: Copy, const ENTRIES: u32> Ring<T, ENTRIES> {
 
     /// Reports whether the kernel only looks at this ring after a system call.
     fn needs_wakeup(&self) -> bool {
-        self.field(self.offsets.flags).load(Ordering::Relaxed) & libc::XDP_RING_NEED_WAKEUP != 0
+        let has_flag = |flags| self.field(flags).load(Ordering::Relaxed) & libc::XDP_RING_NEED_WAKEUP != 0;
+        self.offsets.flags.is_none_or(has_flag)
     }
 
     #[inline]

@@ -16,38 +16,13 @@ use super::bpf::{Link, Map, Program};
 use super::cache::{Cache, CacheMeter};
 use super::interface::Interface;
 use super::program;
-use super::socket::{LOCKED_MEMORY, MAX_ZERO_COPY_MTU, SocketHandle, XdpSocket};
-use super::worker::{Environment, Worker};
+use super::socket::{MAX_ZERO_COPY_MTU, SocketHandle, XdpSocket};
+use super::worker::Worker;
 use crate::metrics::{XdpCounter, XdpMetrics};
-use crate::net::udp::{core_for_worker, pin_to_core};
+use crate::{Server, XdpError};
 
 /// Time for which the program may still be redirecting a frame to a socket that was removed from its map.
 const REDIRECT_GRACE: Duration = Duration::from_millis(20);
-
-/// Reason why XDP does not run on an interface.
-#[derive(Debug, thiserror::Error)]
-pub enum XdpError {
-    #[error("no network interface has this name; see `ip link`")]
-    NoInterface,
-    #[error("it is no Ethernet interface; remove `xdp` from its listeners")]
-    NotEthernet,
-    #[error("its MTU is {0}, but the longest answers need 1280; raise it")]
-    SmallMtu(u32),
-    #[error("the process lacks {}; grant the capabilities that docs/xdp.md lists", .0.join(", "))]
-    Capabilities(Vec<&'static str>),
-    #[error("each queue locks {} MiB of memory; raise the limit (ulimit -l) or grant CAP_IPC_LOCK", LOCKED_MEMORY >> 20)]
-    LockedMemory,
-    #[error("another AF_XDP socket uses queue {0}; stop its process")]
-    QueueInUse(u32),
-    #[error("another XDP program is attached; see `ip link show`")]
-    OtherProgram,
-    #[error("its driver does not support XDP, or not with the current MTU and offloads; see `dmesg`")]
-    Driver,
-    #[error("the interface has changed")]
-    InterfaceChanged,
-    #[error("cannot {0}: {1}")]
-    System(&'static str, #[source] io::Error),
-}
 
 /// Returns the names of the capabilities that XDP needs and this process lacks.
 pub fn missing_capabilities(cache: bool) -> Vec<&'static str> {
@@ -89,7 +64,7 @@ impl Attachment {
         name: &str,
         listeners: &[Listener],
         link: &mut Option<Link>,
-        environment: &Environment,
+        server: &Arc<dyn Server>,
         metrics: &Arc<XdpMetrics>,
     ) -> Result<Attachment, XdpError> {
         let any = |option: fn(&XdpSettings) -> bool| listeners.iter().filter_map(|l| l.xdp.as_ref()).any(option);
@@ -109,7 +84,7 @@ impl Attachment {
             Program::load(&instructions).map_err(failed("load the XDP program"))
         };
         let with_cache = any(|xdp| xdp.cache).then(|| {
-            let cache = create_cache(&interface, environment)?;
+            let cache = create_cache(&interface, server)?;
             Ok::<_, XdpError>((load(Some(&cache))?, cache))
         });
         let (program, cache) = match with_cache {
@@ -122,11 +97,11 @@ impl Attachment {
         };
         // The map is still empty, so the sockets get all queries until the workers run.
         link.replace(&program).map_err(failed("attach the XDP program"))?;
-        let meter = |cache| (cache, CacheMeter::new(environment.metrics.udp_worker()));
+        let meter = |cache| (cache, CacheMeter::new(server.answer_counter()));
         let (queues, stopping, metrics) = (Vec::new(), Arc::default(), metrics.clone());
         let mut attachment = Attachment { interface, socket_map, queues, stopping, cache: cache.map(meter), metrics };
         for socket in sockets {
-            attachment.start_worker(socket, listeners, environment).map_err(failed("start a worker"))?;
+            attachment.start_worker(socket, listeners, server).map_err(failed("start a worker"))?;
         }
         attachment.check(name)?;
         attachment.metrics.set_queues(attachment.queues(), attachment.is_zero_copy());
@@ -134,14 +109,13 @@ impl Attachment {
     }
 
     /// Starts the worker of the next queue.
-    fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], environment: &Environment) -> io::Result<()> {
+    fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], server: &Arc<dyn Server>) -> io::Result<()> {
         let (queue, handle) = (self.queues.len(), socket.handle().clone());
         let cache = self.cache.as_ref().map(|(cache, _)| cache.clone());
-        let worker = Worker::new(socket, listeners, environment, self.metrics.clone(), cache)?;
-        let core = core_for_worker(queue, self.interface.queues as usize);
-        let stopping = self.stopping.clone();
+        let worker = Worker::new(socket, listeners, &**server, self.metrics.clone(), cache)?;
+        let (server, queues, stopping) = (server.clone(), self.interface.queues as usize, self.stopping.clone());
         let worker = thread::Builder::new().name("xdp".into()).spawn(move || {
-            core.into_iter().for_each(pin_to_core);
+            server.pin_worker(queue, queues);
             worker.run(&stopping)
         })?;
         self.queues.push(Queue { socket: handle.clone(), worker: Some(worker), counted: [0; 5] });
@@ -185,11 +159,11 @@ impl Attachment {
         for queue in &mut self.queues {
             let Ok(statistics) = queue.socket.statistics() else { continue };
             let totals = [
-                (XdpCounter::RxRingFull, statistics.rx_ring_full),
+                (XdpCounter::RxRingFull, statistics.rx_ring_full.unwrap_or_default()),
                 (XdpCounter::RxOther, statistics.rx_dropped),
                 (XdpCounter::RxInvalid, statistics.rx_invalid_descs),
                 (XdpCounter::TxInvalid, statistics.tx_invalid_descs),
-                (XdpCounter::FillRingEmpty, statistics.rx_fill_ring_empty_descs),
+                (XdpCounter::FillRingEmpty, statistics.rx_fill_ring_empty_descs.unwrap_or_default()),
             ];
             for ((counter, total), counted) in totals.into_iter().zip(&mut queue.counted) {
                 self.metrics.add(counter, total.saturating_sub(std::mem::replace(counted, total)));
@@ -229,12 +203,12 @@ fn bind_socket(interface: &Interface, queue: u32, copy: bool) -> Result<XdpSocke
     })
 }
 
-fn create_cache(interface: &Interface, environment: &Environment) -> Result<Arc<Cache>, XdpError> {
+fn create_cache(interface: &Interface, server: &Arc<dyn Server>) -> Result<Arc<Cache>, XdpError> {
     let missing = missing_capabilities(true);
     if !missing.is_empty() {
         return Err(XdpError::Capabilities(missing));
     }
-    Cache::new(interface.queues, &environment.reader).map_err(failed("create its memory, which needs Linux 6.0"))
+    Cache::new(interface.queues, server.reader()).map_err(failed("create its memory, which needs Linux 6.0"))
 }
 
 /// Returns the link to an interface. A new one has a program that passes all frames on.

@@ -129,7 +129,7 @@ pub mod entry {
     use signpost_core::wire::HEADER_LENGTH;
 
     use super::{EXEMPTION_BITS, EXEMPTIONS, Key, LAST_WORD, MAX_QUERY};
-    use crate::net::xdp::frame::{UDP_HEADER, fold, sum};
+    use crate::frame::{UDP_HEADER, fold, sum};
 
     /// Epoch, and below it the lower [`SERIAL_BITS`] of the number of stored entries (64 bits). It is 0 while the entry
     /// is written. A reader checks that it is the same before and after reading, as with a sequence lock.

@@ -11,7 +11,7 @@ use signpost_core::table::TableReader;
 use super::Cache;
 use super::layout::{ENTRIES, Key};
 use crate::metrics::{XdpCounter, XdpMetrics};
-use crate::net::datagram::SLOT_SIZE;
+use signpost_core::wire::batch::SLOT_SIZE;
 
 /// Number of equal queries in an epoch after which the response is stored. Random names thus replace no entries.
 const MIN_QUERIES: u8 = 3;

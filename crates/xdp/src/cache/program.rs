@@ -8,12 +8,12 @@ use signpost_core::wire::HEADER_LENGTH;
 
 use super::Cache;
 use super::layout::{self, CASE_BITS, ENTRIES, LAST_WORD, MAX_QUERY, WAYS, entry, queue};
-use crate::net::xdp::assembler::Condition::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
-use crate::net::xdp::assembler::Register::{R0, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10};
-use crate::net::xdp::assembler::Size::{U8, U16, U32, U64};
-use crate::net::xdp::assembler::{Action, Address, Assembler, Helper, Label, Register, context};
-use crate::net::xdp::frame::{self, IP, IPV4_CHECKSUM, Layout, UDP_CHECKSUM, UDP_HEADER, UDP_LENGTH, UDP_WORD};
-use crate::net::xdp::program::{in_frame, load_frame, require_length};
+use crate::assembler::Condition::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
+use crate::assembler::Register::{R0, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10};
+use crate::assembler::Size::{U8, U16, U32, U64};
+use crate::assembler::{Action, Address, Assembler, Helper, Label, Register, context};
+use crate::frame::{self, IP, IPV4_CHECKSUM, Layout, UDP_CHECKSUM, UDP_HEADER, UDP_LENGTH, UDP_WORD};
+use crate::program::{in_frame, load_frame, require_length};
 
 // Variables on the stack, with 64 bits each.
 /// Sum of both IP addresses, and of the whole pseudo-header.
