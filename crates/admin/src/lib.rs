@@ -14,19 +14,16 @@ use std::panic::resume_unwind;
 use std::thread;
 
 use axum::Router;
-use axum::http::{StatusCode, header};
-use axum::middleware::map_response;
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::connections::AdminLimits;
-use self::connections::{LimitedListener, STOP_TIME};
 pub use self::hosts::AllowedHosts;
 pub use self::liveness::Liveness;
 
@@ -48,7 +45,10 @@ pub fn start(
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(MAX_COMPUTATIONS).build()?;
     let (sender, end) = oneshot::channel();
     let run = move || {
-        let result = runtime.block_on(async { serve(TcpListener::from_std(listener)?, router, limits, stop).await });
+        let result = runtime.block_on(async {
+            connections::serve(TcpListener::from_std(listener)?, router, limits, stop).await;
+            Ok(())
+        });
         // A computation for a client that has gone can still run.
         runtime.shutdown_background();
         // Without a receiver, the process ends and does not wait for the server.
@@ -57,21 +57,6 @@ pub fn start(
     // The end of the thread closes the channel, so its handle is not needed.
     thread::Builder::new().name("admin".to_owned()).spawn(run)?;
     Ok(end)
-}
-
-async fn serve(listener: TcpListener, router: Router, limits: AdminLimits, stop: CancellationToken) -> io::Result<()> {
-    let abort = CancellationToken::new();
-    let listener = LimitedListener::new(listener, limits, abort.clone());
-    // Each connection serves one request. A reused one could reach its time limit during a response.
-    let router = router.layer(map_response(|response: Response| async { ([(header::CONNECTION, "close")], response) }));
-    let server = axum::serve(listener, router).with_graceful_shutdown(stop.clone().cancelled_owned());
-    let server = server.into_future();
-    tokio::pin!(server);
-    tokio::select! {
-        result = &mut server => return result,
-        () = async { stop.cancelled().await; sleep(STOP_TIME).await } => abort.cancel(),
-    }
-    server.await
 }
 
 /// Runs a computation on another thread of the current runtime. It continues if the caller is dropped.
