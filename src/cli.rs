@@ -7,17 +7,20 @@ mod dump;
 mod explain;
 mod federate;
 mod known_uids;
+mod server;
 mod signals;
 mod status;
 
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
 use ipnet::IpNet;
+use signpost_core::settings::Config;
+use tokio::runtime::Runtime;
 use tracing_subscriber::EnvFilter;
 
 use crate::daemon;
@@ -73,9 +76,8 @@ enum Command {
     ///
     /// API servers are not queried; only the kubeconfigs are read. Exits with 1 if there is a problem.
     Check {
-        /// Configuration file.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
     },
     /// Explain an answer: the view, the client location, and each candidate with its band and the reason.
     ///
@@ -86,9 +88,8 @@ enum Command {
     Explain {
         /// Domain name to query.
         name: String,
-        /// Configuration file.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
         /// Record type to query.
         #[arg(long = "type", short = 't', value_name = "TYPE", default_value = "A")]
         rtype: String,
@@ -107,18 +108,16 @@ enum Command {
     /// permissions of each cluster; the running server and its listeners over UDP and TCP; the SOA record on
     /// all name servers; and the delegation. Exits with 1 if a check failed.
     Diagnose {
-        /// Configuration file.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
         /// DNS server inside a cluster that must forward the zones to Signpost. Can be repeated.
         #[arg(long, value_name = "ADDRESS[:PORT]", value_parser = diagnose::parse_stub)]
         stub: Vec<SocketAddr>,
     },
     /// Show the status of the running server: clusters, health and directives.
     Status {
-        /// Configuration file.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
         /// Output format.
         #[arg(long, value_enum, default_value_t = OutputFormat::Table)]
         output: OutputFormat,
@@ -134,9 +133,8 @@ enum Command {
     Dump {
         /// Name of the zone.
         zone: String,
-        /// Configuration file.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
         #[command(flatten)]
         client: ClientArgs,
         /// Read the configuration and the manifests instead of querying the running server.
@@ -210,6 +208,13 @@ enum FederateCommand {
 }
 
 #[derive(Debug, clap::Args)]
+struct ConfigFile {
+    /// Configuration file.
+    #[arg(id = "config", long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
+    path: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
 struct LogArgs {
     /// Format of the log on standard error.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
@@ -259,17 +264,17 @@ pub fn main() -> ExitCode {
             run_logged(&logging, || crate::federate::run(&config).map_err(|error| error.to_string()))
         }
         Command::Diagnose { config, stub } => match handle_signals() {
-            Ok(()) => diagnose::run(&config, &stub),
+            Ok(()) => diagnose::run(&config.path, &stub),
             Err(error) => fail(&error),
         },
-        Command::Status { config, output, watch } => status::run(&config, output, watch),
+        Command::Status { config, output, watch } => status::run(&config.path, output, watch),
         Command::Dump { zone, config, client: ClientArgs { client, cluster, subnet }, offline } => {
             let request = DumpRequest { zone, cluster, client, subnet };
-            print_result(dump::run(&config, &request, offline))
+            print_result(dump::run(&config.path, &request, offline))
         }
         Command::Explain { name, config, rtype, client: ClientArgs { client, cluster, subnet }, offline, output } => {
             let request = ExplainRequest { name, rtype, client, cluster, subnet };
-            let text = explain::run(&config, request, offline).and_then(|explanation| match output {
+            let text = explain::run(&config.path, request, offline).and_then(|explanation| match output {
                 OutputFormat::Table => Ok(explanation.to_string()),
                 OutputFormat::Json => {
                     serde_json::to_string_pretty(&explanation).map(|text| text + "\n").map_err(|e| e.to_string())
@@ -282,7 +287,7 @@ pub fn main() -> ExitCode {
         Command::Release { target, options } => run_directive(target, DirectiveCommand::Release(options)),
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
         Command::ForceDown { target, options } => run_directive(target, DirectiveCommand::ForceDown(options)),
-        Command::Check { config } => match check::check(&config, &mut std::io::stdout().lock()) {
+        Command::Check { config } => match check::check(&config.path, &mut std::io::stdout().lock()) {
             Ok(check::CheckResult::Valid) => ExitCode::SUCCESS,
             Ok(check::CheckResult::HasProblems) => ExitCode::from(EXIT_FAILURE),
             // The reader closed the pipe, as in `signpost check | head`.
@@ -307,6 +312,16 @@ fn run_directive(target: DirectiveTarget, command: DirectiveCommand) -> ExitCode
 /// Prepares a command that may run credential plugins.
 fn handle_signals() -> Result<(), String> {
     signals::kill_plugins_on_signals().map_err(|error| format!("cannot receive signals: {error}"))
+}
+
+fn load(path: &Path) -> Result<Config, String> {
+    crate::config::load(path).map_err(|errors| errors.to_string())
+}
+
+/// Creates a runtime on which a command waits for its requests.
+fn runtime() -> Result<Runtime, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
 }
 
 /// Prints the error on standard error, with the program's name on each line.

@@ -1,18 +1,18 @@
 //! Client for the status of `signpost federate`, which is another process.
 
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use axum::http::StatusCode;
+use signpost_admin::client::{self, ClientError};
+use signpost_admin::compute;
 use tokio::time::{Instant, timeout};
 
 use crate::report::status::ControlPlaneStatus;
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of a response. 10,000 objects in 10 clusters need about 3 MB.
+/// Maximum size of a response. 10,000 objects in 10 clusters need about 3 MB.
 const MAX_RESPONSE: usize = 8 << 20;
 /// Time for which a response is used for further requests, so that many readers of the status page cause few requests.
 const REUSE_TIME: Duration = Duration::from_secs(1);
@@ -49,30 +49,19 @@ impl ControlPlaneClient {
     }
 }
 
-async fn fetch(address: SocketAddr) -> io::Result<ControlPlaneStatus> {
-    let mut stream = TcpStream::connect(address).await?;
-    // With HTTP/1.0, the response is not chunked and ends with the connection.
-    stream.write_all(format!("GET /status HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    let mut response = Vec::new();
-    stream.take(MAX_RESPONSE as u64 + 1).read_to_end(&mut response).await?;
-    if response.len() > MAX_RESPONSE {
-        return Err(io::Error::other(format!("the response is larger than {MAX_RESPONSE} bytes")));
-    }
-    // Parsing a large response would delay other tasks.
-    tokio::task::spawn_blocking(move || parse(&response)).await?
-}
-
-fn parse(response: &[u8]) -> io::Result<ControlPlaneStatus> {
-    const SEPARATOR: &[u8] = b"\r\n\r\n";
-    let head = response.windows(SEPARATOR.len()).position(|window| window == SEPARATOR);
-    let is_success = response.split(|&byte| byte == b' ').nth(1) == Some(b"200");
-    let body = head.filter(|_| is_success).map(|length| &response[length + SEPARATOR.len()..]);
-    let status = body.and_then(|body| ControlPlaneStatus::parse(body).ok());
-    status.ok_or_else(|| io::Error::other("the response is not a status of `signpost federate`"))
+async fn fetch(address: SocketAddr) -> Result<ControlPlaneStatus, String> {
+    let status = match client::get(address, "/status", MAX_RESPONSE).await {
+        // Parsing a large response would delay other tasks.
+        Ok((StatusCode::OK, body)) => compute(move || ControlPlaneStatus::parse(&body).ok()).await,
+        Ok(_) | Err(ClientError::NotHttp(_)) => None,
+        Err(error) => return Err(error.to_string()),
+    };
+    status.ok_or_else(|| "the response is not a status of `signpost federate`".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;

@@ -19,9 +19,9 @@ use signpost_core::settings::{ClusterConfig, Config, Schema};
 use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
 use signpost_core::zonefile::ZoneData;
 
-use super::EXIT_FAILURE;
-use super::explain::request;
 use super::known_uids::KnownUids;
+use super::server::Server;
+use super::{EXIT_FAILURE, runtime};
 use crate::atomic_file::{self, FileReplacement};
 use crate::daemon::LoadedConfig;
 use crate::report::directives::ClusterDirectives;
@@ -31,8 +31,6 @@ use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, dia
 use crate::source::kube::secrets::list_once as list_secrets;
 use crate::source::registration::{LABEL, SecretError};
 
-/// Bytes of a status. Each cluster and each directive needs about 500.
-const MAX_STATUS: u64 = 16 << 20;
 /// Time limit for one query over one transport.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const DNS_PORT: u16 = 53;
@@ -106,9 +104,8 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     let mut warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
     check_clusters(config, printer);
     diagnose_voters(config).iter().for_each(|finding| printer.print("voters", finding));
-    let status = request(config, "/status", MAX_STATUS, "")
-        .and_then(|text| serde_json::from_str::<ServerStatus>(&text).map_err(|error| error.to_string()));
-    match status {
+    let server = Server { config, alternative: None };
+    match server.json::<ServerStatus>("/status", ()) {
         Ok(status) => {
             // Only the server knows the regions that clusters have from their nodes.
             for warning in &status.warnings {
@@ -152,8 +149,8 @@ fn check_state_directory(config: &Config) -> Finding {
 
 fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
     // The response has the UIDs of all clusters, whichever one is requested.
-    let response = request(config, "/directives?cluster=", MAX_STATUS, "").ok();
-    let of_server = response.and_then(|text| serde_json::from_str::<ClusterDirectives>(&text).ok()).unwrap_or_default();
+    let of_server = Server { config, alternative: None }.json("/directives", [("cluster", "")]);
+    let of_server: ClusterDirectives = of_server.unwrap_or_default();
     let known = KnownUids::collect(config, config.clusters.iter().map(|cluster| &cluster.name), of_server.uids);
     let mut owners = BTreeMap::new();
     for cluster in &config.clusters {
@@ -194,7 +191,7 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnc
         }
         None => match runtime() {
             Ok(runtime) => runtime.block_on(diagnose_cluster(cluster, &config.clusters, check_uid)),
-            Err(finding) => vec![finding],
+            Err(error) => vec![Finding::failed(error)],
         },
     }
 }
@@ -204,17 +201,12 @@ pub(super) fn count_of(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, Finding> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Finding::failed(format!("cannot start the runtime: {error}")))
-}
-
 /// Checks the Secrets that register clusters, and adds their clusters to `config` for the following checks.
 fn check_cluster_secrets(config: &mut Config, printer: &mut FindingPrinter) {
     let Some(cluster_secrets) = config.cluster_secrets.clone() else { return };
     let secrets = match runtime() {
         Ok(runtime) => runtime.block_on(list_secrets(&cluster_secrets)),
-        Err(finding) => return printer.print("clusterSecrets", &finding),
+        Err(error) => return printer.print("clusterSecrets", &Finding::failed(error)),
     };
     let secrets = match secrets {
         Ok(secrets) => secrets,

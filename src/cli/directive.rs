@@ -8,7 +8,6 @@ mod identity;
 mod store;
 mod target;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -21,6 +20,7 @@ use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
 use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
+use super::ConfigFile;
 use super::known_uids::KnownUids;
 use crate::report::directives::DirectiveStatus;
 use crate::report::directives::{ClusterDirectives, NamedDirective};
@@ -31,9 +31,8 @@ pub struct DirectiveTarget {
     /// Cluster, or one service or host name of it.
     #[arg(value_name = "CLUSTER[/NAMESPACE/SERVICE|/HOST]")]
     target: String,
-    /// Configuration file.
-    #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigFile,
     #[command(flatten)]
     access: ClusterAccess,
     /// Time to wait until the running server has changed its answers.
@@ -80,7 +79,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Executes the command. Returns one line for the user.
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
-    let config = crate::config::load(&target.config).map_err(|errors| errors.to_string())?;
+    let config = super::load(&target.config.path)?;
     let (cluster, service) = find(&config, &target.target, target.access.kubeconfig.is_some())?;
     let name = object_name(&command, service.as_ref());
     let data = data(&command, service.as_ref(), Timestamp::now())?;

@@ -1,9 +1,10 @@
-//! HTTP server of the admin interfaces, which `signpost serve` and `signpost federate` share.
+//! HTTP server of the admin interfaces, which `signpost serve` and `signpost federate` share, and its [`client`].
 //!
 //! The server has its own thread, on which health endpoints respond. They therefore never wait for the work of the
 //! process or for other requests. Handlers that compute something or wait for a lock must leave this thread: with
 //! [`compute`], or with [`run_on`] another runtime.
 
+pub mod client;
 mod connections;
 mod hosts;
 mod liveness;

@@ -10,18 +10,13 @@ use signpost_core::model::FederatedKey;
 use signpost_core::settings::{ClusterConfig, Config};
 
 use super::target::nearest_names;
-use crate::cli::explain::{encode, request};
-use crate::report::directives::ClusterDirectives;
-use crate::report::directives::DirectiveStatus;
+use crate::cli::server::Server;
+use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;
 
-/// Bytes of a response. Each cluster needs at most 70, each directive and each service about 500.
-const MAX_RESPONSE: u64 = 16 << 20;
 /// Pause between two questions.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Alternative for a server that is out of reach.
-const HINT: &str = ", or use --no-wait";
 
 /// Running server, and the target of a directive.
 pub struct Confirmation<'c> {
@@ -33,11 +28,9 @@ pub struct Confirmation<'c> {
 impl Confirmation<'_> {
     /// Returns the cluster's current directives and the state of the service.
     pub fn ask(&self) -> Result<ClusterDirectives, String> {
-        let service = self.service.map(|service| format!("&service={}", encode(&service.to_string())));
-        let target =
-            format!("/directives?cluster={}{}", encode(self.cluster.name.as_str()), service.unwrap_or_default());
-        let text = request(self.config, &target, MAX_RESPONSE, HINT)?;
-        serde_json::from_str(&text).map_err(|error| format!("the server sent an invalid response: {error}"))
+        let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
+        let server = Server { config: self.config, alternative: Some("--no-wait") };
+        server.json("/directives", DirectivesRequest { cluster, service })
     }
 
     /// Checks that the server reads directives of the cluster from where they are written.

@@ -39,8 +39,7 @@ impl DirectiveStore {
             };
         }
         let namespace = namespace(cluster)?.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+        let runtime = crate::cli::runtime()?;
         let api = Box::new(runtime.block_on(verify(config, cluster, access, known))?);
         Ok(DirectiveStore::ApiServer { runtime, api, namespace })
     }
