@@ -15,24 +15,26 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 pub use histogram::Histogram;
-pub use labels::{AdminRefusal, CloseReason, LabelSet, LimitAction, QueryLogResult, ReloadResult};
+pub(crate) use labels::label_set;
+pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::metrics::Scrape;
 use signpost_core::wire::batch::DatagramDrop;
 use signpost_xdp::XdpMetrics;
 
 /// Metrics of this process.
+#[derive(Default)]
 pub struct Metrics {
     udp: Mutex<UdpTotals>,
     tcp: TcpCounters,
-    config_reloads: CounterArray<RELOAD_RESULT_COUNT>,
+    config_reloads: Counters<ReloadResult>,
     location: Mutex<LocationSample>,
-    location_reloads: CounterArray<RELOAD_RESULT_COUNT>,
+    location_reloads: Counters<ReloadResult>,
     clusters: OnceLock<ClusterMetrics>,
     /// Names of the DNS zones with their own value of the metric label `zone`. The first name has index 1.
     zones: Mutex<Vec<String>>,
-    logged_queries: CounterArray<QUERY_LOG_RESULT_COUNT>,
-    admin_refusals: CounterArray<ADMIN_REFUSAL_COUNT>,
+    logged_queries: Counters<QueryLogResult>,
+    admin_refusals: Counters<AdminRefusal>,
     xdp: Mutex<Vec<Weak<XdpMetrics>>>,
 }
 
@@ -53,7 +55,7 @@ pub struct UdpCounters {
 pub struct TcpCounters {
     shared: TransportCounters,
     open: AtomicU64,
-    closed: CounterArray<CLOSE_REASON_COUNT>,
+    closed: Counters<CloseReason>,
     accept_errors: AtomicU64,
 }
 
@@ -69,55 +71,24 @@ pub struct LocationSample {
     pub unreadable_files: u64,
 }
 
-const RCODE_COUNT: usize = RcodeClass::LABELS.len();
-const VIEW_COUNT: usize = ViewClass::LABELS.len();
-const DROP_REASON_COUNT: usize = DropReason::LABELS.len();
-const DATAGRAM_DROP_COUNT: usize = DatagramDrop::LABELS.len();
-const LIMIT_ACTION_COUNT: usize = LimitAction::LABELS.len();
-const CLOSE_REASON_COUNT: usize = CloseReason::LABELS.len();
-const RELOAD_RESULT_COUNT: usize = ReloadResult::LABELS.len();
-const QUERY_LOG_RESULT_COUNT: usize = QueryLogResult::LABELS.len();
-const ADMIN_REFUSAL_COUNT: usize = AdminRefusal::LABELS.len();
-
 /// Number of values of the label `zone`. It is fixed, so that each counter has a fixed index. Index 0 counts
 /// answers outside all zones. The last index counts all zones that found no free label.
 const MAX_ZONE_LABELS: usize = 16;
 const NO_ZONE_LABEL: &str = "none";
 const OTHER_ZONES_LABEL: &str = "other";
 
-/// One counter for each value of a label.
-struct CounterArray<const N: usize>([AtomicU64; N]);
-
-impl<const N: usize> Default for CounterArray<N> {
-    fn default() -> Self {
-        CounterArray([const { AtomicU64::new(0) }; N])
-    }
-}
-
-impl<const N: usize> CounterArray<N> {
-    fn counter(&self, label: impl LabelSet) -> &AtomicU64 {
-        &self.0[label.index()]
-    }
-
-    fn add(&self, other: &CounterArray<N>) {
-        for (sum, more) in self.0.iter().zip(&other.0) {
-            sum.fetch_add(more.load(Relaxed), Relaxed);
-        }
-    }
-}
-
 /// Counters of one transport (UDP or TCP). The alignment is two cache lines, because the hardware prefetches
 /// lines in pairs. No two workers then share a pair.
 #[derive(Default)]
 #[repr(align(128))]
 struct TransportCounters {
-    answers: [[CounterArray<RCODE_COUNT>; MAX_ZONE_LABELS]; VIEW_COUNT],
+    answers: [[Counters<RcodeClass>; MAX_ZONE_LABELS]; ViewClass::LABELS.len()],
     durations: Histogram,
-    truncated: CounterArray<VIEW_COUNT>,
-    failed_open: CounterArray<VIEW_COUNT>,
-    dropped: CounterArray<DROP_REASON_COUNT>,
-    datagrams_dropped: CounterArray<DATAGRAM_DROP_COUNT>,
-    limited: CounterArray<LIMIT_ACTION_COUNT>,
+    truncated: Counters<ViewClass>,
+    failed_open: Counters<ViewClass>,
+    dropped: Counters<DropReason>,
+    datagrams_dropped: Counters<DatagramDrop>,
+    limited: Counters<LimitAction>,
     /// Number of the last client network above the limit; 0 after [`Metrics::limited_responses`] has returned it.
     limited_network: AtomicU64,
     limit_evictions: AtomicU64,
@@ -245,7 +216,7 @@ impl TcpCounters {
     }
 
     pub fn count_drop(&self, reason: DropReason) {
-        self.shared.dropped.counter(reason).fetch_add(1, Relaxed);
+        self.shared.dropped.increment(reason);
     }
 
     pub fn connection_opened(&self) {
@@ -255,11 +226,11 @@ impl TcpCounters {
     /// Counts the end of a connection that [`connection_opened`](Self::connection_opened) has counted.
     pub fn connection_closed(&self, reason: CloseReason) {
         self.open.fetch_sub(1, Relaxed);
-        self.closed.counter(reason).fetch_add(1, Relaxed);
+        self.closed.increment(reason);
     }
 
     pub fn count_client_limit_close(&self) {
-        self.closed.counter(CloseReason::ClientLimit).fetch_add(1, Relaxed);
+        self.closed.increment(CloseReason::ClientLimit);
     }
 
     pub fn count_accept_error(&self) {
@@ -267,6 +238,7 @@ impl TcpCounters {
     }
 
     /// Returns the number of connections that ended for this reason.
+    #[cfg(test)]
     pub fn closed_count(&self, reason: CloseReason) -> u64 {
         self.closed.counter(reason).load(Relaxed)
     }
@@ -279,18 +251,7 @@ impl TcpCounters {
 
 impl Metrics {
     pub fn new() -> Arc<Metrics> {
-        Arc::new(Metrics {
-            udp: Mutex::default(),
-            tcp: TcpCounters::default(),
-            config_reloads: CounterArray::default(),
-            location: Mutex::default(),
-            location_reloads: CounterArray::default(),
-            clusters: OnceLock::new(),
-            zones: Mutex::default(),
-            logged_queries: CounterArray::default(),
-            admin_refusals: CounterArray::default(),
-            xdp: Mutex::default(),
-        })
+        Arc::default()
     }
 
     /// Returns the counters for a new UDP worker. The metrics still include their values after the worker has
@@ -306,7 +267,7 @@ impl Metrics {
     pub fn limited_responses(&self) -> (u64, Option<u64>) {
         let totals = lock(&self.udp);
         let all = || totals.workers.iter().map(|worker| &**worker).chain([&totals.ended]);
-        let count = all().flat_map(|counters| &counters.limited.0).map(|count| count.load(Relaxed)).sum();
+        let count = all().flat_map(|counters| counters.limited.counts()).map(|(_, count)| count).sum();
         (count, all().map(|counters| counters.limited_network.swap(0, Relaxed)).max().filter(|number| *number != 0))
     }
 
@@ -338,21 +299,21 @@ impl Metrics {
     }
 
     pub fn count_logged_query(&self, result: QueryLogResult) {
-        self.logged_queries.counter(result).fetch_add(1, Relaxed);
+        self.logged_queries.increment(result);
     }
 
     /// Counts a request that the admin interface refused.
     pub fn count_admin_refusal(&self, reason: AdminRefusal) {
-        self.admin_refusals.counter(reason).fetch_add(1, Relaxed);
+        self.admin_refusals.increment(reason);
     }
 
     pub fn count_config_reload(&self, result: ReloadResult) {
-        self.config_reloads.counter(result).fetch_add(1, Relaxed);
+        self.config_reloads.increment(result);
     }
 
     /// Counts a reload of the location files.
     pub fn count_location_reload(&self, result: ReloadResult) {
-        self.location_reloads.counter(result).fetch_add(1, Relaxed);
+        self.location_reloads.increment(result);
     }
 
     pub fn set_location(&self, location: LocationSample) {
@@ -401,15 +362,16 @@ impl Metrics {
 
     fn write_answers(&self, transport: &str, counters: &TransportCounters, scrape: &mut Scrape) {
         let zones = lock(&self.zones).clone();
-        for (view_index, &view) in ViewClass::LABELS.iter().enumerate() {
-            for (zone_index, counts) in counters.answers[view_index].iter().enumerate() {
+        for class in [ViewClass::External, ViewClass::Internal] {
+            let view = class.label();
+            for (zone_index, counts) in counters.answers[class.index()].iter().enumerate() {
                 let zone = match zone_index {
                     0 => NO_ZONE_LABEL,
                     index if index == MAX_ZONE_LABELS - 1 => OTHER_ZONES_LABEL,
                     index => zones.get(index - 1).map_or(OTHER_ZONES_LABEL, String::as_str),
                 };
                 let is_used = zone_index <= zones.len();
-                for (rcode, count) in label_counts::<RcodeClass, _>(counts) {
+                for (rcode, count) in counts.counts() {
                     if is_used || count > 0 {
                         let labels = &[("transport", transport), ("view", view), ("zone", zone), ("rcode", rcode)];
                         scrape.counter("signpost_queries_total", "Answered queries.", labels, count);
@@ -417,28 +379,21 @@ impl Metrics {
                 }
             }
             let labels = &[("transport", transport), ("view", view)];
-            let count = |counts: &CounterArray<VIEW_COUNT>| counts.0[view_index].load(Relaxed);
+            let count = |counts: &Counters<ViewClass>| counts.counter(class).load(Relaxed);
             let help = "Truncated answers (TC=1).";
             scrape.counter("signpost_answers_truncated_total", help, labels, count(&counters.truncated));
             let help = "Answers with addresses that are down, because the service has no others.";
             scrape.counter("signpost_answers_failed_open_total", help, labels, count(&counters.failed_open));
         }
-        let dropped = [
-            label_counts::<DropReason, _>(&counters.dropped),
-            label_counts::<DatagramDrop, _>(&counters.datagrams_dropped),
-        ];
-        for (cause, count) in dropped.concat() {
-            let help = "Queries and other datagrams dropped without an answer.";
-            scrape.counter("signpost_queries_dropped_total", help, &[("cause", cause)], count);
-        }
+        let (name, help) = ("signpost_queries_dropped_total", "Queries and other datagrams dropped without an answer.");
+        counters.dropped.write(scrape, name, "cause", help);
+        counters.datagrams_dropped.write(scrape, name, "cause", help);
     }
 
     fn write_transports(&self, udp: &TransportCounters, scrape: &mut Scrape) {
-        for (action, count) in label_counts::<LimitAction, _>(&udp.limited) {
-            let help =
-                "Responses above the response rate limit, by action: dropped, slipped (sent in a short form) or sent.";
-            scrape.counter("signpost_responses_limited_total", help, &[("action", action)], count);
-        }
+        let help =
+            "Responses above the response rate limit, by action: dropped, slipped (sent in a short form) or sent.";
+        udp.limited.write(scrape, "signpost_responses_limited_total", "action", help);
         let help = "Client networks near the response rate limit that were forgotten, because the table was full.";
         scrape.counter("signpost_response_limit_evictions_total", help, &[], udp.limit_evictions.load(Relaxed));
         let help = "Answers that the kernel did not accept for sending.";
@@ -447,10 +402,8 @@ impl Metrics {
         scrape.counter("signpost_udp_receive_errors_total", help, &[], udp.receive_errors.load(Relaxed));
         let help = "Open TCP connections.";
         scrape.gauge("signpost_tcp_connections", help, &[], self.tcp.open_connections());
-        for (cause, count) in label_counts::<CloseReason, _>(&self.tcp.closed) {
-            let help = "Closed TCP connections by cause.";
-            scrape.counter("signpost_tcp_connections_closed_total", help, &[("cause", cause)], count);
-        }
+        let help = "Closed TCP connections by cause.";
+        self.tcp.closed.write(scrape, "signpost_tcp_connections_closed_total", "cause", help);
         let help = "Failed calls to accept TCP connections.";
         scrape.counter("signpost_tcp_accept_errors_total", help, &[], self.tcp.accept_errors.load(Relaxed));
     }
@@ -467,34 +420,22 @@ impl Metrics {
         scrape.gauge("signpost_location_entries_rejected", help, &[], location.rejected_entries);
         let help = "Location files that could not be read.";
         scrape.gauge("signpost_location_unreadable_files", help, &[], location.unreadable_files);
-        for (result, count) in label_counts::<ReloadResult, _>(&self.location_reloads) {
-            let help = "Reloads of changed location files, by result.";
-            scrape.counter("signpost_location_reloads_total", help, &[("result", result)], count);
-        }
+        let help = "Reloads of changed location files, by result.";
+        self.location_reloads.write(scrape, "signpost_location_reloads_total", "result", help);
     }
 
     fn write_process(&self, scrape: &mut Scrape) {
         let version = env!("CARGO_PKG_VERSION");
         let help = "Version of Signpost; always 1.";
         scrape.gauge("signpost_build_info", help, &[("version", version)], 1_u64);
-        for (result, count) in label_counts::<ReloadResult, _>(&self.config_reloads) {
-            let help = "Configuration reloads by result.";
-            scrape.counter("signpost_config_reloads_total", help, &[("result", result)], count);
-        }
-        for (cause, count) in label_counts::<AdminRefusal, _>(&self.admin_refusals) {
-            let help = "Refused requests to the admin interface: an unknown name in the Host header, or a dump \
+        let help = "Configuration reloads by result.";
+        self.config_reloads.write(scrape, "signpost_config_reloads_total", "result", help);
+        let help = "Refused requests to the admin interface: an unknown name in the Host header, or a dump \
                 during another one.";
-            scrape.counter("signpost_admin_requests_refused_total", help, &[("cause", cause)], count);
-        }
-        for (result, count) in label_counts::<QueryLogResult, _>(&self.logged_queries) {
-            let help = "Queries sampled for the query log, by result: written, or lost because of the limits.";
-            scrape.counter("signpost_query_log_queries_total", help, &[("result", result)], count);
-        }
+        self.admin_refusals.write(scrape, "signpost_admin_requests_refused_total", "cause", help);
+        let help = "Queries sampled for the query log, by result: written, or lost because of the limits.";
+        self.logged_queries.write(scrape, "signpost_query_log_queries_total", "result", help);
     }
-}
-
-fn label_counts<L: LabelSet, const N: usize>(counts: &CounterArray<N>) -> Vec<(&'static str, u64)> {
-    L::LABELS.iter().zip(&counts.0).map(|(label, count)| (*label, count.load(Relaxed))).collect()
 }
 
 /// Locks even after a panic of another thread: the values behind these locks are consistent at any time.

@@ -25,7 +25,8 @@ use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use tokio::sync::mpsc;
 
-use super::open_files;
+use super::{open_files, wait_until};
+use crate::metrics::Counters;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
@@ -33,32 +34,26 @@ const MAX_RUNNING: usize = 16_384;
 const MAX_ATTEMPTS: usize = 64;
 
 /// Results of all probes since the start, for metrics.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct ProbeCounters {
     pub succeeded: AtomicU64,
-    /// Failed probes by [`ProbeFailure`].
-    pub failed: [AtomicU64; ProbeFailure::ALL.len()],
+    pub failed: Counters<ProbeFailure>,
     /// Total duration of the successful probes in microseconds.
     pub success_micros: AtomicU64,
     /// Current interval of the probes in milliseconds.
     pub interval: AtomicU64,
-    /// Delays by [`ProbeLimit`].
-    delays: [AtomicU64; ProbeLimit::ALL.len()],
+    delays: Counters<ProbeLimit>,
     /// Total duration of all delays in microseconds.
     delay_micros: AtomicU64,
 }
 
 impl ProbeCounters {
     pub fn write_metrics(&self, scrape: &mut Scrape) {
-        let failed = ProbeFailure::ALL.map(|failure| (failure.label(), &self.failed[failure as usize]));
-        for (result, count) in failed.into_iter().chain([("good", &self.succeeded)]) {
-            let help = "Finished probes by result: good, or the reason of the failure.";
-            scrape.counter("signpost_probes_total", help, &[("result", result)], count.load(Relaxed));
-        }
-        for (limit, count) in ProbeLimit::ALL.map(|limit| (limit.label(), &self.delays[limit as usize])) {
-            let help = "Probes started late because too many have the same destination or run at once, by limit.";
-            scrape.counter("signpost_probe_delays_total", help, &[("limit", limit)], count.load(Relaxed));
-        }
+        let (name, help) = ("signpost_probes_total", "Finished probes by result: good, or the reason of the failure.");
+        scrape.counter(name, help, &[("result", "good")], self.succeeded.load(Relaxed));
+        self.failed.write(scrape, name, "result", help);
+        let help = "Probes started late because too many have the same destination or run at once, by limit.";
+        self.delays.write(scrape, "signpost_probe_delays_total", "limit", help);
         let micros = |total: &AtomicU64| Duration::from_micros(total.load(Relaxed));
         let help = "Total duration of all successful probes in seconds.";
         scrape.counter("signpost_probe_success_duration_seconds_total", help, &[], micros(&self.success_micros));
@@ -87,7 +82,7 @@ type RunningProbe = Pin<Box<dyn Future<Output = FinishedProbe> + Send>>;
 
 struct FinishedProbe {
     probe: Probe,
-    /// Cluster that the probe counts for.
+    /// Cluster whose share of the limits the running probe has used.
     requester: Requester,
     outcome: ProbeOutcome,
     start: Instant,
@@ -156,16 +151,7 @@ impl Prober {
     ) {
         loop {
             self.start_due_probes();
-            let next = match self.running.len() < self.max_running {
-                true => self.schedule.first().map(|(at, _)| *at),
-                false => None,
-            };
-            let wait = async {
-                match next {
-                    Some(at) => tokio::time::sleep_until(at.into()).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let next = self.schedule.first().map(|(at, _)| *at).filter(|_| self.running.len() < self.max_running);
             tokio::select! {
                 command = commands.recv() => match command {
                     Some(command) => self.apply_command(command),
@@ -176,7 +162,7 @@ impl Prober {
                         return;
                     }
                 }
-                () = wait => {}
+                () = wait_until(next) => {}
             }
         }
     }
@@ -225,7 +211,8 @@ impl Prober {
                 state.history.hurry();
                 // A probe that waits for a limit keeps its place in the queue.
                 if state.next_start.is_some() && state.passed_limits == 0 {
-                    self.schedule_probe(probe);
+                    let rules = self.rules(&probe);
+                    self.schedule_probe(probe, rules);
                 }
             }
             ProberCommand::ResetFailureRates(family) => {
@@ -247,8 +234,7 @@ impl Prober {
     }
 
     /// Schedules the next probe of a target, unless an earlier one is scheduled.
-    fn schedule_probe(&mut self, probe: Probe) {
-        let rules = self.rules(&probe);
+    fn schedule_probe(&mut self, probe: Probe, rules: ProbeRules) {
         let Some(state) = self.probes.get_mut(&probe) else { return };
         let at = (self.started + state.history.schedule(rules, &mut self.random).0).max(Instant::now());
         if state.next_start.is_some_and(|before| before <= at) {
@@ -281,7 +267,7 @@ impl Prober {
                     }));
                 }
                 Err(Delay { limit, until }) => {
-                    self.counters.delays[limit as usize].fetch_add(1, Relaxed);
+                    self.counters.delays.increment(limit);
                     self.counters.delay_micros.fetch_add((until - now).as_micros() as u64, Relaxed);
                     state.next_start = Some(until);
                     self.schedule.insert((until, probe));
@@ -300,9 +286,9 @@ impl Prober {
                 self.counters.succeeded.fetch_add(1, Relaxed);
                 self.counters.success_micros.fetch_add(duration.as_micros() as u64, Relaxed);
             }
-            Err(failure) => drop(self.counters.failed[failure as usize].fetch_add(1, Relaxed)),
+            Err(failure) => self.counters.failed.increment(failure),
         }
-        let thresholds = self.rules(&probe).thresholds;
+        let rules = self.rules(&probe);
         // The probe may have been stopped while it was running.
         let state = self.probes.get_mut(&probe)?;
         // A target that was stopped and started again already has a scheduled probe.
@@ -311,9 +297,9 @@ impl Prober {
         }
         let result = ProbeResult { success: result.is_ok(), connection };
         let start = Moment(start - self.started);
-        let changed = state.history.record(result, start..start + duration, thresholds);
+        let changed = state.history.record(result, start..start + duration, rules.thresholds);
         let update = changed.map(|state| ProbeUpdate { probe: probe.clone(), state });
-        self.schedule_probe(probe);
+        self.schedule_probe(probe, rules);
         update
     }
 }
@@ -390,7 +376,7 @@ mod tests {
             }
         }
         assert_eq!(votes, HashMap::from([(reachable, Vote::Up), (unreachable, Vote::Down)]));
-        let failed = counters.failed[ProbeFailure::Unreachable as usize].load(Relaxed);
+        let failed = counters.failed.counter(ProbeFailure::Unreachable).load(Relaxed);
         assert!(counters.succeeded.load(Relaxed) >= 2 && failed >= 3);
     }
 

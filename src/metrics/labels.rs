@@ -1,6 +1,9 @@
-//! Values of the labels of the server's counters.
+//! Labels of the server's metrics, and counters by label.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use signpost_core::answer::{DropReason, RcodeClass, Transport, ViewClass};
+use signpost_core::metrics::Scrape;
 use signpost_core::wire::batch::DatagramDrop;
 
 /// Treatment of a response that exceeds the response rate limit.
@@ -70,6 +73,9 @@ pub enum ReloadResult {
 /// Closed set of label values. Each value has an index into an array of counters.
 pub trait LabelSet: Copy {
     const LABELS: &'static [&'static str];
+    /// Array with one counter for each value.
+    type Array: Default + AsRef<[AtomicU64]>;
+
     fn index(self) -> usize;
 
     fn label(self) -> &'static str {
@@ -77,12 +83,50 @@ pub trait LabelSet: Copy {
     }
 }
 
+/// One counter for each value of a label.
+pub struct Counters<L: LabelSet>(L::Array);
+
+impl<L: LabelSet> Default for Counters<L> {
+    fn default() -> Self {
+        Counters(L::Array::default())
+    }
+}
+
+impl<L: LabelSet> Counters<L> {
+    #[inline]
+    pub fn counter(&self, label: L) -> &AtomicU64 {
+        &self.0.as_ref()[label.index()]
+    }
+
+    pub fn increment(&self, label: L) {
+        self.counter(label).fetch_add(1, Relaxed);
+    }
+
+    /// Returns each value of the label with its count.
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        L::LABELS.iter().zip(self.0.as_ref()).map(|(label, count)| (*label, count.load(Relaxed)))
+    }
+
+    /// Adds all counters to a scrape as the metric `name`, in which their label is called `label`.
+    pub fn write(&self, scrape: &mut Scrape, name: &'static str, label: &'static str, help: &'static str) {
+        self.counts().for_each(|(value, count)| scrape.counter(name, help, &[(label, value)], count));
+    }
+
+    /// Adds the counts of `other` to these counters.
+    pub(super) fn add(&self, other: &Counters<L>) {
+        for (sum, (_, more)) in self.0.as_ref().iter().zip(other.counts()) {
+            sum.fetch_add(more, Relaxed);
+        }
+    }
+}
+
 /// Implements [`LabelSet`]. The `match` has no catch-all arm, so a new variant does not compile without a
 /// label.
 macro_rules! label_set {
     ($set:ident { $($variant:ident = $label:literal),+ $(,)? }) => {
-        impl LabelSet for $set {
+        impl $crate::metrics::LabelSet for $set {
             const LABELS: &'static [&'static str] = &[$($label),+];
+            type Array = [std::sync::atomic::AtomicU64; [$($label),+].len()];
             fn index(self) -> usize {
                 enum LabelIndex { $($variant),+ }
                 match self { $($set::$variant => LabelIndex::$variant as usize),+ }
@@ -90,6 +134,7 @@ macro_rules! label_set {
         }
     };
 }
+pub(crate) use label_set;
 
 label_set!(RcodeClass {
     NoError = "NOERROR",

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,29 +44,12 @@ struct OpenConnection {
 pub enum ClientKey {
     /// Single address. Used on internal listeners, where each resolver has its own address.
     Address(IpAddr),
-    /// IPv4 /24 network. Used on external listeners, because a client with one address of the network usually
-    /// controls all of them.
-    Prefix4([u8; 3]),
-    /// IPv6 /56 network, used like [`Prefix4`](ClientKey::Prefix4).
-    Prefix6([u8; 7]),
+    /// [Network](super::network_of) of the address. Used on external listeners, because a client with one address of
+    /// the network usually controls all of them.
+    Network(IpNet),
     /// Proxy whose header names no client. Only the limit for all connections applies, because a proxy has many
     /// clients.
     Proxy,
-}
-
-impl ClientKey {
-    pub fn prefix(address: IpAddr) -> ClientKey {
-        match address {
-            IpAddr::V4(a) => {
-                let [x, y, z, _] = a.octets();
-                ClientKey::Prefix4([x, y, z])
-            }
-            IpAddr::V6(a) => {
-                let o = a.octets();
-                ClientKey::Prefix6([o[0], o[1], o[2], o[3], o[4], o[5], o[6]])
-            }
-        }
-    }
 }
 
 /// Permission for one open TCP connection. Dropping the permission frees its place in the table.
@@ -262,7 +246,7 @@ mod tests {
 
     #[test]
     fn clients_of_one_network_have_one_key() {
-        let p = |a: &str| ClientKey::prefix(a.parse().unwrap());
+        let p = |a: &str| ClientKey::Network(crate::net::network_of(a.parse().unwrap()));
         assert_eq!(p("192.0.2.1"), p("192.0.2.255"));
         assert_ne!(p("192.0.2.1"), p("192.0.3.1"));
         assert_eq!(p("2001:db8:0:1::1"), p("2001:db8:0:ff::1"));

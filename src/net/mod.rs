@@ -13,13 +13,14 @@ pub mod udp;
 mod xdp;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
 use signpost_core::answer::Transport;
 use signpost_core::settings::{Limits, Listener};
@@ -192,6 +193,7 @@ impl BoundListener {
     }
 
     /// Replaces the TCP time-outs.
+    #[cfg(test)]
     pub fn with_timing(mut self, timing: StreamTiming) -> BoundListener {
         self.timing = timing;
         self
@@ -235,6 +237,11 @@ impl TaskExit {
     async fn of(name: String, task: impl Future<Output = io::Result<()>>) -> TaskExit {
         TaskExit { name, error: task.await.err().map(|error| error.to_string()) }
     }
+}
+
+/// Returns the /24 (IPv4) or /56 (IPv6) network of an address. Its addresses usually have one owner, so they share limits.
+pub fn network_of(address: IpAddr) -> IpNet {
+    IpNet::new_assert(address, if address.is_ipv4() { 24 } else { 56 }).trunc()
 }
 
 /// Returns a random number from the operating system. Each thread that answers queries needs one.

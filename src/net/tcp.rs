@@ -160,7 +160,11 @@ fn report_panic(ended: Result<(), tokio::task::JoinError>) {
 
 /// Returns the key by which the connections of this client are counted.
 fn client_key(service: &TcpService, client: IpAddr) -> ClientKey {
-    if service.policy.view.is_internal() { ClientKey::Address(client) } else { ClientKey::prefix(client) }
+    if service.policy.view.is_internal() {
+        ClientKey::Address(client)
+    } else {
+        ClientKey::Network(super::network_of(client))
+    }
 }
 
 fn open_connection(

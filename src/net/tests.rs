@@ -4,7 +4,7 @@
 mod proxies;
 mod streams;
 
-use std::net::{IpAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::time::Duration;
 
 use signpost_core::model::{ClusterId, View, ViewRule};

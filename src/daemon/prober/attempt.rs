@@ -22,6 +22,8 @@ use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVe
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
+use crate::metrics::label_set;
+
 /// Maximum size of a response, including its headers. Probes should request something short.
 const MAX_RESPONSE_BYTES: u64 = 4 << 10;
 const AGENT: &str = concat!("signpost/", env!("CARGO_PKG_VERSION"));
@@ -43,28 +45,14 @@ pub enum ProbeFailure {
     Status,
 }
 
-impl ProbeFailure {
-    pub const ALL: [ProbeFailure; 6] = [
-        ProbeFailure::Unreachable,
-        ProbeFailure::Timeout,
-        ProbeFailure::Tls,
-        ProbeFailure::InvalidResponse,
-        ProbeFailure::TooLong,
-        ProbeFailure::Status,
-    ];
-
-    /// Returns the value of the metric label `result`.
-    pub fn label(self) -> &'static str {
-        match self {
-            ProbeFailure::Unreachable => "unreachable",
-            ProbeFailure::Timeout => "late",
-            ProbeFailure::Tls => "tls",
-            ProbeFailure::InvalidResponse => "garbled",
-            ProbeFailure::TooLong => "too_long",
-            ProbeFailure::Status => "status",
-        }
-    }
-}
+label_set!(ProbeFailure {
+    Unreachable = "unreachable",
+    Timeout = "late",
+    Tls = "tls",
+    InvalidResponse = "garbled",
+    TooLong = "too_long",
+    Status = "status",
+});
 
 /// TLS client settings, shared by all probes.
 #[derive(Clone)]

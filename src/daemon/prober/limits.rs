@@ -8,9 +8,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ipnet::IpNet;
 use signpost_core::health::Probe;
 use signpost_core::model::Label;
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest};
+
+use crate::metrics::label_set;
+use crate::net::network_of;
 
 /// Maximum number of probes per second to all targets.
 pub const MAX_PROBES_PER_SECOND: u32 = 20_000;
@@ -48,7 +52,17 @@ pub enum ProbeLimit {
     Running,
 }
 
+label_set!(ProbeLimit {
+    Address = "address",
+    Network = "network",
+    HostName = "host_name",
+    Domain = "domain",
+    Total = "total",
+    Running = "running",
+});
+
 impl ProbeLimit {
+    /// All limits, in the order in which a probe passes them.
     pub const ALL: [ProbeLimit; 6] = [
         ProbeLimit::Address,
         ProbeLimit::Network,
@@ -58,18 +72,6 @@ impl ProbeLimit {
         ProbeLimit::Running,
     ];
 
-    /// Returns the value of the metric label `limit`.
-    pub fn label(self) -> &'static str {
-        match self {
-            ProbeLimit::Address => "address",
-            ProbeLimit::Network => "network",
-            ProbeLimit::HostName => "host_name",
-            ProbeLimit::Domain => "domain",
-            ProbeLimit::Total => "total",
-            ProbeLimit::Running => "running",
-        }
-    }
-
     /// Returns the destination of a probe whose rate this limit restricts, and the maximum number of probes per second.
     fn rate(self, probe: &Probe) -> Option<(Destination, u32)> {
         let host = || match probe.spec.as_ref().map(|spec| &spec.method) {
@@ -78,7 +80,7 @@ impl ProbeLimit {
         };
         match self {
             ProbeLimit::Address => Some((Destination::Address(probe.address), MAX_PROBES_PER_HOST)),
-            ProbeLimit::Network => Some((Destination::Network(network(probe.address)), MAX_PROBES_PER_NETWORK)),
+            ProbeLimit::Network => Some((Destination::Network(network_of(probe.address)), MAX_PROBES_PER_NETWORK)),
             ProbeLimit::HostName => Some((Destination::HostName(host()?.clone()), MAX_PROBES_PER_HOST)),
             ProbeLimit::Domain => Some((Destination::Domain(domain(host()?).into()), MAX_PROBES_PER_NETWORK)),
             ProbeLimit::Total => Some((Destination::All, MAX_PROBES_PER_SECOND)),
@@ -92,25 +94,9 @@ impl ProbeLimit {
 enum Destination {
     All,
     Address(IpAddr),
-    Network(Network),
+    Network(IpNet),
     HostName(Arc<str>),
     Domain(Arc<str>),
-}
-
-/// Prefix of a /24 or /56 network. The last octet is the IP version.
-type Network = [u8; 8];
-
-fn network(address: IpAddr) -> Network {
-    match address {
-        IpAddr::V4(a) => {
-            let [a, b, c, _] = a.octets();
-            [a, b, c, 0, 0, 0, 0, 4]
-        }
-        IpAddr::V6(a) => {
-            let o = a.octets();
-            [o[0], o[1], o[2], o[3], o[4], o[5], o[6], 6]
-        }
-    }
 }
 
 /// Returns the last two labels of a host name. All names below them may have the same servers.
@@ -135,7 +121,7 @@ pub struct ProbeLimits {
     max_running: usize,
     running: RunningProbes,
     running_requests: RunningProbes,
-    running_by_network: HashMap<Network, RunningProbes>,
+    running_by_network: HashMap<IpNet, RunningProbes>,
 }
 
 impl ProbeLimits {
@@ -150,7 +136,8 @@ impl ProbeLimits {
     }
 
     /// Starts a probe, or returns its delay. `requesters` must not be empty. `passed` is the number of limits that the
-    /// probe has passed in earlier attempts; a start resets it. Returns the cluster that the probe counts for.
+    /// probe has passed in earlier attempts; a start resets it. Returns the cluster whose share of the limits
+    /// the probe uses.
     pub fn start(
         &mut self,
         probe: &Probe,
@@ -166,7 +153,7 @@ impl ProbeLimits {
                 return Err(Delay { limit, until });
             }
         }
-        let network = network(probe.address);
+        let network = network_of(probe.address);
         let in_network = self.running_by_network.get(&network);
         let has_room = |requester: &&Requester| {
             self.running.has_room(requester, self.max_running)
@@ -188,7 +175,7 @@ impl ProbeLimits {
     /// Ends a probe that [`start`](ProbeLimits::start) has counted for `requester`.
     pub fn finish(&mut self, probe: &Probe, requester: &Requester) {
         self.running.remove(requester);
-        let network = network(probe.address);
+        let network = network_of(probe.address);
         if let Some(running) = self.running_by_network.get_mut(&network) {
             running.remove(requester);
             if running.total == 0 {
