@@ -192,16 +192,11 @@ impl Daemon {
             // Changes of the configuration wait during an upgrade, because both processes must give the same answers.
             let is_taking_over = self.predecessor_end.is_some();
             let is_upgrading = is_taking_over || self.successor.is_some();
-            let successor = async {
-                match &mut self.successor {
-                    Some(successor) => successor.progress().await,
-                    None => std::future::pending().await,
-                }
-            };
+            let successor = OptionFuture::from(self.successor.as_mut().map(Successor::progress));
             tokio::select! {
                 () = signals.shutdown.recv() => return Ok(()),
                 _ = signals.replace.recv(), if !is_taking_over => self.start_successor(),
-                result = successor => match result {
+                Some(result) = successor => match result {
                     Ok(Progress::NeedsState) => self.hand_over_state().await?,
                     Ok(Progress::Ready) => {
                         self.finish_upgrade(signals);

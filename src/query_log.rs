@@ -13,6 +13,7 @@ use std::{io, thread};
 use crossbeam_queue::ArrayQueue;
 use hickory_proto::op::Message;
 use signpost_core::answer::{AnswerOutcome, Transport};
+use signpost_core::random::Random;
 use signpost_core::settings::QueryLogConfig;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -60,7 +61,7 @@ pub struct Sampler {
     log: Arc<QueryLog>,
     /// Number of queries to skip before the next sample.
     skip: u32,
-    random: u64,
+    random: Random,
 }
 
 impl QueryLog {
@@ -81,7 +82,7 @@ impl QueryLog {
 
     /// Returns a sampler. Different values of `seed` let threads select different queries.
     pub fn sampler(self: &Arc<Self>, seed: u64) -> Sampler {
-        Sampler { log: self.clone(), skip: 0, random: seed | 1 }
+        Sampler { log: self.clone(), skip: 0, random: Random::new(seed) }
     }
 
     /// Empties the queue and writes at most `limit` samples. Returns the number of written ones.
@@ -169,11 +170,7 @@ impl Sampler {
             return false;
         }
         let one_in = u64::from(self.log.one_in.load(Relaxed).max(1));
-        // xorshift64.
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.skip = (self.random % (2 * one_in - 1)) as u32;
+        self.skip = (self.random.draw() % (2 * one_in - 1)) as u32;
         true
     }
 

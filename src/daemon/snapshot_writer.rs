@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use futures::future::{FutureExt, OptionFuture};
 use jiff::Timestamp;
 use signpost_core::index::{ObjectKey, ObjectKind, Requirement};
 use signpost_core::metrics::Scrape;
@@ -157,19 +158,11 @@ impl SnapshotWriter {
         let mut failing = BTreeSet::new();
         loop {
             let next = schedule.next(&lock(&self.dirty_clusters.clusters));
-            let wait = async {
-                match next {
-                    Some((at, cluster)) => {
-                        tokio::time::sleep_until(at).await;
-                        cluster
-                    }
-                    None => std::future::pending().await,
-                }
-            };
+            let wait = next.map(|(at, cluster)| tokio::time::sleep_until(at).map(move |()| cluster));
             let cluster = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                cluster = wait => cluster,
+                Some(cluster) = OptionFuture::from(wait) => cluster,
                 () = self.dirty_clusters.added.notified() => continue,
             };
             let start = Instant::now();

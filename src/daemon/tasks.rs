@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use signpost_core::settings::{Listener, QueryLogConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -136,37 +137,18 @@ pub(super) async fn first_ended_task(
             None => "a listener".to_owned(),
         }
     };
-    let admin = async {
-        match admin {
-            Some(admin) => match (&mut admin.end).await {
-                Ok(Err(error)) => format!("the admin server ({error})"),
-                Ok(Ok(())) | Err(_) => "the admin server".to_owned(),
-            },
-            None => std::future::pending().await,
-        }
-    };
-    let query_log = async {
-        match query_log_writer {
-            Some(writer) => writer.ended().await,
-            None => std::future::pending().await,
-        }
-    };
-    let [location_watcher, secrets_watcher] = watchers;
+    let [location_watcher, secrets_watcher] = watchers.map(|watcher| OptionFuture::from(watcher.map(|w| &mut w.task)));
     tokio::select! {
         name = sources.next_ended() => name,
         _ = &mut driver_task.task => "the driver".to_owned(),
-        () = background_task_ended(location_watcher) => "the watcher of the location files".to_owned(),
-        () = background_task_ended(secrets_watcher) => "the watcher of the Secrets in clusterSecrets".to_owned(),
+        Some(_) = location_watcher => "the watcher of the location files".to_owned(),
+        Some(_) = secrets_watcher => "the watcher of the Secrets in clusterSecrets".to_owned(),
         name = listener => name,
-        name = admin => name,
-        () = query_log => "the query log".to_owned(),
-    }
-}
-
-async fn background_task_ended(task: Option<&mut BackgroundTask>) {
-    match task {
-        Some(task) => drop((&mut task.task).await),
-        None => std::future::pending().await,
+        Some(end) = OptionFuture::from(admin.as_mut().map(|admin| &mut admin.end)) => match end {
+            Ok(Err(error)) => format!("the admin server ({error})"),
+            Ok(Ok(())) | Err(_) => "the admin server".to_owned(),
+        },
+        Some(()) = OptionFuture::from(query_log_writer.map(QueryLogWriter::ended)) => "the query log".to_owned(),
     }
 }
 

@@ -5,12 +5,13 @@
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 use rustix::cmsg_space;
+use rustix::io::retry_on_intr;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, SocketFlags, SocketType, recvmsg, send, sendmsg, socketpair,
+    SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
 };
 use serde::{Deserialize, Serialize};
 
@@ -128,13 +129,9 @@ impl HandoverChannel {
     fn send(&self, message: &HandoverMessage, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let text = serde_json::to_vec(message)?;
         let sockets: Vec<BorrowedFd<'_>> = socket.into_iter().collect();
-        if sockets.is_empty() {
-            send(&self.0, &text, SendFlags::NOSIGNAL)?;
-            return Ok(());
-        }
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        if !control.push(SendAncillaryMessage::ScmRights(&sockets)) {
+        if !sockets.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&sockets)) {
             return Err(unexpected("the control buffer is too small for a socket"));
         }
         sendmsg(&self.0, &[IoSlice::new(&text)], &mut control, SendFlags::NOSIGNAL)?;
@@ -146,12 +143,7 @@ impl HandoverChannel {
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut parts = [IoSliceMut::new(&mut text)];
-        let received = loop {
-            match recvmsg(self.0.as_fd(), &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC) {
-                Err(rustix::io::Errno::INTR) => {}
-                other => break other?,
-            }
-        };
+        let received = retry_on_intr(|| recvmsg(&self.0, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC))?;
         let sockets = control.drain().find_map(|message| match message {
             RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
             _ => None,
@@ -172,6 +164,7 @@ fn unexpected(what: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
+    use std::os::fd::AsFd;
 
     use super::*;
 
@@ -208,7 +201,7 @@ mod tests {
     #[test]
     fn other_messages_are_errors() {
         let (one, other) = HandoverChannel::pair().unwrap();
-        send(&one.0, b"GET / HTTP/1.1", SendFlags::empty()).unwrap();
+        rustix::net::send(&one.0, b"GET / HTTP/1.1", SendFlags::empty()).unwrap();
         let error = other.take_over().unwrap_err().to_string();
         assert_eq!(error, "unexpected message while handing over sockets: GET / HTTP/1.1");
         one.send_ready().unwrap();
