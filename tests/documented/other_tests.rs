@@ -82,7 +82,7 @@ const ENTRIES: &[Entry] = &[
     // `make test` runs shorter versions of the following two.
     Entry {
         command: "cargo test --release -p signpost-core --lib simulator -- --ignored --nocapture",
-        file: "crates/core/src/health/simulator/defects.rs",
+        file: "crates/core/src/simulator/defects.rs",
         evidence: &["fn ten_thousand_cluster_years_cause_no_violation"],
     },
     Entry {

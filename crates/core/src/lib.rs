@@ -52,3 +52,6 @@ pub mod zonefile;
 
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
+
+#[cfg(test)]
+mod simulator;

@@ -22,7 +22,7 @@ pub fn source_files(directory: &str) -> Vec<SourceFile> {
         let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
         SourceFile { path: file.strip_prefix(&root).unwrap().to_str().unwrap().to_owned(), code: code.join("\n") }
     };
-    let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/") || path.contains("/simulator");
+    let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/") || path.starts_with("simulator");
     files.into_iter().map(read).filter(|file| !is_test(&file.path)).collect()
 }
 

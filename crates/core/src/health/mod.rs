@@ -12,7 +12,7 @@
 #[cfg(test)]
 macro_rules! defect {
     ($name:ident) => {
-        $crate::health::simulator::is_enabled($crate::health::simulator::Defect::$name)
+        $crate::health::defects::is_enabled($crate::health::defects::Defect::$name)
     };
 }
 #[cfg(not(test))]
@@ -24,12 +24,12 @@ macro_rules! defect {
 pub(crate) use defect;
 
 mod circuit_breaker;
+#[cfg(test)]
+pub(crate) mod defects;
 mod history;
 mod isolation;
 mod own_report;
 mod report_limits;
-#[cfg(test)]
-pub mod simulator;
 mod tracker;
 mod verdict;
 mod vote_counter;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::health::simulator::{Defect, with_defect};
+use crate::health::defects::{Defect, with_defect};
 use crate::index::ObjectKind;
 use crate::model::Label;
 use crate::random::Random;

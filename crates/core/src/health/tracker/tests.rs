@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::num::{NonZeroU8, NonZeroU16};
 
 use super::*;
-use crate::health::simulator::{Defect, with_defect};
+use crate::health::defects::{Defect, with_defect};
 use crate::health::{ProbeHistory, ProbeResult, ProbeThresholds};
 use crate::model::votes::EndpointHost;
 

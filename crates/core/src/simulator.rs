@@ -22,7 +22,6 @@ mod losses;
 mod probes;
 mod scenarios;
 
-use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
@@ -30,36 +29,16 @@ use std::num::{NonZeroU8, NonZeroU16};
 use std::sync::Arc;
 
 use api_servers::{StoredVersion, VoteObject};
-pub use defects::Defect;
 use faults::{Incident, InjectedFault};
 use instance::{InstanceSettings, SimulatedInstance};
 use invariants::{Invariants, Violation};
 
-use super::{Health, HealthTracker, Probe, ProbeResult, ProbeThresholds, ReportLimits};
 use crate::control::Event;
+use crate::health::defects::{Defect, with_defect};
+use crate::health::{Health, HealthTracker, Probe, ProbeResult, ProbeThresholds, ReportLimits};
 use crate::model::Label;
 use crate::model::votes::{EndpointHost, ProbedEndpoint};
 use crate::random::Random;
-
-thread_local! {
-    /// Deliberate defect that a test has enabled in this thread.
-    static DEFECT: Cell<Option<Defect>> = const { Cell::new(None) };
-}
-
-/// Reports whether a deliberate defect is enabled in this thread.
-pub fn is_enabled(defect: Defect) -> bool {
-    let is_enabled = DEFECT.get() == Some(defect);
-    // This defect makes the code depend on random numbers.
-    is_enabled && (defect != Defect::RandomVerdict || getrandom::u64().is_ok_and(|bits| bits % 2 == 0))
-}
-
-/// Runs a test with a deliberate defect.
-pub fn with_defect<T>(defect: Defect, run: impl FnOnce() -> T) -> T {
-    DEFECT.set(Some(defect));
-    let result = run();
-    DEFECT.set(None);
-    result
-}
 
 /// Simulated time in milliseconds since the start.
 type Millis = u64;

@@ -248,7 +248,7 @@ fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> R
 
 /// Returns the event in each row of the first table of docs/voting.md, with the results for two, three and five clusters.
 fn documented_rows() -> Vec<(&'static str, Vec<(usize, &'static str)>)> {
-    let lines = include_str!("../../../../../docs/voting.md").lines().skip_while(|line| !line.starts_with('|'));
+    let lines = include_str!("../../../../docs/voting.md").lines().skip_while(|line| !line.starts_with('|'));
     let mut rows =
         lines.take_while(|line| line.starts_with('|')).map(|line| line.trim_matches('|').split('|').map(str::trim));
     assert!(rows.next().is_some_and(|head| head.skip(1).eq(["2 clusters", "3 clusters", "5 clusters"])));
