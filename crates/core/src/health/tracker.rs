@@ -1,11 +1,10 @@
 //! Health of all external addresses as one instance knows it: own probe results, votes of all clusters, and
 //! the verdicts that follow from them.
+//!
+//! Two safeguards prevent wrong verdicts: an isolated instance abstains, and the circuit breaker postpones removals.
 
 mod endpoint;
-mod evaluation;
 mod memory;
-mod own_votes;
-mod safeguards;
 #[cfg(test)]
 mod tests;
 
@@ -13,26 +12,25 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use endpoint::{ProbeStatus, TrackedEndpoint};
-pub use evaluation::KeptReason;
+pub use endpoint::{EndpointStatus, ProbeTargets};
+use endpoint::{ProbeStatus, ReceivedVotes, TrackedEndpoint};
 use memory::EndpointMemory;
 pub use memory::HealthMemory;
 
-use super::circuit_breaker::{CircuitBreaker, EndpointLosses};
+use super::circuit_breaker::{CircuitBreaker, EndpointLosses, LOSS_WINDOW};
 use super::isolation::{IsolationDetector, ReachableEndpoints};
-use super::{AddressFamily, Health, HealthVerdict, IgnoreReason, Probe, ProbeState, Vote, VoteChanges, VoteCounter};
+use super::{
+    AddressFamily, EndpointState, Health, HealthVerdict, IgnoreReason, OwnResult, Probe, ProbeState, Quorum, Vote,
+    VoteChanges, VoteCounter, VoteTally,
+};
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{Label, Moment};
 
-/// Probes of one endpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProbeTargets {
-    /// Probed addresses in order. A host name may resolve to several addresses, and to other ones in each cluster.
-    pub probes: Vec<Probe>,
-    /// True if connections from inside the owning cluster also pass through the load balancer (`ipMode:
-    /// Proxy`).
-    pub is_proxied: bool,
-}
+/// Minimum time between two requests to write the whole vote report again.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum time for which the votes that the previous process had counted replace missing ones. It includes two
+/// heartbeats of each voter.
+const INHERITED_VOTES_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Actions that follow from an input. The caller performs them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -65,29 +63,6 @@ pub struct OwnVoter {
     pub replica: Arc<str>,
 }
 
-/// Minimum time between two requests to write the whole vote report again.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Status of an endpoint as shown to operators.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EndpointStatus {
-    Up,
-    Unknown,
-    Suspect,
-    Down,
-}
-
-impl EndpointStatus {
-    pub fn label(self) -> &'static str {
-        match self {
-            EndpointStatus::Up => "up",
-            EndpointStatus::Unknown => "unknown",
-            EndpointStatus::Suspect => "suspect",
-            EndpointStatus::Down => "down",
-        }
-    }
-}
-
 /// Number of endpoints by [`EndpointStatus`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StatusCounts {
@@ -95,6 +70,35 @@ pub struct StatusCounts {
     pub unknown: usize,
     pub suspect: usize,
     pub down: usize,
+}
+
+/// Reason why an endpoint with failing probes is not removed from answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeptReason {
+    /// This instance has never reached the endpoint, so a firewall may block its probes. Answers do not change.
+    NeverReached,
+    /// Another cluster or this instance reaches the endpoint.
+    Reached,
+    /// Too many endpoints have failed at once.
+    CircuitBreaker,
+    /// Probes fail in so many clusters that this instance abstains.
+    Isolation,
+    TooFewVotes {
+        down: usize,
+        needed: usize,
+    },
+}
+
+/// Everything that this instance knows about one endpoint.
+#[derive(Debug, Clone, Copy)]
+struct Evidence {
+    /// Votes of all clusters. If this instance decides alone, its vote is the only one.
+    votes: ReceivedVotes,
+    /// Vote by the thresholds of the probes, whether or not it proves anything.
+    probed: Vote,
+    own_result: OwnResult,
+    /// Vote that this instance publishes.
+    own_vote: Vote,
 }
 
 /// Health of all endpoints, as a state machine without I/O and clock.
@@ -490,5 +494,360 @@ impl HealthTracker {
     /// Returns the number of received votes on endpoints that are unknown to this instance.
     pub fn unknown_endpoint_votes(&self) -> u64 {
         self.unknown_endpoint_votes
+    }
+}
+
+/// Verdicts, which follow from the votes.
+impl HealthTracker {
+    /// Returns `None` if the endpoint is unknown, works, or is removed.
+    pub fn kept_reason(&self, endpoint: &ProbedEndpoint) -> Option<KeptReason> {
+        let tracked = self.endpoints.get(endpoint)?;
+        match tracked.health {
+            Health::Down => None,
+            Health::Fine | Health::Unreached => {
+                let has_failed = |probe| self.probes.get(probe).is_some_and(|status| status.vote == Vote::Down);
+                tracked.targets.probes.iter().all(has_failed).then_some(KeptReason::NeverReached)
+            }
+            Health::Disputed => Some(KeptReason::Reached),
+            Health::Suspect => {
+                let (down, needed) =
+                    (self.evidence(endpoint, tracked).votes.tally.down, self.quorum().removal_threshold());
+                Some(match down >= needed {
+                    true => KeptReason::CircuitBreaker,
+                    false if self.is_cut_off_from(tracked) => KeptReason::Isolation,
+                    false => KeptReason::TooFewVotes { down, needed },
+                })
+            }
+        }
+    }
+
+    fn quorum(&self) -> Quorum {
+        self.vote_counter.as_ref().map_or(Quorum::LOCAL, VoteCounter::quorum)
+    }
+
+    /// Updates the verdicts on all endpoints.
+    pub fn evaluate_all(&mut self, now: Moment, effects: &mut Effects) {
+        // Endpoints that respond come first, because `check_removal` asks whether a cluster has any that are Up.
+        let endpoints = |failing| self.endpoints.iter().filter(move |(_, tracked)| tracked.failing == failing);
+        let all: Vec<_> = endpoints(false).chain(endpoints(true)).map(|(endpoint, _)| endpoint.clone()).collect();
+        for endpoint in all {
+            self.evaluate(&endpoint, now, effects);
+        }
+    }
+
+    fn evaluate_changes(&mut self, changes: &VoteChanges, now: Moment, effects: &mut Effects) {
+        let unknown = changes.endpoints.iter().filter(|endpoint| !self.endpoints.contains_key(endpoint)).count();
+        self.unknown_endpoint_votes += unknown as u64;
+        if changes.all {
+            return self.evaluate_all(now, effects);
+        }
+        if defect!(DivergentVerdicts) && changes.endpoints.len() == 2 {
+            return;
+        }
+        for endpoint in &changes.endpoints {
+            self.evaluate(endpoint, now, effects);
+        }
+    }
+
+    /// Updates the verdict on one endpoint.
+    fn evaluate(&mut self, endpoint: &ProbedEndpoint, now: Moment, effects: &mut Effects) {
+        let quorum = self.quorum();
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        tracked.inherited_votes.take_if(|inherited| inherited.1 <= now);
+        let Some(Evidence { votes, probed, own_result, .. }) = self.update_own_vote(endpoint, effects) else { return };
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        if probed == Vote::Up && !std::mem::replace(&mut tracked.was_ever_reached, true) {
+            effects.reached_clusters.insert(endpoint.cluster.clone());
+        }
+        let has_new_down_vote = std::mem::replace(&mut tracked.others_down, votes.others_down) < votes.others_down;
+        if has_new_down_vote && probed != Vote::Down && !defect!(VotesDoNotHurry) {
+            effects.urgent_probes.extend(tracked.targets.probes.iter().cloned());
+        }
+        let mut tally = votes.tally;
+        if defect!(RemovalByOneCluster) && own_result == OwnResult::Failed {
+            tally.down = quorum.removal_threshold();
+        }
+        let is_postponed = tracked.state.should_go_down(tally, quorum) && !self.check_removal(endpoint, now);
+        self.frozen |= is_postponed;
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        let cluster = tracked.cluster;
+        self.status_counts[tracked.status() as usize] -= 1;
+        self.up[cluster] -= usize::from(tracked.is_up());
+        // Successful probes of the own cluster prove nothing. Without other voters, the end of their failures must suffice.
+        let is_alone = tally.counted < quorum.majority() && tally.down == 0 && !defect!(OwnRecoveryIgnored);
+        let has_recovered = is_alone && tracked.has_failed_while_down && probed == Vote::Up;
+        tracked.state.update(
+            tally,
+            if has_recovered { OwnResult::Reached } else { own_result },
+            quorum,
+            is_postponed,
+            now,
+        );
+        self.up[cluster] += usize::from(tracked.is_up());
+        tracked.was_up |= tracked.is_up() || own_result == OwnResult::Reached;
+        let health = match tracked.state.health(tally, own_result, votes.is_reached_by_others, quorum) {
+            Health::Fine if probed == Vote::Down && !votes.is_reached_by_others => Health::Unreached,
+            health => health,
+        };
+        tracked.has_failed_while_down =
+            health == Health::Down && (tracked.has_failed_while_down || own_result == OwnResult::Failed);
+        let before = std::mem::replace(&mut tracked.health, health);
+        self.status_counts[tracked.status() as usize] += 1;
+        if let Some(at) = tracked.removed_at.take_if(|_| health != Health::Down) {
+            self.breaker.forget_removal(cluster, at);
+        }
+        let is_lost = health == Health::Down || is_postponed;
+        tracked.lost_since = if is_lost { tracked.lost_since.or(Some(now)) } else { None };
+        let is_known_loss = tracked.lost_since.is_some_and(|since| tracked.is_known_loss || now - since >= LOSS_WINDOW);
+        let was_known_loss = std::mem::replace(&mut tracked.is_known_loss, is_known_loss);
+        let deadline = tracked.next_deadline(now);
+        if deadline != tracked.deadline {
+            if let Some(old) = std::mem::replace(&mut tracked.deadline, deadline) {
+                self.deadlines.remove(&(old, endpoint.clone()));
+            }
+            self.deadlines.extend(deadline.map(|at| (at, endpoint.clone())));
+        }
+        if is_known_loss != was_known_loss {
+            self.update_reachability(endpoint);
+        }
+        if health == before {
+            return;
+        }
+        let down = &mut self.down.0[cluster].1;
+        *down = *down + usize::from(health == Health::Down) - usize::from(before == Health::Down);
+        effects.changed.insert(endpoint.clone());
+        self.transitions[health as usize] += 1;
+        self.breaker.record_losses(&self.down, now);
+    }
+}
+
+/// Votes of this instance, and those of the other clusters.
+impl HealthTracker {
+    /// Publishes this instance's vote if it changed. Returns `None` for an unknown endpoint.
+    fn update_own_vote(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) -> Option<Evidence> {
+        let evidence = self.evidence(endpoint, self.endpoints.get(endpoint)?);
+        let (tracked, vote) = (self.endpoints.get_mut(endpoint)?, evidence.own_vote);
+        let before = std::mem::replace(&mut tracked.own_vote, vote);
+        self.own_vote_counts[before as usize] -= 1;
+        self.own_vote_counts[vote as usize] += 1;
+        if before != vote {
+            effects.votes.push((endpoint.clone(), vote));
+        }
+        Some(evidence)
+    }
+
+    /// Decides what the probes of this instance prove, and how it votes.
+    fn evidence(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Evidence {
+        let received = self.received_votes(endpoint, tracked);
+        let probes = &tracked.targets.probes;
+        let probed = self.probe_vote(probes);
+        let is_own = self.own_voter.as_ref().is_some_and(|own_voter| own_voter.cluster == endpoint.cluster);
+        // Connections from inside the cluster may bypass the load balancer, or may have no route to it.
+        let may_bypass = is_own && !tracked.targets.is_proxied;
+        // Silence from an address that was never reached may be a firewall. Firewalls rarely refuse connections, so a
+        // refusal counts. With `quorum: majority`, another cluster must also vote Down.
+        let is_rejected = || probes.iter().all(|probe| self.probes.get(probe).is_some_and(|status| status.is_rejected));
+        let is_confirmed = received.is_none_or(|votes| votes.others_down > 0) && !defect!(RefusalIgnored);
+        let is_failure_credible =
+            || tracked.was_ever_reached || is_confirmed && is_rejected() || defect!(FirewallMovesClients);
+        let own_result = match probed {
+            Vote::Up if !may_bypass || defect!(OwnSuccessCounts) => OwnResult::Reached,
+            Vote::Down if is_failure_credible() && !(may_bypass && defect!(OwnFailuresIgnored)) => OwnResult::Failed,
+            Vote::Up | Vote::Down | Vote::Abstain => OwnResult::Inconclusive,
+        };
+        let is_cut_off = self.is_cut_off_from(tracked) && !(is_own && tracked.targets.is_proxied);
+        let own_vote = match own_result {
+            _ if is_cut_off => Vote::Abstain,
+            OwnResult::Reached => Vote::Up,
+            OwnResult::Failed => Vote::Down,
+            // An address that has never worked is removed if a majority cannot reach it.
+            OwnResult::Inconclusive if received.is_some() && !may_bypass => probed,
+            OwnResult::Inconclusive => Vote::Abstain,
+        };
+        let alone = || ReceivedVotes { tally: VoteTally::single(own_vote, !is_cut_off), ..ReceivedVotes::default() };
+        Evidence { votes: received.unwrap_or_else(alone), probed, own_result, own_vote }
+    }
+
+    /// Returns `None` if this instance decides alone.
+    fn received_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Option<ReceivedVotes> {
+        let vote_counter = self.vote_counter.as_ref()?;
+        let tally = vote_counter.tally(endpoint);
+        if let Some((inherited, _)) = tracked.inherited_votes.as_deref()
+            && inherited.tally.counted > tally.counted
+        {
+            return Some(*inherited);
+        }
+        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
+        let (others_down, is_reached_by_others) = vote_counter.votes_of_others(endpoint, own_cluster);
+        Some(ReceivedVotes { tally, others_down, is_reached_by_others })
+    }
+
+    /// Combines the results of an endpoint's targets: Up if one of them is Up, Down if all are Down.
+    fn probe_vote(&self, probes: &[Probe]) -> Vote {
+        let vote = |probe| self.probes.get(probe).map_or(Vote::Abstain, |status| status.vote(probe));
+        let mut all = probes.iter().map(vote);
+        if all.clone().any(|vote| vote == Vote::Up) {
+            Vote::Up
+        } else if all.all(|vote| vote == Vote::Down) {
+            Vote::Down
+        } else {
+            Vote::Abstain
+        }
+    }
+}
+
+/// Safeguards against wrong verdicts.
+impl HealthTracker {
+    /// Updates the isolation and the freeze, and evaluates all endpoints if one of them changed.
+    fn update_safeguards(&mut self, now: Moment, effects: &mut Effects) {
+        let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
+        let own = self.clusters.iter().position(|name| Some(name) == own_cluster);
+        let before = (self.isolated_families(), self.frozen);
+        for family in AddressFamily::ALL {
+            self.update_isolation(family, own, now, effects);
+        }
+        let [ipv4, ipv6] = self.isolated_families();
+        self.isolated = ipv4 || (ipv6 && !self.reachable.has_family(AddressFamily::Ipv4, own));
+        self.frozen &= self.breaker.is_frozen(now);
+        if ([ipv4, ipv6], self.frozen) != before {
+            self.evaluate_all(now, effects);
+        }
+    }
+
+    fn isolated_families(&self) -> [bool; 2] {
+        self.isolation.each_ref().map(IsolationDetector::is_isolated)
+    }
+
+    /// Reports whether this instance is isolated in the address family of an endpoint.
+    fn is_cut_off_from(&self, tracked: &TrackedEndpoint) -> bool {
+        self.isolation[tracked.family() as usize].is_isolated()
+    }
+
+    fn update_isolation(&mut self, family: AddressFamily, own: Option<usize>, now: Moment, effects: &mut Effects) {
+        if self.isolation[family as usize].starts_review(now) {
+            self.forget_failing_endpoints(family);
+        }
+        let too_many_fail = self.reachable.failing_clusters(family, own) > self.down.tolerated_losses();
+        let isolation = &mut self.isolation[family as usize];
+        if isolation.too_many_fail() && !too_many_fail && !defect!(OwnOutagesCounted) {
+            effects.reconnected.push(family);
+        }
+        let was_isolated = isolation.is_isolated();
+        isolation.update(too_many_fail, self.isolation_hold, now);
+        if was_isolated && !isolation.is_isolated() && !defect!(DownVotesOutlastIsolation) {
+            self.discard_outdated_votes(family);
+        }
+    }
+
+    /// Discards the Down votes on targets that respond again after an isolation, but have too few results for Up.
+    fn discard_outdated_votes(&mut self, family: AddressFamily) {
+        for (probe, status) in &mut self.probes {
+            if status.vote == Vote::Down && !status.failing && AddressFamily::of(probe.address) == family {
+                status.vote = Vote::Abstain;
+            }
+        }
+    }
+
+    /// Marks the failing endpoints of a family as never reached, see [`IsolationDetector::starts_review`].
+    fn forget_failing_endpoints(&mut self, family: AddressFamily) {
+        let failing = self.endpoints.iter().filter(|(_, tracked)| tracked.failing && tracked.family() == family);
+        for endpoint in failing.map(|(endpoint, _)| endpoint.clone()).collect::<Vec<_>>() {
+            if let Some(tracked) = self.endpoints.get_mut(&endpoint) {
+                tracked.was_reached = false;
+            }
+            self.update_reachability(&endpoint);
+        }
+    }
+
+    /// Updates whether an endpoint counts for an isolation of this instance.
+    fn update_reachability(&mut self, endpoint: &ProbedEndpoint) {
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
+        let reachability = tracked.reachability(&self.probes, self.vote_counter.is_none());
+        let before = std::mem::replace(&mut tracked.reachability, reachability);
+        if reachability != before {
+            self.reachable.replace(tracked.cluster, before, reachability);
+        }
+    }
+
+    /// Asks the circuit breaker whether an endpoint may go Down.
+    fn check_removal(&mut self, endpoint: &ProbedEndpoint, now: Moment) -> bool {
+        let Some(tracked) = self.endpoints.get_mut(endpoint) else { return false };
+        // The endpoint has never worked although its cluster is reachable. A restart finds all of these at once.
+        if !tracked.was_up && self.up[tracked.cluster] > 0 && !defect!(RestartOpensBreaker) {
+            return self.breaker.check_earlier_loss(tracked.cluster, &self.down, now);
+        }
+        let is_allowed = self.breaker.check_removal(tracked.cluster, &self.down, now);
+        tracked.removed_at = is_allowed.then_some(now);
+        is_allowed
+    }
+}
+
+/// State that one process passes to the next.
+impl HealthTracker {
+    /// Returns the state for a successor of this process.
+    pub fn memory(&self, now: Moment) -> HealthMemory {
+        let mut endpoints = BTreeMap::<Label, BTreeMap<_, _>>::new();
+        for (endpoint, tracked) in &self.endpoints {
+            let memory = EndpointMemory {
+                was_ever_reached: tracked.was_ever_reached,
+                verdict: tracked.state.verdict(),
+                health: tracked.health,
+                is_known_loss: tracked.is_known_loss,
+                probed: self.probe_vote(&tracked.targets.probes),
+                votes: self.received_votes(endpoint, tracked),
+            };
+            endpoints.entry(endpoint.cluster.clone()).or_default().insert(endpoint.to_text(), memory);
+        }
+        let frozen_until = self.breaker.frozen_until().filter(|until| now < *until);
+        HealthMemory { endpoints, frozen_for: frozen_until.map(|until| until - now) }
+    }
+
+    /// Continues with the state of an earlier process. The state of an endpoint that is not tracked yet applies as soon
+    /// as it is. Newer probe results of this process take precedence.
+    pub fn restore(&mut self, memory: HealthMemory, now: Moment) -> Effects {
+        let mut effects = Effects::default();
+        if let Some(duration) = memory.frozen_for {
+            self.breaker.freeze_until(now + duration);
+        }
+        for (cluster, endpoints) in memory.endpoints {
+            for (text, memory) in endpoints {
+                let Ok(endpoint) = ProbedEndpoint::parse(cluster.clone(), &text) else { continue };
+                self.remembered.insert(endpoint.clone(), (memory, now));
+                self.apply_memory(&endpoint, &mut effects);
+            }
+        }
+        effects
+    }
+
+    /// Applies the remembered state of an endpoint if it is tracked. The next tick evaluates the endpoint.
+    fn apply_memory(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) {
+        if !self.endpoints.contains_key(endpoint) {
+            return;
+        }
+        let Some((memory, at)) = self.remembered.remove(endpoint) else { return };
+        let Some(mut tracked) = self.remove(endpoint) else { return };
+        for probe in &tracked.targets.probes {
+            let Some(status) = self.probes.get_mut(probe) else { continue };
+            status.reached |= memory.was_ever_reached;
+            if status.vote == Vote::Abstain && memory.probed != Vote::Abstain {
+                (status.vote, status.failing) = (memory.probed, status.failing || memory.probed == Vote::Down);
+                // The failures were credible if they have changed the answers.
+                status.is_rejected |= memory.health > Health::Unreached;
+            }
+        }
+        tracked.was_ever_reached |= memory.was_ever_reached;
+        if memory.health > tracked.health {
+            effects.changed.insert(endpoint.clone());
+            tracked.health = memory.health;
+        }
+        if memory.verdict > tracked.state.verdict() {
+            tracked.state = EndpointState::with_verdict(memory.verdict);
+            tracked.is_known_loss = memory.is_known_loss;
+        }
+        let inherited_votes = memory
+            .votes
+            .filter(|_| !defect!(UpgradeForgetsVotes))
+            .map(|votes| Box::new((votes, at + INHERITED_VOTES_TIMEOUT)));
+        self.insert(endpoint.clone(), TrackedEndpoint { inherited_votes, deadline: Some(at), ..tracked }, effects);
     }
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use replica::{HEARTBEAT_TIMEOUT, IgnoreReason, MAX_KNOWN_REPLICAS};
 use replica::{ReplicaState, limit_waiting_reports, make_room};
 
 use super::report_limits::FreeSpace;
@@ -20,57 +21,13 @@ use super::{Quorum, ReportLimits, Vote, VoteTally};
 use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, VoteReport};
 use crate::model::{Label, Moment};
 
-/// Maximum time between two changes of a replica's heartbeat. After that, the replica's report is ignored.
-pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time without a heartbeat after which a voter may have disappeared. Its votes still count for verdicts, but its votes
 /// for Up no longer keep a failing address in its band. Heartbeats are written every 5 s.
 const OVERDUE_AFTER: Duration = Duration::from_secs(7);
-/// Maximum number of replicas that are stored per cluster. Objects of removed replicas may still exist.
-pub const MAX_KNOWN_REPLICAS: usize = 32;
 /// Minimum time between two requests for the report of one replica.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between two requests for reports of one cluster.
 const CLUSTER_REQUEST_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Reason for which a replica's report does not count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum IgnoreReason {
-    /// Missing or malformed heartbeat, or one whose first change was not read yet.
-    New,
-    /// The heartbeat has not changed for [`HEARTBEAT_TIMEOUT`].
-    Stale,
-    /// The replica's configuration has another set of voters.
-    OtherElectorate,
-    /// Heartbeat and report name different generations or incarnations, or the report is malformed.
-    Mismatch,
-    /// Enough other replicas of the cluster count already.
-    Surplus,
-    /// The votes exceed the [`ReportLimits`].
-    Oversized,
-}
-
-impl IgnoreReason {
-    pub const ALL: [IgnoreReason; 6] = [
-        IgnoreReason::New,
-        IgnoreReason::Stale,
-        IgnoreReason::OtherElectorate,
-        IgnoreReason::Mismatch,
-        IgnoreReason::Surplus,
-        IgnoreReason::Oversized,
-    ];
-
-    /// Returns the value of the metric label `reason`.
-    pub fn label(self) -> &'static str {
-        match self {
-            IgnoreReason::New => "new",
-            IgnoreReason::Stale => "stale",
-            IgnoreReason::OtherElectorate => "electorate",
-            IgnoreReason::Mismatch => "mismatch",
-            IgnoreReason::Surplus => "surplus",
-            IgnoreReason::Oversized => "size",
-        }
-    }
-}
 
 /// Voters, and the reports that were received from them.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,14 +2,54 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::own_votes::ReceivedVotes;
-use super::{EndpointStatus, ProbeTargets};
+use serde::{Deserialize, Serialize};
+
 use crate::health::circuit_breaker::LOSS_WINDOW;
 use crate::health::isolation::Reachability;
-use crate::health::{AddressFamily, EndpointState, Health, HealthVerdict, Probe, Vote};
+use crate::health::{AddressFamily, EndpointState, Health, HealthVerdict, Probe, Vote, VoteTally};
 use crate::location::is_special_purpose;
 use crate::model::Moment;
 use crate::model::votes::ProbedEndpoint;
+
+/// Probes of one endpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeTargets {
+    /// Probed addresses in order. A host name may resolve to several addresses, and to other ones in each cluster.
+    pub probes: Vec<Probe>,
+    /// True if connections from inside the owning cluster also pass through the load balancer (`ipMode:
+    /// Proxy`).
+    pub is_proxied: bool,
+}
+
+/// Status of an endpoint as shown to operators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EndpointStatus {
+    Up,
+    Unknown,
+    Suspect,
+    Down,
+}
+
+impl EndpointStatus {
+    pub fn label(self) -> &'static str {
+        match self {
+            EndpointStatus::Up => "up",
+            EndpointStatus::Unknown => "unknown",
+            EndpointStatus::Suspect => "suspect",
+            EndpointStatus::Down => "down",
+        }
+    }
+}
+
+/// Counted votes on one endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ReceivedVotes {
+    pub tally: VoteTally,
+    /// Number of votes for Down without that of this instance's cluster.
+    pub others_down: usize,
+    /// True if another cluster votes Up, and its heartbeat is not overdue.
+    pub is_reached_by_others: bool,
+}
 
 /// Probe results and verdict of one endpoint.
 #[derive(Debug, Clone)]
@@ -34,7 +74,7 @@ pub struct TrackedEndpoint {
     pub lost_since: Option<Moment>,
     /// True if the endpoint has been lost for [`LOSS_WINDOW`]. See [`TrackedEndpoint::reachability`].
     pub is_known_loss: bool,
-    /// State that [`super::HealthTracker::reachable`] includes.
+    /// Contribution of this endpoint to the counts in [`super::HealthTracker::reachable`], which detect an isolation.
     pub reachability: Option<Reachability>,
     /// Published vote of this instance.
     pub own_vote: Vote,

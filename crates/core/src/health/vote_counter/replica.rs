@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{HEARTBEAT_TIMEOUT, IgnoreReason, MAX_KNOWN_REPLICAS};
 use crate::health::report_limits::FreeSpace;
 use crate::model::Moment;
 use crate::model::votes::{EndpointVote, HeartbeatContent, ReportContent};
 
+/// Maximum time between two changes of a replica's heartbeat. After that, the replica's report is ignored.
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of replicas that are stored per cluster. Objects of removed replicas may still exist.
+pub const MAX_KNOWN_REPLICAS: usize = 32;
 /// Time for which the Up votes of a lost replica still offset the Down votes of its cluster's other replicas.
 /// When a cluster's API server fails, its heartbeats expire one after the other, and the last replica must
 /// not decide alone.
@@ -22,6 +25,46 @@ const REPLACED_INCARNATION_TIMEOUT: Duration = HEARTBEAT_TIMEOUT;
 const MAX_REPLACED_INCARNATIONS: usize = 8;
 /// Maximum number of stored replicas without a heartbeat. A new replica writes its report first.
 const MAX_SILENT_REPLICAS: usize = 8;
+
+/// Reason for which a replica's report does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum IgnoreReason {
+    /// Missing or malformed heartbeat, or one whose first change was not read yet.
+    New,
+    /// The heartbeat has not changed for [`HEARTBEAT_TIMEOUT`].
+    Stale,
+    /// The replica's configuration has another set of voters.
+    OtherElectorate,
+    /// Heartbeat and report name different generations or incarnations, or the report is malformed.
+    Mismatch,
+    /// Enough other replicas of the cluster count already.
+    Surplus,
+    /// The votes exceed the [`ReportLimits`].
+    Oversized,
+}
+
+impl IgnoreReason {
+    pub const ALL: [IgnoreReason; 6] = [
+        IgnoreReason::New,
+        IgnoreReason::Stale,
+        IgnoreReason::OtherElectorate,
+        IgnoreReason::Mismatch,
+        IgnoreReason::Surplus,
+        IgnoreReason::Oversized,
+    ];
+
+    /// Returns the value of the metric label `reason`.
+    pub fn label(self) -> &'static str {
+        match self {
+            IgnoreReason::New => "new",
+            IgnoreReason::Stale => "stale",
+            IgnoreReason::OtherElectorate => "electorate",
+            IgnoreReason::Mismatch => "mismatch",
+            IgnoreReason::Surplus => "surplus",
+            IgnoreReason::Oversized => "size",
+        }
+    }
+}
 
 /// Latest heartbeat and report of one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
