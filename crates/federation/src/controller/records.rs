@@ -1,0 +1,49 @@
+//! ConfigMaps in which the controller keeps its own state: tombstones, and the record that reveals a
+//! [restore](super::restore_guard).
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::model::{ClusterName, Kind, MemberObject, ObjectKey, RECORD_LABEL, Revision};
+
+/// Record of a deletion that an unavailable cluster has missed. It is stored as a ConfigMap in the federation API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tombstone {
+    pub cluster: ClusterName,
+    pub key: ObjectKey,
+    /// UID of the deleted federated object.
+    pub uid: Arc<str>,
+    /// True if the member object is released instead of deleted.
+    pub is_orphaned: bool,
+}
+
+/// Returns the name of a tombstone's ConfigMap, which is unique because UIDs are.
+pub fn tombstone_name(cluster: &str, uid: &str) -> String {
+    format!("tombstone-{cluster}-{uid}")
+}
+
+/// Reads the stamp in the record of the federation API. Returns `None` for other ConfigMaps.
+pub fn read_record(record: &Value) -> Option<Revision> {
+    (record["metadata"]["labels"][RECORD_LABEL] == "revision").then_some(())?;
+    record["data"]["revision"].as_str()?.parse().ok()
+}
+
+/// Reads the ConfigMap of a tombstone. `None`: it is another object, or somebody has damaged it.
+pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
+    record["metadata"]["labels"][RECORD_LABEL].as_str()?;
+    let text = |key: &str| record["data"][key].as_str();
+    let kind = Kind::ALL.into_iter().find(|kind| Some(kind.name()) == text("kind"))?;
+    let key = ObjectKey::new(kind, text("namespace").unwrap_or_default(), text("name")?);
+    let is_orphaned = text("orphan") == Some("true");
+    Some(Tombstone { cluster: text("cluster")?.into(), key, uid: text("uid")?.into(), is_orphaned })
+}
+
+/// Returns the stamp that an object of a member contains, either as a copy or as the record; 0 if it has none.
+pub fn recorded_revision(object: &MemberObject) -> Revision {
+    if let Some(mark) = &object.mark {
+        return mark.source_revision;
+    }
+    let content: Value = serde_json::from_str(&object.content).unwrap_or_default();
+    content["data"]["revision"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default()
+}
