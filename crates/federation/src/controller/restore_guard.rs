@@ -1,42 +1,64 @@
-//! Detection of a federation API that lost data.
+//! Detection of a federation API that has lost data.
 //!
 //! After a restore from a backup, the federation API contains deleted objects again, and old versions of others.
-//! Copying them to the members would undo changes of users. The `resourceVersion` shows the restore: it is lower
-//! than the revisions that member objects and the controller have recorded, or much higher, because
-//! `etcdutl snapshot restore --bump-revision` raises it by a large number.
+//! Copying them to the members would undo changes of users. The controller therefore stops writing until an operator
+//! confirms the restore.
+//!
+//! # Evidence
+//!
+//! The *revision* of the federation API is its `resourceVersion`, which every write increases. The members are not
+//! affected by the restore, so the controller stores revisions in them:
+//!
+//! * Each copy has an annotation with the revision of its federated object.
+//! * A deleted object leaves no copy. The revision of the latest deletion is therefore stored in a ConfigMap, the
+//!   *record*. The controller writes it first to the federation API, and then to each member.
+//!
+//! Each of these observations reveals a restore:
+//!
+//! | observation | example |
+//! |---|---|
+//! | The API has a lower revision than a member has stored. | The API is at 400, and a copy was made at 500. |
+//! | The API is more than [`MAX_GROWTH`] ahead of the members. | `etcdutl snapshot restore --bump-revision` has added a billion. |
+//! | A list has a lower revision than this process has seen before for the same kind. | A watch was at 500, and the next list is at 400. |
+//! | The record in the API is older than that of a member. | New writes have raised the API from 400 to 600, but its record still says 350, and a member's says 480. |
+//!
+//! # Stamps
+//!
+//! After a restore, the API can issue the same revisions a second time. The controller therefore stores and compares
+//! *stamps*: the revision plus the number that the operator has last confirmed, which is 0 at first. The number to
+//! confirm is the highest stamp from before the restore. If the operator confirms 500, the revision 401 gets the stamp
+//! 901, so new copies count as newer than all old ones.
 
 use std::collections::BTreeMap;
 
 use crate::model::{Kind, Revision};
 
-/// Growth of the revision that only a restored etcd can show. At 100 writes per second, it takes 11 days without any
-/// recorded revision.
+/// Largest plausible lead of the API over the highest stamp in the members. At 100 writes per second, a lead of this
+/// size would take 11 days in which no copy changes.
 const MAX_GROWTH: Revision = 100_000_000;
 
-/// Revisions of the federation API.
-///
-/// After a confirmed restore, the API counts from a lower revision again. Marks, records and comparisons therefore use
-/// stamps, which also grow across restores.
+/// Revisions and stamps that the controller has seen, from which it concludes whether the federation API was restored.
 #[derive(Debug, Default)]
 pub struct RestoreGuard {
-    /// Latest revision of each kind, from lists and watches.
+    /// Latest revision of each kind in the federation API, from lists and watches.
     latest: BTreeMap<Kind, Revision>,
-    /// Latest revision in the responses to our writes. A list can be older without any restore.
+    /// Latest revision in the responses to the controller's writes. It is separate from `latest`, because a response
+    /// can overtake a list, whose lower revision would then look like a restore.
     written: Revision,
-    /// Highest stamp before a list with a lower revision; 0 if there was none.
+    /// Highest stamp of the API before a list went back to a lower revision; 0 if no list did.
     before_restore: Revision,
-    /// Highest stamp that the members have recorded.
+    /// Highest stamp in any member, on a copy or in the record.
     recorded: Revision,
-    /// Highest stamp in the records of the members.
+    /// Highest stamp in the record of any member.
     member_record: Revision,
-    /// Stamp in the record of the federation API. It is written before those of the members, so a lower one was
-    /// restored from a backup.
+    /// Stamp in the record of the federation API.
     own_record: Revision,
-    /// Stamp up to which an operator has confirmed the loss of data.
+    /// Number that the operator has last confirmed; 0 if there was no restore.
     confirmed: Revision,
 }
 
 impl RestoreGuard {
+    /// Notes the revision of a complete list from the federation API.
     pub fn listed(&mut self, kind: Kind, revision: Revision) {
         let highest = self.stamp(self.latest());
         let previous = self.latest.insert(kind, revision).unwrap_or_default();
@@ -46,25 +68,28 @@ impl RestoreGuard {
         }
     }
 
+    /// Notes the revision of a watch event from the federation API.
     pub fn changed(&mut self, kind: Kind, revision: Revision) {
         let latest = self.latest.entry(kind).or_default();
         *latest = (*latest).max(revision);
     }
 
+    /// Notes the revision in the response to a write to the federation API.
     pub fn written(&mut self, revision: Revision) {
         self.written = self.written.max(revision);
     }
 
-    /// Takes over a stamp that a member has recorded.
+    /// Notes the stamp on a copy or in the record of a member.
     pub fn recorded(&mut self, stamp: Revision) {
         self.recorded = self.recorded.max(stamp);
     }
 
-    /// Takes over the stamp in the record of a member.
+    /// Notes the stamp in the record of a member.
     pub fn member_record(&mut self, stamp: Revision) {
         self.member_record = self.member_record.max(stamp);
     }
 
+    /// Notes the stamp in the record of the federation API.
     pub fn set_own_record(&mut self, stamp: Revision) {
         self.own_record = stamp;
     }
@@ -73,6 +98,7 @@ impl RestoreGuard {
         self.own_record
     }
 
+    /// Notes the number that the operator has written to the annotation `signpost.dev/confirmed-restore`.
     pub fn confirm(&mut self, stamp: Revision) {
         self.confirmed = stamp;
     }
@@ -82,7 +108,7 @@ impl RestoreGuard {
         self.latest.values().copied().max().unwrap_or_default().max(self.written)
     }
 
-    /// Converts a revision into a number that also grows across confirmed restores.
+    /// Converts a revision into a stamp, which also grows across confirmed restores.
     pub fn stamp(&self, revision: Revision) -> Revision {
         self.confirmed.saturating_add(revision)
     }
@@ -97,9 +123,11 @@ impl RestoreGuard {
     pub fn unconfirmed(&self) -> Option<Revision> {
         let highest = self.recorded.max(self.before_restore);
         let latest = self.stamp(self.latest());
+        let is_behind = latest < highest;
         let has_jumped = highest > 0 && latest.saturating_sub(highest) > MAX_GROWTH;
-        let is_outdated = self.member_record > self.own_record.max(self.confirmed);
-        let is_restored = latest < highest || has_jumped || self.before_restore > self.confirmed || is_outdated;
+        let list_went_back = self.before_restore > self.confirmed;
+        let has_old_record = self.member_record > self.own_record.max(self.confirmed);
+        let is_restored = is_behind || has_jumped || list_went_back || has_old_record;
         (is_restored && self.confirmed < highest).then_some(highest)
     }
 }

@@ -1,32 +1,57 @@
-//! Layout of the cache's memory, and the hash functions that both the program and the workers compute.
+//! Layout of the cache's memory, and the hash functions that both the XDP program and the workers compute.
 //!
-//! The memory has a header, the index, the exemptions from the rate limit, the entries, and an area for each queue.
-//! Offsets are in octets, and numbers have the host's byte order.
+//! The cache is one block of memory that this process shares with the program in the kernel. The program is generated
+//! instruction by instruction and cannot use Rust types, so this file defines the layout as offsets. Offsets are in
+//! octets, and numbers have the host's byte order. The block has these parts:
+//!
+//! | part | content | writer |
+//! |---|---|---|
+//! | header | [`EPOCH`] and [`LEASE_END`], which say whether entries may be used | this process |
+//! | [`INDEX`] | hash table that leads from a query to the number of an entry | workers |
+//! | [`EXEMPTIONS`] | hash table of the clients that have no rate limit | workers |
+//! | [`entry`], [`ENTRIES`] times | one query with its response | workers |
+//! | [`queue`], once for each receive queue | random state, counters and rate limits | program |
+//!
+//! The program answers a query in these steps:
+//!
+//! 1. It hashes the query without its ID and without the case of letters ([`HashKeys::hash_query`]).
+//! 2. It looks the hash up in the index, and finds an entry.
+//! 3. It checks that the entry belongs to the current epoch and has the same query, because hashes can collide.
+//! 4. It checks the lease, and the rate limit of the client's network.
+//! 5. It keeps the ID and the question in the frame, and writes the entry's header and records around them.
+//!
+//! If one of the steps 2 to 4 fails, the query goes to a worker.
 
 use std::net::IpAddr;
 
 use signpost_core::random::Random;
 use signpost_core::wire::HEADER_LENGTH;
 
-/// Maximum length of a query in octets.
+/// Maximum length of a cached query in octets.
 pub const MAX_QUERY: usize = 128;
-/// Number of entries.
+/// Number of responses that the cache can hold.
 pub const ENTRIES: usize = 1 << 14;
 
-/// Current epoch (64 bits).
+/// Offset of the current epoch (64 bits). Increasing it invalidates all entries and exemptions at once.
 pub const EPOCH: usize = 0;
-/// End of the lease in nanoseconds of `CLOCK_MONOTONIC` (64 bits).
+/// Offset of the time at which the program stops answering, in nanoseconds of `CLOCK_MONOTONIC` (64 bits).
 pub const LEASE_END: usize = 8;
 
-/// The upper bits of a query's hash select a set of the index. Each of its ways has 32 bits: the next bits of the hash
-/// as a tag, and below them the number of an entry. The entries themselves are dense, and so need few pages.
+/// Offset of the index. Like a CPU cache, it consists of *sets*, each with [`WAYS`] slots of 32 bits. The upper
+/// [`SET_BITS`] of a query's hash select the set, and the following 18 bits are the query's *tag*. A slot has a tag in
+/// its upper bits and the number of an entry in its lower bits.
+///
+/// The index lets entries lie next to each other whatever their hashes, so that few entries need few memory pages.
 pub const INDEX: usize = 64;
+/// The index has 2 to the power of this number of sets.
 pub const SET_BITS: i32 = 13;
+/// Number of slots in a set.
 pub const WAYS: usize = 8;
+/// Bits of a slot that contain the tag.
 pub const TAG_MASK: u32 = !(ENTRIES as u32 - 1);
 
-/// The upper bits of a client address's hash select a word (64 bits). If the client has no rate limit, it contains the
-/// sum of this hash and the epoch.
+/// Offset of the exemptions from the rate limit, an array of 64-bit words. The upper [`EXEMPTION_BITS`] of the hash of
+/// a client's address select a word. The client is exempt if the word equals this hash plus the current epoch.
 pub const EXEMPTIONS: usize = INDEX + ((4 * WAYS) << SET_BITS);
 pub const EXEMPTION_BITS: i32 = 14;
 
@@ -40,13 +65,16 @@ pub fn exemption(hash: u64) -> usize {
     EXEMPTIONS + 8 * (hash >> (64 - EXEMPTION_BITS)) as usize
 }
 
-/// Query to the listener with a number. Hashes and comparisons read it in words of 8 octets.
+/// Key of the cache: a query, and the number of the listener that received it.
+///
+/// Hashes and comparisons read the query in *words* of 8 octets. The last word always has the last 8 octets, so it can
+/// overlap the word before it. For example, the words of a query with 29 octets start at 0, 8, 16 and 21.
 pub struct Key<'a> {
     listener: u8,
     query: &'a [u8],
 }
 
-/// Index of the word with the last 8 octets of a query. They can overlap the word before them.
+/// Index of the last word of every [`Key`], whatever its length. The other words have the indexes 0, 1, 2 and so on.
 pub const LAST_WORD: usize = MAX_QUERY / 8 - 1;
 
 impl<'a> Key<'a> {
@@ -67,7 +95,8 @@ impl<'a> Key<'a> {
         (0..last).step_by(8).enumerate().chain([(LAST_WORD, last)])
     }
 
-    /// Returns a word. In the first one, the listener's number and the query's length replace the ID.
+    /// Returns the word at an offset of the query. The ID differs between equal queries, so the listener's number and
+    /// the query's length replace it in the first word.
     #[inline]
     fn word(&self, offset: usize) -> [u8; 8] {
         let mut word = *self.query[offset..].first_chunk().expect("the word is within the query");
@@ -122,7 +151,10 @@ impl HashKeys {
     }
 }
 
-/// A query and its response.
+/// Entry of the cache: a query and its response. The constants are offsets from the start of the entry.
+///
+/// Answers list their addresses in random order. An entry therefore has the addresses apart from the records, and the
+/// program *draws* a random one for each A record of each response.
 pub mod entry {
     use signpost_core::answer::{MAX_SHARED_ADDRESSES, SharedResponse};
     use signpost_core::table::{ResponseLimit, ResponseRate};
@@ -131,16 +163,18 @@ pub mod entry {
     use super::{EXEMPTION_BITS, EXEMPTIONS, Key, LAST_WORD, MAX_QUERY};
     use crate::frame::{UDP_HEADER, fold, sum};
 
-    /// Epoch, and below it the lower [`SERIAL_BITS`] of the number of stored entries (64 bits). It is 0 while the entry
-    /// is written. A reader checks that it is the same before and after reading, as with a sequence lock.
+    /// Version of the entry (64 bits): its epoch in the upper bits, and a serial number in the lower [`SERIAL_BITS`].
+    /// The stamp is 0 while a worker writes the entry. The program reads it before and after the rest, and so notices
+    /// a concurrent write, as with a sequence lock.
     pub const STAMP: usize = 0;
     pub const SERIAL_BITS: i32 = 20;
     /// Rate limit: the [`ResponseRate`]'s interval in nanoseconds, and its capacity in microseconds (32 bits each).
     pub const INTERVAL: usize = 8;
     pub const CAPACITY: usize = 12;
-    /// Header of the response, except that its ID is replaced by the [`CHECKSUM_CHANGE`].
+    /// DNS header of the response. The ID comes from the query, so its place holds the [`CHECKSUM_CHANGE`].
     pub const HEADER: usize = 16;
-    /// Difference between the sums for the UDP checksums of response and query, without the A records' addresses (16 bits).
+    /// Number that turns the sum for the query's UDP checksum into that of the response (16 bits, RFC 1624). The
+    /// program only has to add the drawn addresses.
     pub const CHECKSUM_CHANGE: usize = HEADER;
     /// Length of the response in its UDP header, in the network's byte order (16 bits).
     pub const UDP_LENGTH: usize = 28;
@@ -148,26 +182,29 @@ pub mod entry {
     pub const RECORDS_LENGTH: usize = 30;
     /// Offset of the records in the response (8 bits).
     pub const QUESTION_END: usize = 32;
-    /// Number of the queue's counter for this response (8 bits).
+    /// Index of the counter in [`queue::COUNTERS`](super::queue::COUNTERS) that counts this response (8 bits).
     pub const COUNTER: usize = 33;
     /// Number of [`ADDRESSES`], and the number of A records that get one of them (8 bits each).
     pub const ADDRESS_COUNT: usize = 34;
     pub const DRAWN_COUNT: usize = 35;
-    /// Positions of the name's letters, see [`letters`] (128 bits).
+    /// One bit for each octet of the key, set for the letters of the name (128 bits). The comparison with a query ignores
+    /// the case of exactly these octets. See [`letters`] for the order of the bits.
     const LETTERS: usize = 40;
     /// Words of the [`Key`] with the letters in lower case, see [`word`].
     const WORDS: usize = 56;
+    /// IPv4 addresses from which the program draws.
     pub const ADDRESSES: usize = WORDS + MAX_QUERY + 8;
     /// All records of the response, with zeros for the addresses that are drawn.
     pub const RECORDS: usize = ADDRESSES + 4 * MAX_SHARED_ADDRESSES;
     pub const MAX_RECORDS: usize = 256;
-    /// An odd number of cache lines spreads the entries over all sets of the CPU's caches.
+    /// Size of an entry. An odd number of cache lines spreads the entries over all sets of the CPU's caches.
     pub const SIZE: usize = 9 * 64;
     const _: () = assert!(RECORDS + MAX_RECORDS <= SIZE);
 
     /// Length of an A record with a compressed name. The address is at its end.
     pub const A_RECORD: usize = 16;
 
+    /// Returns the offset of an entry in the cache's memory.
     pub const fn start(number: usize) -> usize {
         EXEMPTIONS + (8 << EXEMPTION_BITS) + SIZE * number
     }
@@ -177,7 +214,8 @@ pub mod entry {
         WORDS + 8 * ((index + 1) % (LAST_WORD + 1))
     }
 
-    /// Returns the offset of 8 octets, and the bit in each of them that is set if the same octet of a word is a letter.
+    /// Returns where [`LETTERS`] describes a word of the key, as `(offset, bit)`. If octet `n` of the word is a letter,
+    /// this bit is set in the octet at `offset + n`. The program thus gets the mask for a whole word with one shift.
     pub const fn letters(index: usize) -> (usize, usize) {
         (LETTERS + index / 8 * 8, index % 8)
     }
@@ -242,13 +280,14 @@ pub mod entry {
     }
 }
 
-/// State of the program for one receive queue. Only one CPU at a time handles a queue, so it needs no atomic operations.
+/// State of the program for one receive queue. The constants are offsets from the start of the queue's area. Only one
+/// CPU at a time handles a queue, so the program needs no atomic operations.
 pub mod queue {
     use super::{ENTRIES, entry};
 
-    /// State of a linear congruential generator (64 bits).
+    /// State of the linear congruential generator that draws addresses (64 bits).
     pub const RANDOM: usize = 0;
-    /// Numbers of answers (64 bits each).
+    /// Counters of sent responses (64 bits each). Each one belongs to one combination of the metric labels.
     pub const COUNTERS: usize = 64;
     pub const COUNTER_COUNT: usize = 256;
     /// Token buckets of client networks: the time at which each is full again (64 bits). Networks whose hashes have
@@ -257,6 +296,7 @@ pub mod queue {
     pub const BUCKET_BITS: i32 = 14;
     pub const SIZE: usize = BUCKETS + (8 << BUCKET_BITS);
 
+    /// Returns the offset of a queue's area in the cache's memory.
     pub const fn start(number: u32) -> usize {
         entry::start(ENTRIES) + SIZE * number as usize
     }
