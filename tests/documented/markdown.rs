@@ -1,5 +1,7 @@
 //! Finds the commands and examples of a Markdown document, in reading order.
 
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
+
 /// Languages of code blocks that contain commands.
 const TERMINAL_LANGUAGES: [&str; 4] = ["sh", "bash", "shell", "console"];
 /// Inline code that starts with one of these programs and has arguments is a command.
@@ -96,51 +98,49 @@ impl Item {
 /// Returns the items of a document. Errors name the file and the line.
 pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
     let mut items: Vec<Item> = Vec::new();
-    let mut lines = document.lines().enumerate().map(|(index, line)| (index + 1, line)).peekable();
-    let mut paragraph: Vec<&str> = Vec::new();
-    // Only empty lines follow the last block of commands, so a plain block shows its output.
+    let mut events = Parser::new_ext(document, Options::ENABLE_TABLES).into_offset_iter().peekable();
+    // True directly after a block of commands, where a plain block shows its output.
     let mut expects_output = false;
-    while let Some((number, line)) = lines.next() {
-        let Some(language) = line.trim_start().strip_prefix("```") else {
-            if line.trim().is_empty() {
-                parse_paragraph(file, number - paragraph.len(), &mut paragraph, &mut items)?;
-            } else {
-                paragraph.push(line);
+    while let Some((event, range)) = events.next() {
+        let line = 1 + document[..range.start].matches('\n').count();
+        let item = |content| Item { file: file.to_owned(), line, content };
+        match event {
+            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
+                if document[range].lines().skip(1).last().map(str::trim) != Some("```") {
+                    return Err(format!("{file}:{line}: the code block has no end"));
+                }
+                let mut text = String::new();
+                while let Some((Event::Text(part), _)) = events.next_if(|(event, _)| matches!(event, Event::Text(_))) {
+                    text += &part;
+                }
+                let has_commands = TERMINAL_LANGUAGES.contains(&&*language);
+                match (&*language, items.last_mut()) {
+                    _ if has_commands => {
+                        let block: Vec<_> = (line + 1..).zip(text.lines()).collect();
+                        parse_commands(file, &language, &block, &mut items)?;
+                    }
+                    ("" | "text", Some(Item { content: Content::Command { output: output @ None, .. }, .. }))
+                        if expects_output =>
+                    {
+                        *output = Some(text);
+                    }
+                    _ => items.push(item(Content::Example(text))),
+                }
+                expects_output = has_commands;
+            }
+            // A forgotten backquote would hide a command.
+            Event::Text(text) if text.contains('`') => {
+                return Err(format!("{file}:{line}: this paragraph has an odd number of backquotes"));
+            }
+            Event::Code(code) if is_command(&code) => {
+                let text = code.split_whitespace().collect::<Vec<_>>().join(" ");
+                items.push(item(Content::Command { text, output: None }));
                 expects_output = false;
             }
-            continue;
-        };
-        let language = language.trim();
-        parse_paragraph(file, number - paragraph.len(), &mut paragraph, &mut items)?;
-        let indent = line.len() - line.trim_start().len();
-        let mut block = Vec::new();
-        loop {
-            let (number, line) = lines.next().ok_or_else(|| format!("{file}:{number}: the code block has no end"))?;
-            if line.trim_start() == "```" {
-                break;
-            }
-            block.push((number, line.get(indent..).unwrap_or_default()));
-        }
-        let text = || block.iter().map(|(_, line)| format!("{line}\n")).collect::<String>();
-        match (language, items.last_mut()) {
-            _ if TERMINAL_LANGUAGES.contains(&language) => {
-                parse_commands(file, language, &block, &mut items)?;
-                expects_output = true;
-            }
-            ("" | "text", Some(Item { content: Content::Command { output: output @ None, .. }, .. }))
-                if expects_output =>
-            {
-                *output = Some(text());
-                expects_output = false;
-            }
-            _ => {
-                items.push(Item { file: file.to_owned(), line: number, content: Content::Example(text()) });
-                expects_output = false;
-            }
+            Event::Text(_) | Event::Code(_) => expects_output = false,
+            _ => {}
         }
     }
-    let end = document.lines().count() + 1;
-    parse_paragraph(file, end - paragraph.len(), &mut paragraph, &mut items)?;
     Ok(items)
 }
 
@@ -174,27 +174,6 @@ fn parse_commands(file: &str, language: &str, block: &[(usize, &str)], items: &m
             text.push_str(more);
         }
         items.push(Item { file: file.to_owned(), line: number, content: Content::Command { text, output: None } });
-    }
-    Ok(())
-}
-
-/// Adds the commands in the inline code of a paragraph, whose first line has the number `start`. Clears the
-/// paragraph.
-fn parse_paragraph(file: &str, start: usize, paragraph: &mut Vec<&str>, items: &mut Vec<Item>) -> Result<(), String> {
-    let text = paragraph.join("\n");
-    paragraph.clear();
-    let pieces: Vec<&str> = text.split('`').collect();
-    if pieces.len().is_multiple_of(2) {
-        return Err(format!("{file}:{start}: this paragraph has an odd number of backquotes"));
-    }
-    let mut line = start;
-    for (index, piece) in pieces.iter().enumerate() {
-        let is_code = index % 2 == 1;
-        if is_code && is_command(piece) {
-            let text = piece.split_whitespace().collect::<Vec<_>>().join(" ");
-            items.push(Item { file: file.to_owned(), line, content: Content::Command { text, output: None } });
-        }
-        line += piece.matches('\n').count();
     }
     Ok(())
 }
