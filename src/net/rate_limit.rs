@@ -37,10 +37,11 @@ const LINES: usize = 16_384;
 const BUCKETS_PER_LINE: usize = 8;
 /// On average, one response in this many is counted while no network is above the limit.
 const SAMPLING: u32 = 8;
-/// Time in ticks without a busy network after which responses are sampled again.
+/// Time in ticks for which every response is counted after a network was *busy*, which means that its first bucket was
+/// empty.
 const BUSY_PERIOD: u32 = 2 * ResponseLimit::TICKS_PER_SECOND;
-/// Number of octets that cost one token in the bucket for all responses to a network, as a power of two. This bucket
-/// stops attackers who query many names. Normal answers have about 100 octets.
+/// Binary logarithm of the number of octets that cost one token in the bucket for all responses to a network. This
+/// bucket stops attackers who query many names. Normal answers have about 100 octets.
 const OCTETS_PER_TOKEN_LOG2: u32 = 10;
 
 /// Response rate limit of one UDP worker.
@@ -50,7 +51,7 @@ pub struct RateLimiter {
     /// Random key of the hash for networks, so that attackers cannot choose networks with the same bucket.
     seed: u64,
     hasher: FixedState,
-    /// Time of the current batch in ticks, with overflow.
+    /// Time of the current batch in ticks of about a microsecond. The number wraps around.
     now: u32,
     /// Number of responses until the next one that is counted. It is random, because the queries of an attacker and of
     /// others can alternate in a fixed pattern.
@@ -59,8 +60,8 @@ pub struct RateLimiter {
     random: Random,
     /// Limit for the current batch.
     rate: ResponseRate,
-    /// Longest time in ticks until a bucket is full. It exceeds the capacity, because other workers may have read the clock
-    /// later.
+    /// Longest plausible time in ticks until a bucket is full. A later time has wrapped around, so that bucket is full
+    /// already. The limit exceeds the capacity, because other workers may have read the clock later.
     horizon: u32,
     /// Number of responses that each counted one represents: [`SAMPLING`], or 1 while a network is busy.
     sampling: u32,
@@ -84,7 +85,7 @@ struct Bucket {
     full_at: AtomicU32,
 }
 
-/// Responses that a bucket counts in a busy network.
+/// Group of a network's responses that share one token bucket while the network is near the limit.
 #[derive(Hash)]
 enum Scope<'a> {
     Class(ResponseClass<'a>),

@@ -73,15 +73,15 @@ pub struct QuerySlot {
     /// Length of the message in octets.
     length: u16,
     stage: ReadStage,
-    /// Number of the query's zone in metrics, see [`Responder::zone_label`].
+    /// Index under which the metrics count the query's zone, see [`Responder::zone_label`].
     zone_label: u8,
     /// True if the fast path is disabled, see [`Responder::full_path_only`].
     full_path_only: bool,
-    /// Position of the labels `S.N` in the name.
+    /// Position of the labels `SERVICE.NAMESPACE` in the name.
     service: NamePart,
     /// Closest enclosing zone of the name.
     zone: ZoneIndex,
-    /// Hash of the service's name.
+    /// Hash of the service's name, with which the record table is searched.
     hash: NameHash,
     /// Progress of the lookup of the client's location.
     lookup_progress: Option<LookupProgress>,
@@ -94,7 +94,7 @@ pub struct QuerySlot {
 // The slot's address is computed with one shift.
 const _: () = assert!(size_of::<QuerySlot>() == 256);
 
-/// Information that is available about a query after reading it.
+/// Extent to which a query was parsed when it was read into its slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadStage {
     /// Only the message's length and its client are known. The full path has to parse the message.
@@ -188,7 +188,7 @@ impl Responder {
         &mut self.slots[index]
     }
 
-    /// Returns the number of the zone in metrics that the query in this slot belongs to, or 0 for none.
+    /// Returns the index under which the metrics count the zone of the query in this slot; 0 if it is in no zone.
     #[inline]
     pub fn zone_label(&self, index: usize) -> u8 {
         self.slots[index].zone_label
@@ -244,8 +244,8 @@ impl Responder {
         self.answer_full_path(index, table, entry, buffer)
     }
 
-    /// Answers a query on the fast path if the clusters in which the service is ready are uniform. They then
-    /// have the same weight and ports. A separate function keeps the code for most queries short.
+    /// Answers a query on the fast path for a service that is not ready in all clusters. The ready clusters must have
+    /// the same weight and ports. A separate function keeps the code for most queries short.
     #[inline(never)]
     fn answer_among_ready(
         &mut self,
@@ -298,7 +298,8 @@ impl Responder {
         &self.slots[index].client.address
     }
 
-    /// Returns the class of the response in a slot. Call it directly after [`answer_slot`](Responder::answer_slot).
+    /// Returns the class in which the response rate limit counts the response in a slot. Call it directly after
+    /// [`answer_slot`](Responder::answer_slot).
     pub fn response_class(&self, index: usize, rcode: RcodeClass) -> ResponseClass<'_> {
         let slot = &self.slots[index];
         match rcode {

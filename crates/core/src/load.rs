@@ -23,22 +23,23 @@ use serde::{Deserialize, Serialize};
 use crate::model::{ClusterId, FederatedKey, Load, Moment};
 use crate::pacing::yield_if_due;
 
-/// Load from which answers are shed, in ten-thousandths of the capacity.
+/// Load at which a backend starts to give clients away to other clusters (to *shed* answers), in ten-thousandths of the
+/// capacity.
 const SHED_FROM: u16 = 7_000;
-/// Load at which all answers are shed, in ten-thousandths of the capacity.
+/// Load at which all answers list other clusters first, in ten-thousandths of the capacity.
 const SHED_ALL: u16 = 9_500;
 /// Load at which an overloaded candidate recovers immediately, in ten-thousandths of the capacity.
 const RECOVERED_AT: u16 = 8_500;
-/// Fraction that means all answers, in ten-thousandths.
+/// Value of a fraction that stands for all answers. Fractions are counted in ten-thousandths.
 const ALL_ANSWERS: u16 = 10_000;
 /// Maximum number of states that one call of [`tick`](LoadTracker::tick) updates.
 const MAX_STATES_PER_TICK: usize = 256;
-/// Largest change of the fraction per TTL, in ten-thousandths of the answers.
+/// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
 const MAX_STEP: u16 = 1_000;
-/// Smallest change of the fraction per TTL, in ten-thousandths of the answers.
+/// Smallest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
 const MIN_STEP: u16 = 100;
-/// Divisor of the distance to the target fraction. The quotient is the change per TTL, within [`MIN_STEP`]
-/// and [`MAX_STEP`].
+/// Damping of the control loop. In each TTL, the fraction of shed answers moves by its distance from the target divided
+/// by this number, within [`MIN_STEP`] and [`MAX_STEP`].
 const STEP_DIVISOR: u16 = 8;
 
 /// Effect of a candidate's load on answers. The default has no effect.
@@ -146,7 +147,7 @@ impl SheddingCounts {
 pub struct SheddingRules {
     /// Time for which clients keep an answer.
     pub ttl: Duration,
-    /// Largest change of the fraction per TTL, in ten-thousandths of the answers.
+    /// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
     pub max_step: u16,
     /// Divisor of the remaining distance to the target. The quotient is the change per TTL, unless it exceeds
     /// a limit.
@@ -174,7 +175,7 @@ struct LoadState {
     at_capacity: bool,
     /// Time before which the fraction does not change again.
     fixed_until: Moment,
-    /// Entry of this state in [`LoadTracker::due`].
+    /// Time under which this state is listed in [`LoadTracker::due`] for its next update.
     due: Option<Moment>,
 }
 

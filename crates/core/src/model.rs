@@ -215,7 +215,8 @@ pub struct ClusterBackend {
     /// Limit for the TTL of answers in seconds; `None`: `ingress` has no address from a DNS lookup.
     pub max_ttl: Option<u32>,
     pub ports: Vec<Port>,
-    /// True if the backend can take traffic. Normally, this requires an endpoint that is ready and serving.
+    /// True if the backend can take traffic. Normally, this requires an endpoint with the conditions `ready` and
+    /// `serving`.
     pub ready: bool,
     /// Ports without a ready endpoint, if the backend is ready because of its other ports.
     pub unready_ports: Vec<Port>,
@@ -225,12 +226,12 @@ pub struct ClusterBackend {
     pub exported: bool,
     /// Creation time of its ServiceExport, as in [`ServiceExport::created_at`]; `None`: it has no ServiceExport.
     pub export_created_at: Option<u64>,
-    /// See [`Service::sticky`].
+    /// True if the Service has `sessionAffinity: ClientIP`, see [`Service::sticky`].
     pub sticky: bool,
-    /// See [`Service::ip_mode_proxy`].
+    /// True if clients inside the cluster also connect through the load balancer, see [`Service::ip_mode_proxy`].
     pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
-    /// See [`Service::probe`].
+    /// Settings for probes of the external addresses; `None`: the defaults.
     pub probe: Option<Arc<ProbeSpec>>,
     /// Protocols for HTTPS and SVCB records, [normalized](ServiceBinding::normalize).
     pub bindings: Vec<ServiceBinding>,
@@ -263,7 +264,8 @@ impl ClusterBackend {
         }
     }
 
-    /// See [`HostOrigin::is_behind_gateway`].
+    /// Reports whether this is the backend of a host name whose clients always connect to a gateway, even inside the
+    /// cluster.
     pub fn is_behind_gateway(&self) -> bool {
         self.origin.as_ref().is_some_and(|origin| origin.is_behind_gateway)
     }
@@ -340,8 +342,8 @@ pub struct ListenerPolicy {
 }
 
 impl From<ViewRule> for ListenerPolicy {
-    /// Accepts client subnets except for internal views. A forged subnet can only reorder addresses that
-    /// every external client may see.
+    /// Returns the default policy for a view: client subnets are used, except in internal views. A forged subnet can
+    /// only reorder addresses that every external client may see.
     fn from(view: ViewRule) -> ListenerPolicy {
         ListenerPolicy { view, client_subnet: !view.is_internal() }
     }

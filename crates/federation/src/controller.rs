@@ -49,7 +49,8 @@ const FEDERATION_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duratio
 /// Maximum number of objects that one call examines. Most objects need no request, and other events must not wait for
 /// thousands of them.
 const MAX_STEPS: usize = 100;
-/// Number of failed requests that users do not see, because most of them succeed soon. They take about 50 s.
+/// Number of failed requests for an object before users see the failure. Most retries succeed soon, and this many take
+/// about 50 s.
 const MAX_SILENT_FAILURES: u32 = 8;
 /// Path of the number of replicas, which is not part of the template.
 const REPLICAS_PATH: &str = "/spec/replicas";
@@ -71,7 +72,7 @@ pub struct Settings {
 /// Input of the controller.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// The complete list of one kind in the federation API. `revision` is the `resourceVersion` of the list.
+    /// Complete list of one kind in the federation API. `revision` is the `resourceVersion` of the list.
     FederatedListed {
         kind: Kind,
         revision: Revision,
@@ -163,9 +164,10 @@ pub struct Controller {
     /// Tombstones by the names of their ConfigMaps. Incomplete until `has_tombstones` is true.
     tombstones: BTreeMap<String, Tombstone>,
     has_tombstones: bool,
-    /// Stamp that all members must have recorded before deleted objects may disappear.
+    /// [Stamp](restore_guard) of the latest deletion. The members must have stored it before the deleted objects may
+    /// disappear from the federation API, so that a later restore is noticed.
     needed_record: Revision,
-    /// Work in the federation API.
+    /// Objects that wait for a request to the federation API.
     queue: WorkQueue,
     /// Failed requests to the federation API.
     failures: HashMap<ObjectKey, Failed>,
@@ -502,7 +504,8 @@ impl Controller {
         self.push_namespace(name, &key.namespace);
     }
 
-    /// Queues a Namespace that is being deleted and waits for its objects.
+    /// Queues a member's Namespace again after one of its objects is gone, because its deletion may have waited for
+    /// that.
     fn push_namespace(&mut self, cluster: &ClusterName, namespace: &str) {
         let key = ObjectKey::new(Kind::Namespace, "", namespace);
         if let Some(cluster) = self.clusters.get_mut(cluster).filter(|cluster| cluster.objects.contains_key(&key)) {
@@ -705,8 +708,8 @@ impl Controller {
         self.warn(key, federated.uid.clone(), reason, message);
     }
 
-    /// Tells users why a member keeps a deleted Namespace. The UID comes from the mark, because the federated Namespace
-    /// is gone if the member was unreachable during the deletion.
+    /// Tells users why a member keeps a deleted Namespace. The UID comes from the annotation of the member's copy,
+    /// because the federated Namespace is gone if the member was unreachable during the deletion.
     fn report_kept_namespace(&mut self, name: &ClusterName, key: &ObjectKey, reason: &str) {
         let Some(mark) = self.clusters[name].objects.get(key).and_then(|object| object.mark.as_ref()) else { return };
         self.warn(key, mark.source_uid.clone(), "NamespaceKept", format!("{name}: keeps the namespace: {reason}"));
@@ -907,7 +910,7 @@ impl Controller {
     }
 }
 
-/// Reports whether a field cannot be changed, regardless of its owner.
+/// Reports whether an error message of the API server says that a field can never be changed.
 fn is_immutable(message: &str) -> bool {
     message.contains("immutable") || message.contains("may not change once set")
 }
@@ -939,7 +942,8 @@ fn problem_of(failure: Failure) -> Option<(String, String)> {
 
 /// Next step for an object in one member cluster.
 impl Controller {
-    /// Returns the next step for an object in a cluster. `now` decides about limits that end.
+    /// Returns the next step for an object in a cluster. `now` is needed for delays and for limits on replicas that
+    /// expire.
     fn member_step(&self, now: Timestamp, name: &str, cluster: &Cluster, key: &ObjectKey) -> Step {
         if *key == self.record_key() {
             return self.record_step(cluster);
@@ -1195,7 +1199,7 @@ impl Controller {
         )
     }
 
-    /// Returns the mark for an object that is made from the current version of `federated`.
+    /// Returns the annotations that connect a copy to the current version of `federated`.
     fn mark(&self, federated: &FederatedObject, is_adopted: bool) -> Mark {
         Mark {
             source_uid: federated.uid.clone(),
@@ -1454,7 +1458,7 @@ impl Controller {
         })
     }
 
-    /// Deletes a tombstone that has been applied, or that a new object has replaced.
+    /// Returns the request that deletes a tombstone, once its cluster has applied the missed deletion.
     fn forget_step(&self, record: &ObjectKey) -> Option<FederationRequest> {
         let tombstone = self.tombstones.get(&*record.name)?;
         self.is_applied(tombstone).then_some(FederationRequest::Forget)

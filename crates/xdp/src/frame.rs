@@ -23,7 +23,7 @@ pub(super) const UDP_WORD: u16 = (UDP as u16).to_be();
 pub(super) struct Layout {
     pub is_ipv4: bool,
     pub ether_type: [u8; 2],
-    /// Offset of the IP header's length field, and the number that it has in addition to the UDP length.
+    /// Offset of the IP header's length field. Its value is the UDP length plus `extra_length`.
     pub length: usize,
     pub extra_length: usize,
     /// Offsets of the addresses and of the UDP header, which follow each other directly.
@@ -34,7 +34,8 @@ pub(super) struct Layout {
     pub reply_header: &'static [u8],
 }
 
-/// A reply has the flag "don't fragment", so that it needs no identification (RFC 6864), and the TTL 64.
+/// Layout of IPv4 frames. A reply has the TTL 64 and the flag "don't fragment", so it needs no identification (RFC
+/// 6864).
 pub(super) const IPV4: Layout = Layout {
     is_ipv4: true,
     ether_type: [0x08, 0x00],

@@ -29,24 +29,25 @@ pub struct CandidateExplanation {
     /// Configured weight; 0 means that the candidate is drained.
     pub weight: u16,
     pub shedding: Shedding,
-    /// True if most services of the cluster became unready at once, which puts it behind all others.
+    /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
     pub tier: Tier,
     /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
     pub view: Option<CandidateView>,
 }
 
-/// Candidate as it exists in the client's view.
+/// Addresses, weight and health of a candidate as one client sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CandidateView {
     pub band: Band,
-    /// Weight within its band, after shedding.
+    /// Weight among the equally preferred candidates, after load has reduced it.
     pub weight: u16,
     /// IPv4 addresses, then IPv6 addresses, each in the order of the service's entry.
     pub addresses: Vec<IpAddr>,
     /// Host names that are returned as CNAME records instead of the addresses.
     pub aliases: Vec<String>,
-    /// Families (IPv4, IPv6) whose addresses are all down. Otherwise, `addresses` has no down addresses.
+    /// True for an address family (IPv4, IPv6) whose addresses are all down. Otherwise, `addresses` omits those that
+    /// are down.
     pub down: [bool; 2],
     /// True if no address works, which puts the candidate behind others of its band.
     pub failing: bool,
@@ -54,7 +55,7 @@ pub struct CandidateView {
     pub suspect: bool,
     /// True if the cluster's API server is unresponsive, which puts the candidate behind others of its band.
     pub unresponsive: bool,
-    /// Families (IPv4, IPv6) in whose answers the candidate is included, if there is space.
+    /// True for an address family (IPv4, IPv6) whose answers include the candidate, as far as they have space.
     pub returned: [bool; 2],
 }
 
@@ -67,7 +68,7 @@ pub struct ServiceExplanation {
     pub name: String,
     /// TTL in seconds.
     pub ttl: u32,
-    /// Families (IPv4, IPv6) of the records at the name `S.N.Z`.
+    /// True for an address family (IPv4, IPv6) that has records at the service's own name.
     pub families: [bool; 2],
     /// True if the service's own name has no AAAA records, because an available cluster has only IPv4.
     pub withholds_ipv6: bool,
@@ -170,7 +171,8 @@ pub fn explain_service(
     })
 }
 
-/// Returns the entry for the queried name, and whether static records replace it because both are wildcards.
+/// Returns the table entry of the service or host name for the queried name. The flag is true if the entry is a
+/// wildcard, and a wildcard of the zone file replaces it.
 fn find_entry<'a>(
     table: &'a PinnedTable<'_>,
     query: &Question,
@@ -202,7 +204,7 @@ fn service_key(entry: ServiceEntry<'_>, zone: &Zone) -> Option<FederatedKey> {
     Some(ServiceKey { name: labels.next()?, namespace: labels.next()? }.into())
 }
 
-/// Returns the aliases as text with a final dot.
+/// Returns the host names of a candidate's load balancers, as text with a final dot.
 fn aliases(entry: ServiceEntry<'_>, visible: &VisibleCandidate) -> Vec<String> {
     let names = visible.aliases.into_iter().flat_map(|end| entry.aliases(end));
     names.filter_map(|name| Some(Name::from_wire(name).ok()?.to_string())).collect()

@@ -23,7 +23,7 @@ use crate::wire::{
     PlainQuery, QUESTION_POINTER, pointer_to, rtype,
 };
 
-/// Number of labels of `S.N`, and of `_port._proto` before it.
+/// Number of labels of `SERVICE.NAMESPACE`, and of `_port._proto` before it.
 const SERVICE_LABELS: usize = 2;
 const PORT_LABELS: usize = 2;
 
@@ -45,11 +45,11 @@ pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> boo
     zone.allows_fast_path() && labels == expected_labels && has_simple_edns
 }
 
-/// Query with its zone and the position of the service's name.
+/// Query that the fast path answers, with its zone and the position of the service's name.
 #[derive(Clone, Copy)]
 pub(super) struct FastAnswer<'a> {
     pub plain: &'a PlainQuery,
-    /// Position of the labels `S.N` in the name.
+    /// Position of the labels `SERVICE.NAMESPACE` in the name.
     pub service: NamePart,
     /// True if the listener uses client subnets.
     pub use_subnet: bool,
@@ -198,7 +198,7 @@ const _: () = assert!(
         <= MIN_UDP_PAYLOAD
 );
 
-/// Returns the client subnet if the listener uses it.
+/// Returns the client subnet of the query (RFC 7871), unless the listener ignores client subnets.
 #[inline(always)]
 fn active_subnet(edns: &Edns, use_subnet: bool) -> Option<&ClientSubnet> {
     edns.subnet.as_ref().filter(|_| use_subnet)
@@ -250,7 +250,7 @@ fn find_port(name: &[u8], entry: ServiceEntry<'_>) -> Option<u16> {
 /// Writes SRV records and then the addresses of their targets. Returns the length in octets and the number of targets.
 /// Returns `None` and writes nothing if they do not fit.
 ///
-/// `name` is the question's name in lower case, in which `S.N.Z` begins at `service_at`.
+/// `name` is the question's name in lower case, in which `SERVICE.NAMESPACE.ZONE` begins at `service_at`.
 #[inline(never)]
 fn write_targets(
     targets: &UniformTargets<'_>,

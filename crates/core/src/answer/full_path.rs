@@ -107,9 +107,9 @@ struct AnswerBuilder<'a, 't> {
     scratch: &'a mut Scratch,
     random: &'a mut Random,
     zone: Option<ZoneIndex>,
-    /// Hash of the service's name in the question. It does not apply to the targets of aliases.
+    /// Hash of the service's name in the question. After a CNAME record, the new name needs a hash of its own.
     hash: Option<NameHash>,
-    /// Entry of this service, if it was already looked up.
+    /// Table entry of the service in the question, if it was already looked up.
     entry: Option<ServiceEntry<'a>>,
     is_tcp: bool,
     cookie_standing: CookieStanding,
@@ -300,7 +300,8 @@ impl<'a> AnswerBuilder<'a, '_> {
         })
     }
 
-    /// Writes an RRset of a service. `owner` and `service` are the offsets of the owner name and of its part `S.N.Z`.
+    /// Writes an RRset of a service. `owner` and `service` are the offsets of the owner name and of its part
+    /// `SERVICE.NAMESPACE.ZONE`.
     #[inline]
     fn write_service(
         &mut self,

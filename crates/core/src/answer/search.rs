@@ -27,7 +27,7 @@ pub(super) struct ZoneSearch<'a, 't, 'q> {
     pub(super) qtype: u16,
     /// Hash of the service's name, if known.
     pub(super) hash: Option<NameHash>,
-    /// Entry of this service, if already looked up.
+    /// Table entry of the service in the question, if it was already looked up.
     pub(super) entry: Option<ServiceEntry<'a>>,
 }
 
@@ -40,18 +40,18 @@ pub(super) enum SearchResult<'a> {
         /// Upper limit of the TTL in seconds.
         max_ttl: Option<u32>,
     },
-    /// RRset of a service. `labels` is the number of labels of `S.N.Z` or of the host name.
+    /// RRset of a service. `labels` is the number of labels of `SERVICE.NAMESPACE.ZONE` or of the host name.
     Service {
         entry: ServiceEntry<'a>,
         rrset: ServiceRrset<'a>,
         labels: usize,
     },
-    /// Explanation of the service's answers.
+    /// TXT records that explain how the service's answers are chosen.
     Explanation {
         entry: ServiceEntry<'a>,
     },
-    /// The name exists without this type. `pending`: a service has no address yet, so the short TTL of NXDOMAIN
-    /// applies.
+    /// The name exists, but has no records of this type. With `pending`, such records may appear soon, for example when
+    /// a service gets its first address. The answer then has the short TTL of NXDOMAIN.
     NoData {
         pending: bool,
     },
@@ -71,12 +71,13 @@ pub(super) enum SearchResult<'a> {
     ChallengeAlias {
         domain: &'a Name,
     },
-    /// An unsynced cluster could have the name.
+    /// The name is unknown, but a cluster whose objects are not loaded yet could have it.
     NotReady,
 }
 
 impl SearchResult<'_> {
-    /// Limits the TTL of a static wildcard's result if an unsynced cluster could have the name.
+    /// Shortens the TTL of an answer from a wildcard of the zone file, if a cluster that is not synced yet could have a
+    /// service with the queried name. That service would take precedence over the wildcard.
     fn with_short_ttl(self, may_be_unsynced: bool, zone: &Zone) -> Self {
         match self {
             SearchResult::NoData { .. } => SearchResult::NoData { pending: may_be_unsynced },
@@ -174,8 +175,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         (label_count == apex_labels + 1 || is_label(label(2))) && table.may_miss_services(label(1), cluster)
     }
 
-    /// Reports whether the name is one of a port, and the service exists in a synced cluster. Clusters usually export
-    /// the same ports of a service, so the synced one decides.
+    /// Reports whether the name starts with `_port._proto`, and the service exists in a synced cluster. Clusters
+    /// usually export the same ports of a service, so the answer need not wait for the others.
     #[cold]
     fn is_port_of_known_service(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
         let ZoneSearch { table, zone, client_context, query, .. } = self;
@@ -268,7 +269,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
     }
 }
 
-/// Returns the RRset of this type or the CNAME record of the name. Returns `None` if a service may have the type.
+/// Returns the zone file's RRset of this type, or its CNAME record. Returns `None` if the search must continue, because
+/// a service may have records of the type.
 fn match_static(node: &ZoneNode, qtype: u16) -> Option<SearchResult<'_>> {
     match node.rrsets.find(qtype, qtype == rtype::ANY).or_else(|| node.rrsets.find(rtype::CNAME, false)) {
         Some(rrset) => Some(SearchResult::Static { rrsets: &node.rrsets, rrset, max_ttl: None }),
@@ -286,7 +288,8 @@ enum ServiceSearch<'a> {
     },
 }
 
-/// Returns start and end of the labels `S.N` in the name, or `None` if it is neither a service's name nor below one.
+/// Returns start and end of the labels `SERVICE.NAMESPACE` in the name, or `None` if it is neither a service's name nor
+/// below one.
 #[inline]
 fn service_part(zone: &Zone, query: &Question) -> Option<[u8; 2]> {
     let apex_labels = zone.label_count();

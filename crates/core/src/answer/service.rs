@@ -31,18 +31,19 @@ pub enum ServiceRecordType {
     Svcb,
 }
 
-/// Kind of a service's name that can own records.
+/// Kind of name at or below a service that can own records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceName {
-    /// `S.N.Z`
+    /// Name of the whole service: `SERVICE.NAMESPACE.ZONE`.
     Service,
-    /// `_port._proto.S.N.Z`
+    /// Name of a port: `_port._proto.SERVICE.NAMESPACE.ZONE`.
     Port,
-    /// `C.S.N.Z` or `H.C.S.N.Z`
+    /// Name of the service in one cluster, or of a pod in it: `CLUSTER.SERVICE.NAMESPACE.ZONE` or
+    /// `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Backend,
     /// Host name in a zone with the schema `hosts`
     Host,
-    /// `_PORT._https` or `_SCHEME` before the name of a service or host
+    /// Name for SVCB and HTTPS records (RFC 9460): `_PORT._https` or `_SCHEME` before the name of a service or host.
     Binding,
 }
 
@@ -52,8 +53,9 @@ struct TypeProperties {
     mnemonic: &'static str,
     /// Names that can have records of the type.
     names: &'static [ServiceName],
-    /// True if every [uniform](crate::table::ServiceEntry::is_uniform) service can have records of the type at its own
-    /// name. Otherwise, the fast path answers with NODATA, unless it has a rule for the type.
+    /// True if the fast path must expect records of this type at the name of a
+    /// [uniform](crate::table::ServiceEntry::is_uniform) service. If false, the fast path answers with NODATA, unless
+    /// it has code for the type.
     in_uniform_services: bool,
 }
 
@@ -93,7 +95,7 @@ impl ServiceRecordType {
     }
 }
 
-/// Data that a service has at a name.
+/// Result of looking up a name and a record type in one service.
 pub(super) enum ServiceLookup<'a> {
     Rrset(ServiceRrset<'a>),
     /// NODATA: the name exists, but not with this type. `pending`: the service has no address yet.
@@ -107,7 +109,7 @@ pub(super) enum ServiceLookup<'a> {
 /// RRset of a service, as found by a lookup. [`RrsetEncoder::write`] writes it to the answer.
 pub(super) struct ServiceRrset<'a> {
     data: RrsetData<'a>,
-    /// Selection among the candidates, or `None` if the query names one cluster or host.
+    /// Rule that selects the clusters for the answer, or `None` if the query names one cluster or pod.
     selection: Option<Selection>,
 }
 
@@ -149,16 +151,16 @@ impl ServiceRrset<'_> {
     }
 }
 
-/// Part of a service that a name stands for.
+/// Part of a service that a queried name refers to.
 #[derive(Clone, Copy)]
 enum ServicePart<'a> {
-    /// Whole service, one cluster or one host.
+    /// Addresses of the whole service, of one cluster or of one pod.
     Backends(AddressSource),
     Port(RequestedPorts<'a>),
     Binding(RequestedBinding<'a>),
 }
 
-/// Existing name of a service.
+/// Name at or below a service that exists in the client's view.
 enum ServiceNode<'a> {
     Records(ServicePart<'a>),
     /// Name with a CNAME record for the candidate at this index.
@@ -169,7 +171,7 @@ enum ServiceNode<'a> {
     EmptyNonTerminal,
 }
 
-/// Looks up the name with the labels `prefix` before `S.N.Z`. Returns `None` if the service does not
+/// Looks up the name with the labels `prefix` before `SERVICE.NAMESPACE.ZONE`. Returns `None` if the service does not
 /// exist in this view.
 ///
 /// `tie_breaker` selects the candidate if the name stands for only one. [`RrsetEncoder`] continues with the contents
@@ -257,15 +259,16 @@ fn find_rrset<'a>(
 /// Encoder for one RRset of a service. The submodules implement the record types.
 pub(super) struct RrsetEncoder<'a, 'm> {
     pub view: &'a ServiceView<'a>,
-    /// Results of the lookup.
+    /// Candidates that the lookup has collected, and buffers for ordering their addresses.
     pub scratch: &'a mut Scratch,
     pub random: &'a mut Random,
-    /// Result of [`ServiceView::affinity`].
+    /// Key that determines this client's order of addresses if the service has session affinity; `None`: the order is
+    /// random.
     pub affinity: Option<u64>,
     pub writer: &'a mut MessageWriter<'m>,
     /// Offset of the owner name in the message.
     pub owner: usize,
-    /// Offset of the owner name's part `S.N.Z` in the message.
+    /// Offset of the owner name's part `SERVICE.NAMESPACE.ZONE` in the message.
     pub service: usize,
     /// Apex of the zone in wire form.
     pub apex: &'a [u8],
@@ -289,7 +292,7 @@ impl RrsetEncoder<'_, '_> {
     }
 }
 
-/// Finds the name with the labels `prefix` before `S.N.Z`.
+/// Finds the name with the labels `prefix` before `SERVICE.NAMESPACE.ZONE`.
 fn find_node<'a>(
     view: &ServiceView<'a>,
     prefix: &[u8],
@@ -335,7 +338,7 @@ fn find_node<'a>(
     }
 }
 
-/// Finds the name `_proto.S.N.Z`, or with a `label` the name `_port._proto.S.N.Z`.
+/// Finds the name `_proto.SERVICE.NAMESPACE.ZONE`, or with a `label` the name `_port._proto.SERVICE.NAMESPACE.ZONE`.
 fn find_port_node<'a>(
     view: &ServiceView<'a>,
     label: Option<&[u8]>,
@@ -357,7 +360,8 @@ fn find_port_node<'a>(
     })
 }
 
-/// Finds the name `_SCHEME.S.N.Z`, or with a `label` the name `_PORT._https.S.N.Z` (RFC 9460 section 2.3).
+/// Finds the name `_SCHEME.SERVICE.NAMESPACE.ZONE`, or with a `label` the name `_PORT._https.SERVICE.NAMESPACE.ZONE`
+/// (RFC 9460 section 2.3).
 #[cold]
 fn find_binding_node<'a>(
     view: &ServiceView<'a>,

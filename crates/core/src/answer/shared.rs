@@ -26,7 +26,7 @@ pub struct SharedResponse {
     /// Offset of the end of the question, in both the query and the response.
     pub question_end: usize,
     pub outcome: AnswerOutcome,
-    /// Number of the zone in metrics.
+    /// Index under which the metrics count the zone of the query.
     pub zone_label: u8,
     addresses: EqualAddresses,
 }
@@ -79,8 +79,8 @@ impl Responder {
         Some(SharedResponse { length: length.into(), question_end, outcome, zone_label: self.zone_label(0), addresses })
     }
 
-    /// Searches for the parsed question. Returns `None` if the result can depend on the client. Otherwise returns the
-    /// best addresses if they are equally likely, or no addresses.
+    /// Searches the zone for the parsed question. Returns `None` if the result can depend on the client. Otherwise,
+    /// returns the addresses from which each response draws at random; there are none if the response is constant.
     fn search_for_all(&mut self, table: &PinnedTable<'_>, view: View) -> Option<EqualAddresses> {
         let Responder { query, scratch, random, .. } = self;
         let qtype = query.qtype;

@@ -29,7 +29,8 @@ pub fn write_static(
     is_complete
 }
 
-/// Writes the additional RRsets while there is space. The question must be for this RRset.
+/// Writes the records that belong into the additional section of an answer with `rrset`, such as the addresses of name
+/// servers, while there is space. `rrset` must be the direct answer to the question.
 pub fn write_static_additional(
     rrsets: &PreparedRrsets,
     rrset: &PreparedRrset,
@@ -43,7 +44,7 @@ pub fn write_static_additional(
     AdditionalRecords::Complete
 }
 
-/// Completeness of the additional section.
+/// Result of writing the additional section: whether all records had space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdditionalRecords {
     Complete,

@@ -21,7 +21,7 @@ const ALWAYS_REMOVABLE: usize = 10;
 /// Highest percentage of Down endpoints outside lost clusters.
 const MAX_DOWN_PERCENT: usize = 30;
 
-/// Number of endpoints of each cluster, and number of those that are Down, by cluster number.
+/// Pairs of the number of all endpoints and the number of Down endpoints, one for each cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EndpointLosses(pub Vec<(usize, usize)>);
 
@@ -33,8 +33,8 @@ impl EndpointLosses {
 
     /// Returns the number of clusters that may be lost at the same time.
     ///
-    /// Clusters without endpoints cannot be lost, so they make no further loss plausible. A witness only raises the
-    /// limit from zero to one, if a single cluster has endpoints.
+    /// Clusters without endpoints, such as witnesses that only vote, cannot be lost. They therefore do not raise this
+    /// number. The exception is a single cluster with endpoints: beside a witness, its loss is tolerated.
     pub fn tolerated_losses(&self) -> usize {
         let with_endpoints = self.0.iter().filter(|(all, _)| *all > 0 || defect!(WitnessesRaiseTolerance)).count();
         max_tolerated_losses(with_endpoints).max(max_tolerated_losses(self.0.len()).min(1))
@@ -44,7 +44,7 @@ impl EndpointLosses {
 /// Circuit breaker that stops removals when too many endpoints go Down at the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CircuitBreaker {
-    /// Losses by cluster number.
+    /// Recent losses of endpoints in each cluster, by the cluster's position in the configuration.
     clusters: Vec<ClusterLosses>,
     frozen_until: Option<Moment>,
     /// True if a release directive is in effect: removals are allowed whatever their number.
@@ -65,12 +65,12 @@ enum LossState {
     #[default]
     NotLost,
     LostAt(Moment),
-    /// Lost before this instance knew the endpoints.
+    /// The cluster was lost already when this instance first probed its endpoints, so the time of the loss is unknown.
     LostEarlier,
 }
 
 impl ClusterLosses {
-    /// Reports whether the loss of this cluster is a part of the current event.
+    /// Reports whether the cluster was lost so recently that its loss counts as one event with a loss that happens now.
     fn is_recent_loss(&self, now: Moment) -> bool {
         match self.state {
             // The removal that is being checked causes the loss.
@@ -136,7 +136,8 @@ impl CircuitBreaker {
         }
     }
 
-    /// Reports whether too many endpoints are Down to blame the endpoints, after one more removal in `cluster`.
+    /// Reports whether one more removal in `cluster` would make so many endpoints Down that a fault of the probes is
+    /// the more likely cause.
     fn is_mass_loss(&self, cluster: usize, down: &EndpointLosses, now: Moment) -> bool {
         // The votes were the same during a whole freeze, and nobody has intervened. One cluster may then be lost
         // in any federation.
@@ -172,7 +173,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Continues the freeze of an earlier process, unless a release directive is in effect.
+    /// Stops removals until the time that an earlier process has set, unless a release directive is in effect.
     pub fn freeze_until(&mut self, until: Moment) {
         self.frozen_until = Some(until).filter(|_| !self.released);
     }
@@ -181,7 +182,7 @@ impl CircuitBreaker {
         self.frozen_until.is_some_and(|until| now < until)
     }
 
-    /// Returns the end of the last freeze.
+    /// Returns the time until which the breaker last stopped removals; `None` if it never has.
     pub fn frozen_until(&self) -> Option<Moment> {
         self.frozen_until
     }

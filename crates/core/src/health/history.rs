@@ -93,7 +93,7 @@ pub enum Connection {
 /// State of a target that the prober reports whenever it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ProbeState {
-    /// Vote by the thresholds. It is [`Vote::Abstain`] until enough probes agree.
+    /// Vote that follows from the [`ProbeThresholds`]. It is [`Vote::Abstain`] until enough probes agree.
     pub vote: Vote,
     /// True if the last probe failed, regardless of the vote.
     pub failing: bool,
@@ -115,7 +115,8 @@ pub struct ProbeHistory {
     failures: u64,
     /// Start of the last probe.
     last_start: Moment,
-    /// Time at which the first probe of the current run has got its result from the target.
+    /// Start of the current series of equal results. If its first probe got a connection, this is the end of that
+    /// probe, because an outage can begin while a probe waits for the response.
     run_start: Moment,
     /// Round-trip time. It follows a longer sample at once, and shorter ones slowly.
     round_trip: Option<Duration>,
@@ -165,8 +166,8 @@ impl ProbeHistory {
         }
     }
 
-    /// Shortens the interval until the next success or vote, because another cluster votes Down. Call
-    /// [`schedule`](ProbeHistory::schedule) afterwards.
+    /// Probes more often until the next success or the next vote for Down, because another cluster votes Down on the
+    /// target. Call [`schedule`](ProbeHistory::schedule) afterwards.
     pub fn hurry(&mut self) {
         self.is_urgent = self.state.vote != Vote::Down;
     }
@@ -225,7 +226,7 @@ impl ProbeHistory {
 
 #[cfg(test)]
 impl ProbeResult {
-    /// Returns the result for a nearby target that accepts or refuses the connection.
+    /// Returns a result for tests: a nearby target has accepted or refused the connection.
     pub fn accepted_if(success: bool) -> ProbeResult {
         let connection = if success { Connection::Established(Duration::from_millis(20)) } else { Connection::Refused };
         ProbeResult { success, connection }

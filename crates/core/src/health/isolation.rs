@@ -33,7 +33,8 @@ impl AddressFamily {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reachability {
     pub family: AddressFamily,
-    /// True if this instance has reached the endpoint since its start or the last review.
+    /// True if this instance has reached the endpoint. A long isolation resets this, see
+    /// [`IsolationDetector::starts_review`].
     pub was_reached: bool,
     pub is_failing: bool,
 }
@@ -49,8 +50,8 @@ struct EndpointGroup {
 }
 
 impl EndpointGroup {
-    /// Returns the endpoints that show whether this instance is cut off from the cluster. If it has reached
-    /// some, the others are probably dead.
+    /// Returns the counts that show whether this instance is cut off from the cluster. These are the endpoints that it
+    /// has reached before, if there are any. The others are then probably dead, and their failures prove nothing.
     fn evidence(self) -> Counts {
         if self.reached.0 > 0 { self.reached } else { self.never_reached }
     }
@@ -112,7 +113,8 @@ impl ReachableEndpoints {
     }
 }
 
-/// Isolation of this instance in one address family.
+/// Detector for the case that this instance is cut off from the network in one address family. Its own probes then fail
+/// in too many clusters at once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IsolationDetector {
     /// Start of the isolation, or its last review. `None`: not isolated.

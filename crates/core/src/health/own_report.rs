@@ -13,8 +13,8 @@ use crate::model::votes::{EndpointVote, ProbedEndpoint, VoteReport};
 /// Maximum size of a shard (part of a vote report) in bytes. A larger report is divided into more shards. A
 /// written shard is slightly larger than this limit and must stay below 256 KiB.
 const MAX_SHARD_BYTES: usize = 192 << 10;
-/// Space for the endpoints of one cluster, as a multiple of the free space in the report. A single cluster can use three
-/// quarters of a report, and several large ones leave space for the others.
+/// Limit for the votes on one cluster's endpoints, as a multiple of the space that is still free in the report. A
+/// single cluster can thus use three quarters of a report, and several large ones leave space for the others.
 const MAX_CLUSTER_SHARE: usize = 3;
 /// Size of the quotes and the comma around each endpoint in a written report, in bytes.
 const ENDPOINT_OVERHEAD: usize = 3;

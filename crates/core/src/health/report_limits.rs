@@ -8,12 +8,12 @@ const MAX_COUNTED_REPLICAS: usize = 8;
 /// Maximum sizes of the votes of one cluster in memory, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReportLimits {
-    /// All votes of one replica.
+    /// Maximum size of all votes of one replica.
     pub replica: usize,
-    /// All votes that count.
+    /// Maximum size of the votes of all replicas whose reports are counted.
     pub counted: usize,
-    /// Votes of replicas that do not count, or not yet. A report above this limit is read again when its
-    /// replica turns out to be running.
+    /// Maximum size of the votes of replicas that are not counted, or not yet. A report above this limit is dropped,
+    /// and read again when its replica turns out to be running.
     pub waiting: usize,
 }
 
@@ -23,7 +23,7 @@ impl ReportLimits {
     pub const DEFAULT: ReportLimits = ReportLimits { replica: 8 << 20, counted: 16 << 20, waiting: 4 << 20 };
 }
 
-/// Space for further counted replicas of one cluster.
+/// Number of replicas and size of votes that may still be counted for one cluster.
 pub struct FreeSpace {
     replicas: usize,
     size: usize,

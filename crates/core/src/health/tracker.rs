@@ -51,7 +51,7 @@ pub struct Effects {
     pub urgent_probes: Vec<Probe>,
     /// Clusters with an endpoint that this instance has reached for the first time. Their snapshots record this.
     pub reached_clusters: BTreeSet<Label>,
-    /// Families in which the network of this instance works again. All their targets need
+    /// Address families (IPv4, IPv6) in which the network of this instance works again. All their targets need
     /// [`ProbeHistory::reset_failure_rate`](super::ProbeHistory::reset_failure_rate).
     pub reconnected: Vec<AddressFamily>,
 }
@@ -94,7 +94,8 @@ pub enum KeptReason {
 struct Evidence {
     /// Votes of all clusters. If this instance decides alone, its vote is the only one.
     votes: ReceivedVotes,
-    /// Vote by the thresholds of the probes, whether or not it proves anything.
+    /// Result of this instance's probes alone. It differs from the published vote if the probes prove nothing, for
+    /// example because they may bypass the load balancer.
     probed: Vote,
     own_result: OwnResult,
     /// Vote that this instance publishes.
@@ -104,7 +105,7 @@ struct Evidence {
 /// Health of all endpoints, as a state machine without I/O and clock.
 #[derive(Debug, Clone)]
 pub struct HealthTracker {
-    /// `None` if this instance decides alone.
+    /// Counter of the other instances' votes; `None` if this instance decides alone.
     vote_counter: Option<VoteCounter>,
     own_voter: Option<OwnVoter>,
     /// Time of the last request to write the whole vote report again.
@@ -123,10 +124,11 @@ pub struct HealthTracker {
     down: EndpointLosses,
     /// Number of endpoints with the verdict Up, by cluster number.
     up: Vec<usize>,
-    /// Endpoints that show whether this instance is cut off.
+    /// Numbers of working and failing endpoints in each cluster. Failures in too many clusters mean that this instance
+    /// is cut off.
     reachable: ReachableEndpoints,
     breaker: CircuitBreaker,
-    /// Isolation by [`AddressFamily`].
+    /// Detectors for a failure of this instance's own network, one for each [`AddressFamily`].
     isolation: [IsolationDetector; 2],
     /// Result of [`HealthTracker::is_isolated`].
     isolated: bool,
@@ -136,15 +138,15 @@ pub struct HealthTracker {
     status_counts: [usize; 4],
     /// Number of endpoints by the published [`Vote`] of this instance.
     own_vote_counts: [usize; 3],
-    /// Number of changes so far by new [`Health`].
+    /// Number of times that an endpoint has changed to each value of [`Health`].
     transitions: [u64; 5],
     /// Number of received votes on endpoints that are unknown to this instance.
     unknown_endpoint_votes: u64,
 }
 
 impl HealthTracker {
-    /// `own_voter` is `None` if this instance does not vote, and `vote_counter` is `None` if it decides
-    /// alone. See [`IsolationDetector::update`] for `isolation_hold`.
+    /// Creates a tracker without endpoints. `own_voter` is `None` if this instance does not vote, and `vote_counter` is
+    /// `None` if it decides alone. See [`IsolationDetector::update`] for `isolation_hold`.
     pub fn new(
         clusters: Vec<Label>,
         own_voter: Option<OwnVoter>,
@@ -410,12 +412,12 @@ impl HealthTracker {
         self.endpoints.get(endpoint).map_or(Health::Fine, |tracked| tracked.health)
     }
 
-    /// Returns `None` for an unknown endpoint.
+    /// Returns the decision whether an endpoint is up or down, or `None` for an unknown endpoint.
     pub fn verdict(&self, endpoint: &ProbedEndpoint) -> Option<HealthVerdict> {
         self.endpoints.get(endpoint).map(|tracked| tracked.state.verdict())
     }
 
-    /// Returns `None` for an unknown endpoint.
+    /// Returns the status that operators see, or `None` for an unknown endpoint.
     pub fn status(&self, endpoint: &ProbedEndpoint) -> Option<EndpointStatus> {
         self.endpoints.get(endpoint).map(TrackedEndpoint::status)
     }
@@ -481,7 +483,7 @@ impl HealthTracker {
         self.own_vote_counts
     }
 
-    /// Returns the number of changes so far, by new [`Health`].
+    /// Returns the number of times that an endpoint has changed to each value of [`Health`].
     pub fn transitions(&self) -> [u64; 5] {
         self.transitions
     }
@@ -499,7 +501,8 @@ impl HealthTracker {
 
 /// Verdicts, which follow from the votes.
 impl HealthTracker {
-    /// Returns `None` if the endpoint is unknown, works, or is removed.
+    /// Returns the reason why a failing endpoint is still in answers. Returns `None` if the endpoint is unknown, works,
+    /// or is removed.
     pub fn kept_reason(&self, endpoint: &ProbedEndpoint) -> Option<KeptReason> {
         let tracked = self.endpoints.get(endpoint)?;
         match tracked.health {
@@ -668,7 +671,7 @@ impl HealthTracker {
         Evidence { votes: received.unwrap_or_else(alone), probed, own_result, own_vote }
     }
 
-    /// Returns `None` if this instance decides alone.
+    /// Returns the votes of all clusters on an endpoint, or `None` if this instance decides alone.
     fn received_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Option<ReceivedVotes> {
         let vote_counter = self.vote_counter.as_ref()?;
         let tally = vote_counter.tally(endpoint);
@@ -698,7 +701,8 @@ impl HealthTracker {
 
 /// Safeguards against wrong verdicts.
 impl HealthTracker {
-    /// Updates the isolation and the freeze, and evaluates all endpoints if one of them changed.
+    /// Checks whether this instance is isolated, and whether the circuit breaker still stops removals. Evaluates all
+    /// endpoints if one of these has changed.
     fn update_safeguards(&mut self, now: Moment, effects: &mut Effects) {
         let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
         let own = self.clusters.iter().position(|name| Some(name) == own_cluster);
@@ -759,7 +763,7 @@ impl HealthTracker {
         }
     }
 
-    /// Updates whether an endpoint counts for an isolation of this instance.
+    /// Updates the contribution of an endpoint to the counts that show whether this instance is cut off.
     fn update_reachability(&mut self, endpoint: &ProbedEndpoint) {
         let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
         let reachability = tracked.reachability(&self.probes, self.vote_counter.is_none());

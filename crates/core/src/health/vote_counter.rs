@@ -21,8 +21,8 @@ use super::{Quorum, ReportLimits, Vote, VoteTally};
 use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, VoteReport};
 use crate::model::{Label, Moment};
 
-/// Time without a heartbeat after which a voter may have disappeared. Its votes still count for verdicts, but its votes
-/// for Up no longer keep a failing address in its band. Heartbeats are written every 5 s.
+/// Time without a heartbeat after which a voter may have disappeared. Heartbeats are written every 5 s. The voter still
+/// counts for removals. But its votes for Up no longer prevent that a failing address moves behind all working ones.
 const OVERDUE_AFTER: Duration = Duration::from_secs(7);
 /// Minimum time between two requests for the report of one replica.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
@@ -210,8 +210,8 @@ impl VoteCounter {
         replicas.filter(|(_, replica)| replica.is_live(now)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the clusters whose reports have to be listed again. A running replica lacks its report there,
-    /// because the report was above the limits before the replica was known to be running.
+    /// Returns the clusters whose reports have to be listed again, because the report of a running replica is missing.
+    /// Such a report was dropped for its size before the replica was known to be running.
     pub fn take_report_requests(&mut self, now: Moment) -> Vec<Label> {
         let is_due = |last: Option<Moment>, interval| last.is_none_or(|at| now - at >= interval);
         let mut clusters = Vec::new();

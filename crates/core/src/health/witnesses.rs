@@ -2,10 +2,10 @@
 
 use super::Quorum;
 
-/// Maximum number of witnesses that are recommended. More than two never help, see the tests.
+/// Maximum number of recommended witnesses, which are clusters that only vote. More than two never help, see the tests.
 const MAX_WITNESSES: usize = 2;
 
-/// Number of witnesses that would help, and what they would make possible.
+/// Recommendation to add witnesses, which are clusters that only vote: their number, and what they would make possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WitnessAdvice {
     pub witnesses: usize,
@@ -24,8 +24,8 @@ pub enum WitnessBenefit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voters {
     pub count: usize,
-    /// True if at least one of them exports Services. Its vote on its own addresses is missing if it has disappeared, or
-    /// if its probes bypass the load balancers.
+    /// True if at least one voter exports Services. Such a voter may not be able to vote on its own addresses: it can
+    /// have disappeared with them, or its probes can bypass the load balancers.
     pub have_services: bool,
     pub allow_single_voter: bool,
 }

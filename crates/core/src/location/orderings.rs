@@ -109,11 +109,12 @@ pub const UNKNOWN_LOCATION: OrderingId = OrderingId(0);
 /// Map from client addresses to the order in which clients prefer the clusters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientOrderings {
-    /// Tiers by cluster for each order, renumbered from [`OTHER_REGION`] on without gaps, because only the
-    /// order matters.
+    /// Distinct orders of the clusters. Each has the tier (distance class) of every cluster. Tiers from
+    /// [`OTHER_REGION`] on are renumbered without gaps, because only their order matters.
     orderings: Vec<Box<[u8]>>,
-    /// Orders by the client's own address, and by its client subnet. A divided /24 or /56 has the order of most
-    /// of its addresses in the second map. Both are the same map if there is none.
+    /// Two maps from prefixes to orders: one for the addresses of clients, and one for client subnets (RFC 7871). In
+    /// the second, each /24 or /56 network has a single order, that of most of its addresses. If no such network has
+    /// several orders, both are the same map.
     prefixes: [Arc<PrefixMap>; 2],
     prefix_count: usize,
     /// Number of prefixes that were ignored because there are more orders than an [`OrderingId`] can number.

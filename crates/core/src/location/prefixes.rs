@@ -20,7 +20,7 @@ const MIXED: u16 = u16::MAX;
 /// Map in which each address has the value of the longest prefix that contains it, else 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefixMap {
-    /// Values by the upper halves of IPv6 addresses, and of IPv4.
+    /// Values of all IPv4 addresses, and of IPv6 addresses by their first 64 bits.
     table: RangeTable,
     /// Ranges within the /64 networks whose value is [`MIXED`]; usually few.
     lower: Box<[ValueRange<u128>]>,
@@ -70,8 +70,8 @@ impl PrefixMap {
         self.finish(self.advance(self.begin(address).0).0, address)
     }
 
-    /// Performs the first of three steps of [`look_up`](PrefixMap::look_up). The caller can do other work
-    /// between the steps. Also returns a pointer to the data that the next step reads. Prefetch it if the map
+    /// Starts a [`look_up`](PrefixMap::look_up) that is split into three steps, so that the caller can do other work
+    /// while the memory is loaded. Also returns a pointer to the data that the next step reads. Prefetch it if the map
     /// is large.
     #[inline(always)]
     pub fn begin(&self, address: &IpAddr) -> (LookupProgress, *const u8) {
@@ -278,8 +278,8 @@ fn split_halves(all: &[ValueRange<u128>]) -> (Vec<ValueRange<u64>>, Vec<ValueRan
     (upper, lower)
 }
 
-/// Returns the length of the largest prefix around `address` that contains neither `before` nor `behind`, the
-/// addresses next to its range. Either all of them are upper halves, or none.
+/// Returns the length of the shortest prefix of `address` that lies within its range. `before` and `behind` are the
+/// addresses just outside of the range. All three have the same width: 128 bits, or the first 64 bits of an address.
 pub(super) fn uniform_prefix_len<W: Copy + BitXor<Output = W> + Into<u128>>(
     address: W,
     before: Option<W>,

@@ -24,7 +24,7 @@ impl Tier {
     }
 }
 
-/// Relation between a view and a cluster, which is the same for all services.
+/// Distance and reachability of one cluster for the clients in one view. They are the same for all services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Proximity {
     pub tier: Tier,

@@ -15,8 +15,8 @@ const RANGES_PER_LINE: usize = 9;
 /// allocate IPv6 in blocks of this size.
 const ROOT_BITS: u32 = 12;
 
-/// Table entry for a block: the addresses with the same first bits. It refers to the block's [`RangeLine`].
-/// Its low 24 bits are the line's index, and the bits above are the number of shared address bits. Entries
+/// Entry of a lookup table for one *block*, which consists of all addresses with the same first bits. Usually, the low
+/// 24 bits are the index of the block's [`RangeLine`], and the bits above are the length of the block's prefix. Entries
 /// with the tag [`RESULT`] or [`TABLE`] have other contents.
 type TableEntry = u32;
 const INDEX_BITS: u32 = 24;
@@ -28,21 +28,21 @@ const RESULT: u32 = 0b11 << 30;
 const TABLE: u32 = 0b10 << 30;
 const WIDTH_BITS: u32 = 4;
 
-/// Map from addresses of both families to values and uniform prefix lengths. For IPv6, only the upper half of
-/// an address counts. IPv4 addresses are in the upper bits of such a half, followed by zeros.
+/// Map from IPv4 and IPv6 addresses to values. A lookup also returns the length of the prefix in which all addresses
+/// have this value. Keys have 64 bits: the first half of an IPv6 address, or an IPv4 address followed by zeros.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RangeTable {
     lines: Box<[RangeLine]>,
     tables: Box<[TableEntry]>,
 }
 
-/// Address ranges of a block with several values. Addresses are the 32 bits that follow the block's shared
-/// bits.
+/// One cache line with the address ranges of a block that has several values. It stores each address as the 32 bits
+/// that follow the block's prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(align(64))]
 struct RangeLine {
-    /// Last address of each range, converted by [`order_preserving_i32`]. The first element is a substitute
-    /// for the address before the first range.
+    /// Last address of each range, converted by [`order_preserving_i32`]. An additional first element stands for the
+    /// address before the first range, so that every range has two bounds.
     ends: [i32; RANGES_PER_LINE + 1],
     values: [u16; RANGES_PER_LINE],
 }
@@ -236,8 +236,8 @@ fn table_entry(start: usize, width: u32) -> TableEntry {
     TABLE | checked_index(start, 30 - WIDTH_BITS) << WIDTH_BITS | width
 }
 
-/// Returns the block's line, or `None` if it has too many ranges or if one ends within the bits that a line
-/// does not hold.
+/// Returns the [`RangeLine`] for a block. Returns `None` if the block has too many ranges, or if the end of a range
+/// needs more than the 32 bits that a line stores.
 fn range_line(ranges: &[ValueRange<u64>], block: Block) -> Option<RangeLine> {
     let mut line = RangeLine { ends: [order_preserving_i32(u32::MAX); _], values: [0; _] };
     if ranges.len() > RANGES_PER_LINE {

@@ -175,7 +175,7 @@ pub struct HostOrigin {
 }
 
 impl Route {
-    /// See [`RouteRule::is_switched_off`].
+    /// True if all backends of the route have the weight 0, see [`RouteRule::is_switched_off`].
     pub fn is_switched_off(&self) -> bool {
         self.rules.iter().any(|rule| rule.is_switched_off)
     }

@@ -124,7 +124,8 @@ pub struct HeartbeatContent {
     pub incarnation: u64,
     /// Number of heartbeats since the start.
     pub sequence: u64,
-    /// Generation of each shard of the replica's report.
+    /// Version (generation) of each part of the replica's report. Readers count the report only if it has these
+    /// versions.
     pub generations: Vec<u64>,
 }
 
@@ -143,7 +144,7 @@ pub struct ReportContent {
     pub incarnation: u64,
     /// Number of writes since the start.
     pub generation: u64,
-    /// Hash of the set of voters.
+    /// Hash of the voters in the replica's configuration. Instances with other voters ignore the report.
     pub electorate: u64,
     /// Votes in ascending order, at most one per endpoint. The replica abstains on all other endpoints.
     pub votes: Arc<[EndpointVote]>,

@@ -13,19 +13,19 @@ use crate::wire::record::max_rrset_addresses;
 /// Part of a service whose addresses are returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddressSource {
-    /// Selected candidates, for the name `S.N.Z`.
+    /// Selected candidates, for the name `SERVICE.NAMESPACE.ZONE`.
     Service,
-    /// Single candidate, at this index in `Scratch::candidates`, for the name `S.N.Z`. Used if a candidate
-    /// has aliases, because a name with a CNAME record has no other data.
+    /// Single candidate, at this index in `Scratch::candidates`, for the name `SERVICE.NAMESPACE.ZONE`. Used if a
+    /// candidate has aliases, because a name with a CNAME record has no other data.
     Selected(u16),
-    /// Candidate at this index in `Scratch::candidates`, at the name `C.S.N.Z`.
+    /// Candidate at this index in `Scratch::candidates`, at the name `CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Cluster(u16),
-    /// Host at this offset in the entry, at the name `H.C.S.N.Z`.
+    /// Host at this offset in the entry, at the name `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Host(u32),
 }
 
 impl AddressSource {
-    /// Reports whether the addresses are those of the name `S.N.Z`.
+    /// Reports whether the addresses are those of the name `SERVICE.NAMESPACE.ZONE`.
     pub fn is_service(self) -> bool {
         matches!(self, AddressSource::Service | AddressSource::Selected(_))
     }
@@ -70,7 +70,8 @@ impl<'a> ServiceView<'a> {
         scratch.addresses.len().min(limit)
     }
 
-    /// Draws `count` of the [ranked](ServiceView::rank_addresses) addresses, and returns them in their final order.
+    /// Draws `count` of the addresses that [`rank_addresses`](ServiceView::rank_addresses) has collected, and returns
+    /// them in the order of the answer.
     #[inline(always)]
     pub fn draw_addresses(
         &self,
@@ -84,7 +85,7 @@ impl<'a> ServiceView<'a> {
         scratch.addresses[..count].iter().map(move |address| entry.address(address.offset, v4))
     }
 
-    /// Returns the IPv4 addresses of the best band if each of their orders is equally likely.
+    /// Returns the IPv4 addresses of the most preferred clusters, if answers list them in a uniformly random order.
     pub fn equally_likely_ipv4(&self, scratch: &mut Scratch) -> Option<impl ExactSizeIterator<Item = &'a [u8]>> {
         if !scratch.is_simple || scratch.summary.is_loaded() {
             return None;
@@ -96,7 +97,8 @@ impl<'a> ServiceView<'a> {
         has_equal_weights.then(|| best.iter().map(move |address| entry.address(address.offset, true)))
     }
 
-    /// Returns the maximum number of pods if the answer contains pods.
+    /// Returns the maximum number of addresses for an answer that lists the pods of a headless service; `None` for
+    /// other answers.
     fn pod_limit(&self, has_pods: bool) -> Option<u16> {
         has_pods.then_some(self.max_pods)
     }
@@ -126,8 +128,8 @@ impl<'a> ServiceView<'a> {
         limits.address_limit(scratch.addresses.len(), self.pod_limit(has_pods))
     }
 
-    /// Collects the same addresses as [`collect_bands`](ServiceView::collect_bands) if each band is one
-    /// group. It takes 10 % fewer instructions.
+    /// Collects the same addresses as [`collect_bands`](ServiceView::collect_bands) in the usual case that all
+    /// addresses of a band are equally good. It takes 10 % fewer instructions.
     fn collect_simple(v4: bool, limits: AnswerLimits, scratch: &mut Scratch) -> usize {
         let Scratch { candidates, summary, addresses, .. } = scratch;
         let selection = summary.selection(v4);

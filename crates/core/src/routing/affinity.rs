@@ -45,8 +45,8 @@ impl ServiceView<'_> {
         self.entry.settings().is_some_and(|settings| settings.sticky).then(|| affinity_key(client, self.entry))
     }
 
-    /// Orders the collected addresses of each group by the client's scores. Groups above [`MAX_WEIGHTED_GROUP`] stay
-    /// unordered.
+    /// Orders equally good addresses by a hash of the client, so that this client always gets the same order. Groups
+    /// with more than [`MAX_WEIGHTED_GROUP`] addresses stay unordered.
     pub(super) fn order_by_affinity(&self, v4: bool, source: AddressSource, scratch: &mut Scratch, affinity: u64) {
         let Scratch { candidates, addresses, .. } = scratch;
         // Item that is scored for the address at `offset`: the cluster. Pods and the addresses of a single cluster are

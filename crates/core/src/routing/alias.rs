@@ -20,7 +20,8 @@ pub struct TieBreaker<'r> {
 }
 
 impl<'a> ServiceView<'a> {
-    /// Returns the index of the first candidate in the usual order, and the selection that includes it.
+    /// Chooses the one candidate for an answer that can only name one, such as a CNAME record. Returns the index of the
+    /// candidate that would come first among addresses, and the selection that includes it.
     pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
         let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
         scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
@@ -45,7 +46,7 @@ impl<'a> ServiceView<'a> {
             .map(|index| (index as u16, selection))
     }
 
-    /// Returns a random alias of the candidate in wire form.
+    /// Returns one of the host names of the candidate's load balancers at random, in wire form.
     pub fn draw_alias(&self, candidate: &VisibleCandidate, random: &mut Random) -> Option<&'a [u8]> {
         let mut names = self.entry.aliases(candidate.aliases?);
         let count = names.clone().count() as u32;

@@ -56,7 +56,8 @@ impl<'a> ServiceView<'a> {
         scratch.summary.bands().filter(move |band| bands >> band.number() & 1 == 1)
     }
 
-    /// Collects the addresses of a band for [`draw_addresses`](ServiceView::draw_addresses). Returns the number of hints.
+    /// Collects the addresses of a band for the address hints of an SVCB or HTTPS record (RFC 9460 section 7.3).
+    /// Returns their number. [`draw_addresses`](ServiceView::draw_addresses) orders them afterwards.
     pub fn rank_hints(
         &self,
         v4: bool,

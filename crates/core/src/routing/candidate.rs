@@ -19,9 +19,10 @@ pub struct VisibleCandidate {
     pub weight: u16,
     pub shedding: Shedding,
     pub flags: u8,
-    /// Offset of the port list.
+    /// Offset of the candidate's list of ports in the service's table entry.
     pub ports: u32,
-    /// Offset of the pods, if clients in this view reach them. The addresses are then those of the pods.
+    /// Offset of the candidate's pods in the table entry, if clients in this view reach pods directly. The addresses
+    /// are then those of the pods.
     pub pods: Option<NonZero<u32>>,
     pub addresses: AddressSpans,
     /// Number of failing IPv4 and IPv6 addresses. They follow the other addresses of their family.
@@ -30,7 +31,8 @@ pub struct VisibleCandidate {
     pub suspect: PerFamily,
     /// True if the cluster's API server is unresponsive.
     pub unresponsive: bool,
-    /// Offset after the aliases, which are returned instead of the addresses.
+    /// Offset in the table entry at which the host names of the load balancers end. If there are any, answers have them
+    /// instead of the addresses.
     pub aliases: Option<NonZero<u32>>,
 }
 
@@ -105,7 +107,8 @@ impl VisibleCandidate {
         self.addresses.family(v4).count - self.failing_count(v4)
     }
 
-    /// Returns the offset of each address in this order, failing ones last.
+    /// Returns the offsets of the candidate's addresses in the table entry. They are arranged by `order`, but failing
+    /// ones come last.
     pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
         let (span, healthy, failing) = (self.addresses.family(v4), self.healthy_count(v4), self.failing_count(v4));
         let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
@@ -113,7 +116,8 @@ impl VisibleCandidate {
         healthy_part.chain(failing_part).map(move |n| span.offset(n, v4))
     }
 
-    /// Reports whether this family is down and the other one exists and is not down.
+    /// Reports whether all addresses of this family are down, while the candidate has addresses of the other family
+    /// that are not.
     pub fn has_better_family(&self, v4: bool) -> bool {
         let CandidateState { ipv4, ipv6, down, .. } = self.state;
         if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
@@ -137,13 +141,14 @@ impl VisibleCandidate {
         self.suspect.has(v4) && self.healthy_count(v4) == 0
     }
 
-    /// Reports whether the candidate has suspect addresses, and neither working nor disputed ones.
+    /// Reports whether the candidate has suspect addresses and no others that could work. An address is suspect if it
+    /// fails and no other cluster reaches it either.
     pub fn is_suspect(&self) -> bool {
         self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
     }
 
-    /// Returns the rank within the band: 0, then failing candidates, then those of unresponsive clusters,
-    /// then those that are both.
+    /// Returns the candidate's rank within its band; lower comes first. Healthy candidates have 0. Failing candidates
+    /// follow, then those whose API server is unresponsive, then those with both problems.
     pub fn penalty(&self) -> u8 {
         (u8::from(self.is_failing()) * FAILING_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
     }

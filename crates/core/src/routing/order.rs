@@ -15,7 +15,8 @@ pub(super) struct WeightedAddress {
     pub(super) group: u16,
 }
 
-/// Draws the first `count` addresses, group by group. The addresses of a group are consecutive.
+/// Moves a random choice of addresses to the first `count` positions. Equally good addresses form a group and are
+/// consecutive. They only change places within their group, so better groups stay in front.
 pub(super) fn shuffle_addresses(addresses: &mut [WeightedAddress], count: usize, random: &mut Random) {
     let mut draws = Draws::new(random);
     let mut remaining = count;
@@ -60,7 +61,7 @@ pub struct AddressOrder {
 }
 
 impl AddressOrder {
-    /// Order of the service's entry.
+    /// Order that leaves the addresses as the table stores them.
     pub const UNCHANGED: AddressOrder = AddressOrder { first: 0, step: 1 };
 
     /// Prime numbers. A step that has no common factor with the number of addresses reaches each address once.

@@ -18,7 +18,7 @@ impl Band {
         Band(tier.number() | if overloaded { Tier::COUNT } else { 0 })
     }
 
-    /// Returns the band of the same tier for overloaded clusters, or for others if `overloaded` is false.
+    /// Returns the band for clusters at the same distance that are `overloaded`, or that are not.
     pub fn overloaded(self, overloaded: bool) -> Band {
         Band::new(Tier::new(self.0 % Tier::COUNT), overloaded)
     }
@@ -135,14 +135,15 @@ impl Selection {
     }
 }
 
-/// Set of the kinds of candidates that exist. Bits 0 to 3 stand for the combinations of ready and unavailable.
+/// Combinations of the properties "ready" and "unavailable" that occur among the candidates of a service. Each of the
+/// four combinations has one of the bits 0 to 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct CandidateKinds(u8);
 
 impl CandidateKinds {
     const READY: u8 = 1;
     const UNAVAILABLE: u8 = 1 << 1;
-    /// Bit of the set that reports whether any candidate is down. It is no part of a kind.
+    /// Further bit, which is set if any candidate is down.
     const DOWN: u8 = 1 << 4;
 
     #[inline]
@@ -176,16 +177,18 @@ impl CandidateKinds {
 pub struct CandidateSummary {
     /// Families that at least one candidate has.
     any: PerFamily,
-    /// Families that are the only one of an available candidate: one that is ready, not drained and not down.
+    /// Address families that are the only family of some available candidate. A candidate is available if it is ready,
+    /// not drained and not down.
     sole: PerFamily,
-    /// Kinds of the candidates that have an IPv4 or IPv6 address.
+    /// States that occur among the candidates with an IPv4 address. The next field has the same for IPv6.
     ipv4: CandidateKinds,
     ipv6: CandidateKinds,
     /// Bands with an address, one bit each: normal bands by tier, then overloaded bands by tier.
     bands: [u64; 2],
     /// True if load affects the bands and weights.
     loaded: bool,
-    /// Two bands that are swapped in this answer, because the clusters of the better band shed load.
+    /// Two bands that change places in this answer, because the clusters of the better band are loaded and give away a
+    /// part of their clients.
     swapped: Option<(Band, Band)>,
 }
 

@@ -22,8 +22,8 @@ pub struct Targets<'a> {
 pub enum RequestedPorts<'a> {
     /// Complete list of ports, for queries for the service's own name. With `only_named`, it has no unnamed ports.
     All { only_named: bool },
-    /// Ports with the name and protocol of `port`. `list` is the offset of its port list if
-    /// names in the list are distinct; candidates with this list then need no search.
+    /// Ports with the same name and protocol as `port`. `list` is the offset of the list that contains `port`, unless a
+    /// name occurs twice in it. Candidates that share this list then need no search for their port.
     Named { port: PortEntry<'a>, list: Option<u32> },
 }
 
@@ -47,7 +47,7 @@ pub struct SrvTarget<'a, 's> {
 /// Priority, weight and port of an SRV record.
 pub type SrvNumbers = [u16; 3];
 
-/// Target of an SRV record: labels before `S.N.Z`, or an alias.
+/// Target of an SRV record: labels before `SERVICE.NAMESPACE.ZONE`, or an alias.
 #[derive(Clone, Copy)]
 pub struct TargetName<'a> {
     pub host: Option<Host<'a>>,
@@ -58,7 +58,7 @@ pub struct TargetName<'a> {
 }
 
 impl<'a> TargetName<'a> {
-    /// `label` is in wire form.
+    /// Returns the target `CLUSTER.SERVICE.NAMESPACE.ZONE`. `label` is the cluster's name in wire form.
     #[inline(always)]
     pub fn for_cluster(label: &'a [u8]) -> TargetName<'a> {
         TargetName { host: None, cluster: label, alias: None }
@@ -88,24 +88,25 @@ const MAX_SAMPLED_TARGETS: usize = 4_000;
 /// priorities come first.
 #[derive(Debug, Clone)]
 struct TargetSample {
-    /// Priority of the records of which the answer contains a part. It contains all records with better priorities.
+    /// SRV priority at which the answer runs out of space. The answer has all records with better priorities, and a
+    /// random part of those with this one.
     priority: u16,
     /// Number of records with this priority that have not been visited yet.
     remaining: u32,
-    /// Number of them that the answer will contain.
+    /// Number of the remaining records that the answer will contain.
     wanted: u32,
     random: Random,
 }
 
 impl TargetSample {
-    /// Reports whether the answer contains neither the next record, which has this priority, nor a later one.
+    /// Reports whether the sample is full, so that no further record with this or a worse priority is needed.
     #[inline]
     fn is_complete(&self, priority: u16) -> bool {
         priority > self.priority || priority == self.priority && self.wanted == 0
     }
 
-    /// Decides whether the answer contains the next record. Each visit of all records repeats the decisions if it
-    /// starts with a clone of the same sample.
+    /// Decides at random whether the answer contains the next record. A clone of the sample makes the same decisions,
+    /// so several passes over the records agree.
     #[inline]
     fn includes_next(&mut self, priority: u16) -> bool {
         match priority.cmp(&self.priority) {

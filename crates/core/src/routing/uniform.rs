@@ -24,7 +24,8 @@ use crate::table::{AnswerLimits, ClusterState, PinnedTable, ServiceEntry, Zone};
 const _: () = assert!(MAX_UNIFORM_CANDIDATES <= 12);
 
 impl ServiceView<'_> {
-    /// Reports whether load and cluster states do not affect the answer.
+    /// Reports whether load can be ignored for this answer: the service sheds none, and no cluster is loaded or
+    /// impaired.
     #[inline(always)]
     fn ignores_load(&self) -> bool {
         self.entry.is_uniform_without_load() && self.unimpaired
@@ -98,12 +99,13 @@ impl ServiceView<'_> {
     }
 }
 
-/// Ranked candidates of a uniform service. The order of candidates with the same rank is not drawn yet.
+/// Candidates of a [uniform](ServiceEntry::is_uniform) service, sorted by preference. The random order of equally good
+/// candidates is not drawn yet.
 pub struct UniformRanking<'a> {
     view: &'a ServiceView<'a>,
     ranked: &'a mut [RankedAddress],
     loads: &'a CandidateLoads,
-    /// Length of the first band.
+    /// Number of candidates in the most preferred band.
     first_band: usize,
     ignores_load: bool,
 }
@@ -130,8 +132,8 @@ impl<'a> UniformRanking<'a> {
     }
 }
 
-/// Targets of a uniform service's port. This type does not refer to the `ServiceView`, which would then have to be
-/// stored in memory for each answer.
+/// SRV targets for one port of a [uniform](ServiceEntry::is_uniform) service. This type does not refer to the
+/// `ServiceView`, so that the compiler can keep the view in registers.
 pub struct UniformTargets<'a> {
     entry: ServiceEntry<'a>,
     cluster_states: &'a [ClusterState],
@@ -219,9 +221,9 @@ fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &
     &mut ranked[..count]
 }
 
-/// Applies cluster states: combines the loads of cluster and service, and moves candidates of unresponsive
-/// clusters back. Returns the bits that any load has and the [overload bit](Shedding::OVERLOADED) if all have
-/// it.
+/// Applies the state of whole clusters: adds their load to that of the service, and moves candidates of unresponsive
+/// clusters to the end of their band. Returns the [shedding bits](Shedding::to_bits) that are set for any candidate,
+/// and the [overload bit](Shedding::OVERLOADED) if it is set for all.
 #[inline(never)]
 fn apply_impairments(
     entry: ServiceEntry<'_>,
@@ -241,8 +243,8 @@ fn apply_impairments(
     (any_bits, common_bits)
 }
 
-/// Puts the second band first in the part of the answers that the first band sheds. Returns the length of the
-/// band that is first afterwards.
+/// Moves clients away from loaded clusters. If the best band sheds a fraction of its answers, the second band comes
+/// first with this probability. Returns the number of candidates in the band that is first afterwards.
 #[inline(always)]
 fn swap_bands_by_load(
     ranked: &mut [RankedAddress],
@@ -301,7 +303,7 @@ fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, 
     }
 }
 
-/// Draws the first `count` addresses, rank by rank, with weights reduced by load.
+/// Draws the first `count` addresses at random among candidates of equal rank. Load reduces the weight of a candidate.
 #[inline(never)]
 fn shuffle_groups(
     ranked: &mut [RankedAddress],
@@ -322,7 +324,7 @@ fn shuffle_groups(
     }
 }
 
-/// Draws the first `count` addresses of a group.
+/// Draws the first `count` addresses among equally good candidates.
 #[inline(always)]
 fn shuffle_group(
     group: &mut [RankedAddress],

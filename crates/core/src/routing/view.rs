@@ -190,10 +190,11 @@ pub struct Scratch {
     pub has_aliases: bool,
     /// Order of the addresses of each candidate in this answer.
     pub address_order: AddressOrder,
-    /// True if each band is one group: no shared addresses, no pods, no penalties, and at most one address of
-    /// a family per candidate.
+    /// True if all addresses of a band are equally good, which allows faster code. This excludes pods, failing or
+    /// unresponsive candidates, addresses that clusters share, and candidates with several addresses of one family.
     pub(super) is_simple: bool,
-    /// Upper bound of the penalties, usually 0.
+    /// Upper bound for the [penalties](VisibleCandidate::penalty) of the candidates. It is 0 unless one is failing or
+    /// unresponsive.
     pub(super) max_penalty: u8,
     /// True if a candidate has several addresses of one family.
     pub(super) has_several_addresses: bool,
@@ -251,7 +252,7 @@ impl Scratch {
     }
 }
 
-/// Returns the selected candidates of a band.
+/// Returns the candidates that belong to this band and that `selection` includes.
 pub(super) fn in_band(
     candidates: &[VisibleCandidate],
     band: Band,

@@ -132,7 +132,7 @@ impl<'a> ServiceEntry<'a> {
         v4.chain(v6)
     }
 
-    /// Returns the labels of `S.N` in wire form.
+    /// Returns the labels of `SERVICE.NAMESPACE` in wire form.
     pub(crate) fn name(self) -> &'a [u8] {
         entry_name(self.0)
     }

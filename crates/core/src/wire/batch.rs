@@ -27,7 +27,7 @@ pub trait DatagramBatch {
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>>;
 
     /// Returns the datagram if it has a valid IPv4 source and may be answered, which is the usual case. This is a
-    /// faster form of [`admit_any`](Self::admit_any), which decides if the result is `None`.
+    /// faster form of [`admit_any`](Self::admit_any). After `None`, call that function for the decision.
     fn admit_ipv4(&self, index: usize) -> Option<Admitted<'_, Ipv4Addr>>;
 
     /// Returns the datagram, or the reason why it must not be answered. Returns `None` for an empty entry.
@@ -41,7 +41,7 @@ pub trait DatagramBatch {
     /// datagram has when the batch is sent.
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize);
 
-    /// Makes a datagram an empty entry.
+    /// Drops a datagram, so that [`datagram`](Self::datagram) returns `None` for it.
     fn discard(&mut self, index: usize);
 
     /// Queues the first `length` octets of a datagram's buffer as its answer.

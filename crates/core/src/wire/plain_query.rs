@@ -63,11 +63,11 @@ impl PlainQuery {
         PlainQuery { name: [0; MAX_PLAIN_NAME], length: 0, qtype: 0, edns: None }
     }
 
-    /// Reads the query in `buffer[..length]`. Octets after `length` may have any value. Returns `None` if
-    /// this parser cannot read the message.
+    /// Reads the query in `buffer[..length]`. Octets after `length` may have any value. Returns `None` if this parser
+    /// cannot read the message.
     ///
-    /// `zone` gets the name after at least two labels. If a zone's name starts there, it returns the zone and
-    /// the length of its name.
+    /// The function `zone` finds the zone. It is called with suffixes of the name that omit at least two labels. If a
+    /// suffix is a zone's name, it returns the zone and the length of this name.
     #[inline(always)]
     pub fn read<Z>(
         &mut self,

@@ -99,7 +99,8 @@ impl Question {
         &self.name[self.suffix_at(count)..self.length]
     }
 
-    /// Returns the last `count` labels without the last `without` of them.
+    /// Returns labels from the middle of the name: the last `count` labels except for the last `without`. For
+    /// `a.b.c.d`, `part(3, 1)` returns `b.c`.
     #[inline]
     pub fn part(&self, count: usize, without: usize) -> &[u8] {
         &self.name[self.suffix_at(count)..self.suffix_at(without)]

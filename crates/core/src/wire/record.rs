@@ -37,7 +37,7 @@ pub(crate) fn append_record(octets: &mut Vec<u8>, rtype: u16, ttl: u32, rdata: &
     octets.extend_from_slice(rdata);
 }
 
-/// A record at the question's name, without its address.
+/// Prepared A record for the queried name, in which only the address is missing.
 #[derive(Clone, Copy)]
 pub(crate) struct ARecordHeader(u128);
 

@@ -30,7 +30,8 @@ const KEYED_LISTS: [(&str, &[&str]); 14] = [
 const SELECTORS: [&str; 4] = ["selector", "nodeSelector", "labelSelector", "namespaceSelector"];
 /// Objects that mean something else when they are empty than when they are missing.
 const MEANINGFUL_IF_EMPTY: [&str; 3] = ["emptyDir", "labelSelector", "namespaceSelector"];
-/// Objects whose entries are compared one by one even if the member lacks the object.
+/// JSON objects that are compared entry by entry even if the member lacks them, so that each missing entry is a
+/// difference of its own.
 const SECTIONS: [&str; 5] = ["labels", "annotations", "spec", "data", "binaryData"];
 
 /// Returns the fields of `desired` that are missing or have another value in `actual`.

@@ -14,7 +14,8 @@ use crate::wire::{Question, rtype};
 /// Maximum number of labels with an underscore before a host name, as in `_8443._https`.
 const MAX_ATTRIBUTE_LABELS: usize = 2;
 
-/// Names of a zone as one client sees them. Each name is given by its number of labels, as a suffix of the question.
+/// Names of a zone as one client sees them. All of them are suffixes of the queried name, so the methods identify a
+/// name by its number of labels.
 #[derive(Clone, Copy)]
 pub(in crate::answer) struct HostTree<'a, 't, 'q> {
     pub table: &'a PinnedTable<'t>,
@@ -23,7 +24,8 @@ pub(in crate::answer) struct HostTree<'a, 't, 'q> {
     pub query: &'q Question,
 }
 
-/// Data of an existing name or of the wildcard that matches it. An empty non-terminal has none.
+/// Records of an existing name, or of the wildcard that matches it. A name that only exists because of names below it
+/// (an empty non-terminal) has none.
 #[derive(Clone, Copy)]
 pub(in crate::answer) struct HostNode<'a> {
     pub static_node: Option<&'a ZoneNode>,

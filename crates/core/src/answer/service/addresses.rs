@@ -8,7 +8,8 @@ use crate::wire::response::MessageSection;
 use crate::wire::{pointer_to, rtype};
 
 impl RrsetEncoder<'_, '_> {
-    /// Writes A or AAAA records. The family is a constant, which makes each copy a single move.
+    /// Writes A or AAAA records. The address family is a constant parameter, so that the compiler knows the length of
+    /// each address and copies it with one instruction.
     pub(super) fn write_addresses<const V4: bool>(self, source: AddressSource) -> bool {
         let RrsetEncoder { view, scratch, random, affinity, writer, owner, ttl, .. } = self;
         let mut count = view.rank_addresses(V4, source, scratch, random, affinity);

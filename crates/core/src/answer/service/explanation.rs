@@ -14,7 +14,7 @@ use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};
 
-/// Label before the service's name, in wire form.
+/// Label that a client puts before a service's name to get the explanation, in wire form.
 pub const EXPLAIN_LABEL: &[u8] = b"\x08_explain";
 /// TTL of the records. Resolvers must not cache them.
 const TTL: u32 = 0;

@@ -115,7 +115,7 @@ fn write_target(name: &TargetName<'_>, service_name: &[u8], apex: &[u8], target:
     copy_short(apex, zone);
 }
 
-/// Writes the labels before `S.N.Z` and returns the rest of `out`.
+/// Writes the labels before `SERVICE.NAMESPACE.ZONE` and returns the rest of `out`.
 #[inline(always)]
 pub fn write_target_labels<'o>(name: &TargetName<'_>, out: &'o mut [u8]) -> &'o mut [u8] {
     let out = match name.host {
@@ -127,8 +127,8 @@ pub fn write_target_labels<'o>(name: &TargetName<'_>, out: &'o mut [u8]) -> &'o 
     rest
 }
 
-/// Writes an address record with this name as owner and returns the rest of `out`. `header` begins with a
-/// pointer to `S.N.Z`.
+/// Writes an address record with this name as owner and returns the rest of `out`. `header` begins with a pointer to
+/// `SERVICE.NAMESPACE.ZONE`.
 #[inline(always)]
 pub fn write_target_address<'o>(
     name: &TargetName<'_>,

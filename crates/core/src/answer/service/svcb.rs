@@ -23,7 +23,7 @@ mod key {
     pub const IPV6_HINT: u16 = 6;
 }
 
-/// Bindings that a name stands for.
+/// Protocol and port that the queried name asks for in SVCB or HTTPS records (RFC 9460).
 #[derive(Clone, Copy)]
 pub(super) enum RequestedBinding<'a> {
     /// HTTPS on this port: the service's own name for port 443, otherwise `_PORT._https`.
@@ -74,7 +74,7 @@ impl RecordData {
 }
 
 impl RrsetEncoder<'_, '_> {
-    /// Writes the records of as many bands as fit.
+    /// Writes one SVCB or HTTPS record for each band (group of equally preferred clusters), as far as there is space.
     // Kept out of line, so that the buffer does not enlarge the stack frame of other answers.
     #[inline(never)]
     pub(super) fn write_bindings(self, binding: BindingEntry<'_>, selection: Selection) -> bool {

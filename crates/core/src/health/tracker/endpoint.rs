@@ -62,9 +62,11 @@ pub struct TrackedEndpoint {
     pub deadline: Option<Moment>,
     /// True if the latest probe of every target failed.
     pub failing: bool,
-    /// True if a probe has succeeded since the start or the last review of an isolation.
+    /// True if a probe has succeeded since the start. A long isolation of this instance resets it for failing
+    /// endpoints.
     pub was_reached: bool,
-    /// True if the own probes have ever been Up, also those of an earlier process. No firewall blocks them then.
+    /// True if the probes of this instance or of an earlier process have ever voted Up. This proves that no firewall
+    /// blocks them.
     pub was_ever_reached: bool,
     /// True if the verdict or the result of the own probes has been Up at any time.
     pub was_up: bool,
@@ -82,8 +84,8 @@ pub struct TrackedEndpoint {
     pub has_failed_while_down: bool,
     /// Number of other clusters that voted Down at the last evaluation.
     pub others_down: usize,
-    /// Votes that the previous process had counted, and the end of their use. A new process counts a voter only after
-    /// its next heartbeat.
+    /// Votes that the previous process had counted, and the time until which they are used. They bridge an upgrade,
+    /// because a new process counts a voter only after its next heartbeat.
     pub inherited_votes: Option<Box<(ReceivedVotes, Moment)>>,
 }
 
@@ -110,7 +112,8 @@ impl TrackedEndpoint {
         }
     }
 
-    /// Returns IPv6 if the endpoint has no other addresses.
+    /// Returns the address family over which the endpoint is probed: IPv6 if it has only IPv6 addresses, otherwise
+    /// IPv4.
     pub fn family(&self) -> AddressFamily {
         let is_ipv6 = |probe: &Probe| AddressFamily::of(probe.address) == AddressFamily::Ipv6;
         if self.targets.probes.iter().all(is_ipv6) { AddressFamily::Ipv6 } else { AddressFamily::Ipv4 }
@@ -129,10 +132,11 @@ impl TrackedEndpoint {
         }
     }
 
-    /// Returns `None` if failures do not mean that this instance is cut off.
+    /// Returns the contribution of this endpoint to the detection of an isolation. Returns `None` if its failure is
+    /// expected, because it is known to be dead or may have no route.
     ///
-    /// If the instance `decides_alone`, no other voter has confirmed a loss, which may be the first step of a
-    /// network failure. The endpoint then counts as never reached: it is dead only if others of its cluster work.
+    /// If the instance `decides_alone`, no other voter has confirmed the loss, which may be the first step of a network
+    /// failure. The endpoint then counts as never reached, so it is only ignored while others of its cluster work.
     pub fn reachability(&self, probes: &HashMap<Probe, ProbeStatus>, decides_alone: bool) -> Option<Reachability> {
         let is_known_loss = self.is_known_loss && self.failing && !defect!(DeadEndpointsIsolate);
         let may_be_unrouted = |probe| probes.get(probe).is_some_and(|status| status.may_be_unrouted(probe));

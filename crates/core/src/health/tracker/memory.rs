@@ -27,7 +27,7 @@ pub struct EndpointMemory {
     pub(super) verdict: HealthVerdict,
     pub(super) health: Health,
     pub(super) is_known_loss: bool,
-    /// Vote by the thresholds of the own probes.
+    /// Vote that followed from the probes of the earlier process alone.
     pub(super) probed: Vote,
     pub(super) votes: Option<ReceivedVotes>,
 }

@@ -18,10 +18,10 @@ pub const MAX_KNOWN_REPLICAS: usize = 32;
 const UP_VOTE_RETENTION: Duration = HEARTBEAT_TIMEOUT;
 /// Maximum time for which a replica's previous votes stay valid while its heartbeat and report do not match.
 const MISMATCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which objects of a replaced incarnation are ignored, because an outdated API server may return
-/// them. After that, an incarnation whose heartbeat still changes is accepted again.
+/// Time for which objects from before a replica's restart (an earlier *incarnation*) are ignored, because an outdated
+/// API server may return them. After that, an incarnation whose heartbeat still changes is accepted again.
 const REPLACED_INCARNATION_TIMEOUT: Duration = HEARTBEAT_TIMEOUT;
-/// Maximum number of replaced incarnations that are stored per replica.
+/// Maximum number of earlier runs (incarnations) of one replica that are remembered.
 const MAX_REPLACED_INCARNATIONS: usize = 8;
 /// Maximum number of stored replicas without a heartbeat. A new replica writes its report first.
 const MAX_SILENT_REPLICAS: usize = 8;
@@ -35,7 +35,8 @@ pub enum IgnoreReason {
     Stale,
     /// The replica's configuration has another set of voters.
     OtherElectorate,
-    /// Heartbeat and report name different generations or incarnations, or the report is malformed.
+    /// Heartbeat and report do not belong together, because they stem from different writes or runs of the replica. A
+    /// malformed report also has this reason.
     Mismatch,
     /// Enough other replicas of the cluster count already.
     Surplus,
@@ -70,7 +71,8 @@ impl IgnoreReason {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicaState {
     pub heartbeat: Option<HeartbeatContent>,
-    /// Earlier incarnations and the times of their replacement, oldest first.
+    /// Identifiers of the replica's earlier runs (incarnations) and the times at which a restart replaced them, oldest
+    /// first.
     replaced: Vec<(u64, Moment)>,
     /// Time at which a changed heartbeat was last read.
     last_heartbeat: Option<Moment>,
@@ -217,7 +219,7 @@ impl ReplicaState {
         self.size = self.size + size(&self.shards[shard]) - size(&before);
     }
 
-    /// Reports whether the heartbeat names a shard that is not stored.
+    /// Reports whether the heartbeat lists a part (shard) of the report that is not stored.
     pub fn lacks_shards(&self) -> bool {
         let named = self.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.generations.len());
         self.shards.iter().take(named).flatten().count() < named
@@ -228,13 +230,14 @@ impl ReplicaState {
         self.heartbeat.is_none() && self.shards.iter().all(Option::is_none)
     }
 
-    /// Returns the shards that the heartbeat names. An earlier incarnation may have left more of them.
+    /// Returns the parts (shards) of the report that the heartbeat lists. An earlier run of the replica may have left
+    /// more.
     fn named_shards(&self) -> impl Iterator<Item = &ReportContent> {
         let shards = self.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.generations.len());
         self.shards.iter().take(shards).flatten()
     }
 
-    /// Reports whether all shards that the heartbeat names are known in the same generation.
+    /// Reports whether each part (shard) of the report is stored in the version that the heartbeat lists.
     fn is_consistent(&self, electorate: u64) -> bool {
         let Some(heartbeat) = &self.heartbeat else { return false };
         let is_current = |(n, generation): (usize, &u64)| {

@@ -6,7 +6,8 @@ use crate::location::Tier;
 use crate::routing::candidate::UNRESPONSIVE_PENALTY;
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 
-/// Band, penalty, index in the entry and address of a candidate in one word, which sorts in this order.
+/// Candidate packed into one number, so that sorting the numbers sorts the candidates by preference. From the highest
+/// bits down, it has the band, the penalty within the band, the index in the entry, and the IPv4 address.
 #[derive(Clone, Copy, Default)]
 pub struct RankedAddress(u64);
 
@@ -14,7 +15,7 @@ pub struct RankedAddress(u64);
 const UNRESPONSIVE: u64 = 1 << 48;
 
 impl RankedAddress {
-    /// `address` has its octets in little-endian order.
+    /// Packs a candidate without a penalty. `address` has its octets in little-endian order.
     #[inline(always)]
     pub(super) fn new(tier: Tier, index: usize, address: u32) -> RankedAddress {
         RankedAddress(u64::from(tier.number()) << 49 | (index as u64) << 32 | u64::from(address))

@@ -9,7 +9,7 @@ pub(crate) struct PodList<'a> {
     pub(super) offset: usize,
 }
 
-/// Pods with the same hostname. Their records have the owner name `H.C.S.N.Z`.
+/// Pods with the same hostname. Their records have the owner name `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Host<'a> {
     pub(super) octets: &'a [u8],

@@ -118,7 +118,7 @@ impl PortEntry<'_> {
         self.flags & REPEATED_PORT != 0
     }
 
-    /// Reports whether both ports have the same name `_port._proto.S.N.Z`.
+    /// Reports whether both ports have the same name `_port._proto.SERVICE.NAMESPACE.ZONE`.
     pub fn is_named_like(&self, other: &PortEntry<'_>) -> bool {
         self.name == other.name && self.flags & 3 == other.flags & 3
     }

@@ -12,11 +12,11 @@ use super::{ApiServer, MAX_PAGES, PAGE_SIZE, REQUEST_TIMEOUT, change_failure, re
 use crate::model::{FEDERATION_LABEL, Kind};
 use crate::request::{Failure, NamespaceContent};
 
-/// Names of foreign objects in a response.
+/// Maximum number of foreign objects that the result of a search names.
 const MAX_NAMES: usize = 10;
-/// Gaps in a response.
+/// Maximum number of gaps (parts that could not be searched) that the result of a search names.
 const MAX_GAPS: usize = 3;
-/// Characters of an API server's message in the description of a gap.
+/// Maximum number of characters that the description of a gap quotes from an API server's message.
 const MAX_MESSAGE: usize = 120;
 /// Requests of one search that are sent at the same time. A cluster can have hundreds of kinds.
 const PARALLEL_REQUESTS: usize = 8;
