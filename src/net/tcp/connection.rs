@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use signpost_core::answer::{Client, ResponseAction, Transport};
+use signpost_core::answer::{Client, DropReason, ResponseAction, Transport};
 use signpost_core::wire::MAX_TCP_MESSAGE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -62,11 +62,11 @@ enum ReadPhase {
     Message { started: Instant },
 }
 
-/// Reason why a wait for data ended.
+/// Reason why a wait for data ended while the connection is still open.
+#[derive(PartialEq)]
 enum WaitResult {
     Read,
     Stop,
-    Close(CloseReason),
 }
 
 impl TcpConnection {
@@ -95,26 +95,27 @@ impl TcpConnection {
 
     /// Answers queries until the connection ends.
     pub async fn run(mut self) -> CloseReason {
+        match self.exchange().await {
+            Ok(reason) => self.finish(reason).await,
+            Err(reason) => reason,
+        }
+    }
+
+    /// Reads queries and writes their answers. Returns `Ok` if the remaining answers must still be sent before an
+    /// orderly close, and `Err` if the connection is to be dropped.
+    async fn exchange(&mut self) -> Result<CloseReason, CloseReason> {
         let mut phase = ReadPhase::FirstMessage { opened: Instant::now() };
-        if let Some(proxies) = self.service.proxies.clone()
-            && let Err(closing) = self.read_proxy_header(&proxies, phase).await
-        {
-            return closing;
+        if let Some(proxies) = self.service.proxies.clone() {
+            self.read_proxy_header(&proxies, phase).await?;
         }
         let mut stopping = false;
         loop {
-            let answered = match self.answer_complete_messages() {
-                AnswerResult::Answered => true,
-                AnswerResult::NoMessage => false,
-                AnswerResult::NotAQuery => {
-                    // Answers to earlier messages are still sent.
-                    return self.finish(CloseReason::NotAQuery).await;
-                }
-            };
+            let answered = self.has_complete_message();
             if answered {
-                if let Err(closing) = self.write().await {
-                    return closing;
+                if self.answer_complete_messages().is_err() {
+                    return Ok(CloseReason::NotAQuery);
                 }
+                self.write().await?;
                 self.permit.mark_active();
                 if self.has_complete_message() {
                     continue;
@@ -123,21 +124,14 @@ impl TcpConnection {
             if stopping
                 && (self.input.is_empty() || query_deadline(&mut self.stop_deadline, &self.service) <= Instant::now())
             {
-                return self.finish(CloseReason::Shutdown).await;
+                return Ok(CloseReason::Shutdown);
             }
             phase = match phase {
                 ReadPhase::FirstMessage { .. } | ReadPhase::Message { .. } if !answered => phase,
                 _ if self.input.is_empty() => ReadPhase::Idle,
                 _ => ReadPhase::Message { started: Instant::now() },
             };
-            match self.wait(phase).await {
-                WaitResult::Read => {}
-                WaitResult::Stop => {
-                    stopping = true;
-                    self.read_available().await;
-                }
-                WaitResult::Close(closing) => return closing,
-            }
+            stopping |= self.receive(phase).await? == WaitResult::Stop;
         }
     }
 
@@ -150,14 +144,7 @@ impl TcpConnection {
                 None if stopping => return Err(CloseReason::Shutdown),
                 None => {}
             }
-            match self.wait(phase).await {
-                WaitResult::Read => {}
-                WaitResult::Stop => {
-                    stopping = true;
-                    self.read_available().await;
-                }
-                WaitResult::Close(closing) => return Err(closing),
-            }
+            stopping |= self.receive(phase).await? == WaitResult::Stop;
         };
         self.input.drain(..header.length);
         if proxies.contains(self.peer.ip()) {
@@ -179,10 +166,9 @@ impl TcpConnection {
 
     /// Answers all complete messages of `input` into `output`, up to [`MAX_UNSENT`] octets. The function is
     /// not async, because the table's snapshot must not be held across an await.
-    fn answer_complete_messages(&mut self) -> AnswerResult {
-        if !self.has_complete_message() {
-            return AnswerResult::NoMessage;
-        }
+    ///
+    /// Returns an error at a message that is not a query, because its sender does not speak DNS.
+    fn answer_complete_messages(&mut self) -> Result<(), DropReason> {
         let (input, output, client) = (&self.input, &mut self.output, self.client);
         let streams = self.service.metrics.tcp();
         let peer = self.peer;
@@ -209,14 +195,14 @@ impl TcpConnection {
                     }
                     ResponseAction::Drop(cause) => {
                         streams.count_drop(cause);
-                        return AnswerResult::NotAQuery;
+                        return Err(cause);
                     }
                 }
                 if output.len() >= MAX_UNSENT {
                     break;
                 }
             }
-            AnswerResult::Answered
+            Ok(())
         });
         self.input.drain(..read);
         self.answered = answered;
@@ -248,7 +234,8 @@ impl TcpConnection {
         Ok(())
     }
 
-    async fn wait(&mut self, phase: ReadPhase) -> WaitResult {
+    /// Reads more data into `input`. At the stop, reads the data that has arrived until then.
+    async fn receive(&mut self, phase: ReadPhase) -> Result<WaitResult, CloseReason> {
         let timing = self.service.timing;
         let since = Instant::now();
         if self.input.is_empty() {
@@ -280,18 +267,20 @@ impl TcpConnection {
             };
             tokio::select! {
                 biased;
-                () = evicted => return WaitResult::Close(CloseReason::Evicted),
+                () = evicted => return Err(CloseReason::Evicted),
                 // Precedes the read, so that a peer that sends without pause cannot delay the stop.
-                () = stopped => return WaitResult::Stop,
+                () = stopped => break,
                 read = self.stream.read_buf(&mut self.input) => return match read {
-                    Ok(0) if self.input.is_empty() => WaitResult::Close(CloseReason::PeerClosed),
-                    Ok(0) | Err(_) => WaitResult::Close(CloseReason::ConnectionLost),
-                    Ok(_) => WaitResult::Read,
+                    Ok(0) if self.input.is_empty() => Err(CloseReason::PeerClosed),
+                    Ok(0) | Err(_) => Err(CloseReason::ConnectionLost),
+                    Ok(_) => Ok(WaitResult::Read),
                 },
                 () = timeout_changed => {}
-                () = sleep_until(deadline) => return WaitResult::Close(late),
+                () = sleep_until(deadline) => return Err(late),
             }
         }
+        self.read_available().await;
+        Ok(WaitResult::Stop)
     }
 
     /// Reads queries that arrived before the stop, up to one message of maximum length.
@@ -329,13 +318,6 @@ impl TcpConnection {
         }
         closing
     }
-}
-
-enum AnswerResult {
-    NoMessage,
-    Answered,
-    /// The peer sent a message that is not a query, so it does not speak DNS.
-    NotAQuery,
 }
 
 /// Returns the time until which a stopped connection waits for its first query, or for the rest of a query. Clients do not
