@@ -306,11 +306,16 @@ fn local_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
+/// Returns the names in the NS records of a zone's apex.
+fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::names::Name> {
+    let rdatas = zone.set(&zone.apex, rtype::NS).into_iter().flat_map(|set| &set.rdatas);
+    rdatas.filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok())
+}
+
 /// Compares the SOA serial of each name server that has an address in the zone.
 fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let Some(servers) = zone.set(&zone.apex, rtype::NS) else { return findings };
-    for host in servers.rdatas.iter().filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok()) {
+    for host in name_servers(zone) {
         let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
         let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));
         let v6 = rdatas(rtype::AAAA).filter_map(|rdata| Some(IpAddr::from(<[u8; 16]>::try_from(&rdata[..]).ok()?)));
@@ -347,12 +352,7 @@ fn check_delegation(config: &Config, zone: &ZoneData) -> Finding {
     let Some(resolver) = config.resolvers.first().copied().or_else(system_resolver) else {
         return Finding::warned("delegation not checked: the system has no resolver");
     };
-    let expected: BTreeSet<String> = zone
-        .set(&zone.apex, rtype::NS)
-        .into_iter()
-        .flat_map(|set| &set.rdatas)
-        .filter_map(|rdata| Some(signpost_core::names::Name::from_wire(rdata).ok()?.to_string()))
-        .collect();
+    let expected: BTreeSet<String> = name_servers(zone).map(|host| host.to_string()).collect();
     match query_udp(resolver, &[], &zone.apex.to_string(), RecordType::NS) {
         Err(error) => {
             Finding::warned(format!("delegation not checked: the resolver {resolver} does not answer ({error})"))

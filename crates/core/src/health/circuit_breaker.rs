@@ -42,7 +42,7 @@ impl EndpointLosses {
 }
 
 /// Circuit breaker that stops removals when too many endpoints go Down at the same time.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CircuitBreaker {
     /// Recent losses of endpoints in each cluster, by the cluster's position in the configuration.
     clusters: Vec<ClusterLosses>,

@@ -103,7 +103,7 @@ struct Evidence {
 }
 
 /// Health of all endpoints, as a state machine without I/O and clock.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct HealthTracker {
     /// Counter of the other instances' votes; `None` if this instance decides alone.
     vote_counter: Option<VoteCounter>,
@@ -153,29 +153,16 @@ impl HealthTracker {
         vote_counter: Option<VoteCounter>,
         isolation_hold: Duration,
     ) -> HealthTracker {
-        let down = EndpointLosses(vec![(0, 0); clusters.len()]);
-        let reachable = ReachableEndpoints::new(clusters.len());
         HealthTracker {
             vote_counter,
             own_voter,
-            last_rewrite: None,
             isolation_hold,
+            down: EndpointLosses(vec![(0, 0); clusters.len()]),
             up: vec![0; clusters.len()],
+            reachable: ReachableEndpoints::new(clusters.len()),
             breaker: CircuitBreaker::new(clusters.len()),
             clusters,
-            endpoints: BTreeMap::new(),
-            probes: HashMap::new(),
-            remembered: HashMap::new(),
-            deadlines: BTreeSet::new(),
-            down,
-            reachable,
-            isolation: Default::default(),
-            isolated: false,
-            frozen: false,
-            status_counts: [0; 4],
-            own_vote_counts: [0; 3],
-            transitions: [0; 5],
-            unknown_endpoint_votes: 0,
+            ..HealthTracker::default()
         }
     }
 

@@ -23,7 +23,7 @@ const REJECTED_DELAYS: (Duration, Duration) = (Duration::from_secs(10), Duration
 const FAILED_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
 
 /// Member cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Cluster {
     pub labels: ClusterLabels,
     /// Kinds that were listed since the start.
@@ -113,21 +113,7 @@ pub struct PodCapacity {
 
 impl Cluster {
     pub fn new(labels: ClusterLabels, now: Timestamp) -> Cluster {
-        Cluster {
-            labels,
-            listed: BTreeSet::new(),
-            forbidden: BTreeSet::new(),
-            objects: BTreeMap::new(),
-            queue: WorkQueue::default(),
-            is_reachable: true,
-            start: now,
-            lost_since: None,
-            returned_at: None,
-            is_dead: false,
-            progress: HashMap::new(),
-            removed: HashMap::new(),
-            recorded: 0,
-        }
+        Cluster { labels, is_reachable: true, start: now, ..Cluster::default() }
     }
 
     /// Reports whether this kind was listed, so that a missing object is known to be missing. The ConfigMaps contain

@@ -12,7 +12,7 @@ use crate::model::Moment;
 use crate::model::votes::ProbedEndpoint;
 
 /// Probes of one endpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProbeTargets {
     /// Probed addresses in order. A host name may resolve to several addresses, and to other ones in each cluster.
     pub probes: Vec<Probe>,
@@ -52,7 +52,7 @@ pub struct ReceivedVotes {
 }
 
 /// Probe results and verdict of one endpoint.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct TrackedEndpoint {
     /// Position of the owning cluster in [`super::HealthTracker::clusters`].
     pub cluster: usize,
@@ -91,25 +91,7 @@ pub struct TrackedEndpoint {
 
 impl TrackedEndpoint {
     pub fn new(cluster: usize, targets: ProbeTargets) -> TrackedEndpoint {
-        TrackedEndpoint {
-            cluster,
-            targets,
-            state: EndpointState::default(),
-            health: Health::default(),
-            deadline: None,
-            failing: false,
-            was_reached: false,
-            was_ever_reached: false,
-            was_up: false,
-            removed_at: None,
-            lost_since: None,
-            is_known_loss: false,
-            reachability: None,
-            own_vote: Vote::Abstain,
-            has_failed_while_down: false,
-            others_down: 0,
-            inherited_votes: None,
-        }
+        TrackedEndpoint { cluster, targets, ..TrackedEndpoint::default() }
     }
 
     /// Returns the address family over which the endpoint is probed: IPv6 if it has only IPv6 addresses, otherwise
