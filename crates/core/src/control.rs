@@ -13,7 +13,6 @@ mod backlog;
 mod balancer_names;
 mod clusters;
 mod compilation;
-mod directive_effects;
 mod directives;
 mod event;
 mod handover;
@@ -22,42 +21,55 @@ mod load_reports;
 mod metrics;
 mod notes;
 mod overrides;
-mod reconfigure;
-mod static_input;
 mod unsynced;
-mod updates;
 mod vote_exchange;
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use tracing::{info, warn};
 
 pub use self::balancer_names::{
     BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
     ResolvedAddresses,
 };
 pub use self::clusters::TrackedCluster;
-use self::compilation::Compilation;
+use self::clusters::is_in_snapshots;
 pub use self::compilation::PendingWork;
+use self::compilation::{Compilation, SERVICES_PER_TURN};
+use self::directives::{DirectiveChanges, DirectiveEffect};
 pub use self::directives::{DirectiveTracker, TrackedDirective};
 pub use self::event::{
     Action, Change, ChangeKind, Event, NewSettings, ProbeUpdate, ProberCommand, RestoredCluster, VoteUpdate,
 };
+use self::handover::ClusterMemory;
 pub use self::handover::ControlMemory;
 pub use self::health_monitor::HealthMonitor;
+use self::load_reports::LoadReportChanges;
+pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
-use self::overrides::Overrides;
 pub use self::overrides::backend_shedding;
-pub use self::reconfigure::new_index;
+use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
-use crate::health::HealthMemory;
-use crate::index::{Index, LimitExceeded, MAX_SLICES};
-use crate::load::LoadTracker;
-use crate::model::{ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey};
-use crate::settings::Config;
-use crate::table::Publisher;
+use crate::health::{Health, HealthMemory};
+use crate::index::{
+    ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
+    SlicePolicy, Store, Update,
+};
+use crate::load::{LoadSubject, LoadTracker};
+use crate::model::{Category, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey};
+use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
+use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule, QuorumConfig};
+use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
+use crate::zonefile::ZoneData;
+
+/// Maximum number of exceeded limits that are logged.
+const MAX_LIMIT_WARNINGS: usize = 100;
+/// Size of released votes in bytes from which free memory goes back to the system.
+const MIN_TRIMMED_SIZE: usize = 1 << 20;
 
 /// State of all clusters, and the only writer of the record table.
 pub struct Control {
@@ -176,7 +188,7 @@ impl Control {
 
     fn start_due_work(&mut self) {
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
-        self.check_unsynced_sources();
+        self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
         self.request_relists();
     }
 
@@ -200,6 +212,726 @@ impl Control {
 
     fn cluster_name(&self, cluster: ClusterId) -> &Label {
         &self.config().cluster(cluster).name
+    }
+}
+
+/// Updates of clusters. Each kind of object goes to the index, the loads, the votes or the directives.
+impl Control {
+    fn apply_update(&mut self, cluster: ClusterId, update: Update) {
+        let kind = update.kind();
+        if is_in_snapshots(kind) {
+            self.compilation.dirty_clusters.insert(cluster);
+        }
+        if let Update::Reset { objects, .. } = &update {
+            self.compilation.trim_memory |= objects.len() > SERVICES_PER_TURN;
+            self.set_listed(cluster, kind);
+        }
+        match kind.spec().store {
+            Store::Index(_) => self.apply_to_index(cluster, update),
+            Store::Loads => self.apply_load(cluster, update),
+            Store::Votes => self.apply_vote(cluster, update),
+            Store::Directives => self.apply_directive(cluster, update),
+        }
+        yield_if_due();
+    }
+
+    /// Applies an update to the index. Readiness and large losses are written to the table immediately.
+    fn apply_to_index(&mut self, cluster: ClusterId, update: Update) {
+        self.log_service_change(cluster, &update);
+        let changes = self.index.apply(cluster, update, self.now);
+        self.check_held_readiness(cluster);
+        self.set_surviving_services(cluster, &changes);
+        let changes = self.set_ready(cluster, changes);
+        self.queue_changes(changes);
+    }
+
+    /// Ends the grace periods and holds of the index that are over.
+    fn tick_index(&mut self) {
+        let changes = self.index.tick(self.now);
+        self.config().clone().clusters_with_ids().for_each(|(cluster, _)| self.check_held_readiness(cluster));
+        self.queue_changes(changes);
+    }
+
+    fn queue_changes(&mut self, changes: IndexChanges) {
+        self.queue_services(changes.services, changes.synced);
+        if let Some((cluster, exceeded)) = changes.limit_exceeded {
+            self.warn_of_limit(cluster, exceeded);
+        }
+    }
+
+    /// Writes changes of readiness to the table without compiling the services. A long list is compiled
+    /// instead, so that other updates do not wait for it. While something is drained, all changes are
+    /// compiled, because readiness then decides whether a service fails open.
+    fn set_ready(&mut self, cluster: ClusterId, mut changes: IndexChanges) -> IndexChanges {
+        if changes.readiness.len() > SERVICES_PER_TURN || self.overrides.directives.has_drains() {
+            return changes.merge_readiness();
+        }
+        for (key, ready) in changes.readiness.drain(..) {
+            self.publisher.set_ready(&key.into(), cluster, ready);
+        }
+        changes
+    }
+
+    fn apply_load(&mut self, cluster: ClusterId, update: Update) {
+        let (limit, kind) = (self.config().limits.objects_per_cluster as usize, update.kind());
+        let LoadReportChanges { changed_subjects, exceeded_limit } =
+            self.overrides.load_reports.apply(cluster, update, &mut self.overrides.loads, limit, self.now);
+        self.apply_shedding_changes(changed_subjects);
+        if exceeded_limit {
+            self.warn_of_limit(cluster, LimitExceeded::Objects(kind));
+        }
+    }
+
+    fn tick_loads(&mut self) {
+        let changed = self.overrides.loads.tick(self.now);
+        self.apply_shedding_changes(changed);
+    }
+
+    /// Updates the shed shares in the table. If many services change, it queues them for compilation
+    /// instead, so that other updates do not wait for all of them.
+    fn apply_shedding_changes(&mut self, subjects: Vec<LoadSubject>) {
+        let Control { publisher, overrides, index, .. } = self;
+        let is_long = subjects.len() > SERVICES_PER_TURN;
+        let mut services = Vec::new();
+        for subject in subjects {
+            if let LoadSubject::Service(cluster, FederatedKey::Service(key)) = &subject {
+                services.extend(index.hosts_of_service(*cluster, key).map(FederatedKey::Host));
+            }
+            match subject {
+                LoadSubject::Cluster(cluster) => {
+                    publisher.set_cluster_shedding(cluster, overrides.cluster_shedding(cluster));
+                }
+                // The shedding of a host name also depends on its backend Services.
+                LoadSubject::Service(_, key) if is_long || key.as_host().is_some() => services.push(key),
+                LoadSubject::Service(_, key) => {
+                    publisher.set_service_shedding(&key, |cluster| {
+                        service_shedding(&overrides.loads, &overrides.directives, cluster, &key)
+                    });
+                    yield_if_due();
+                }
+            }
+        }
+        sort_paced(&mut services, Ord::cmp);
+        dedup_paced(&mut services);
+        self.queue_services(services, None);
+    }
+
+    fn apply_vote(&mut self, cluster: ClusterId, update: Update) {
+        let Some(health) = &mut self.overrides.health else { return };
+        let (_, size_before) = health.reporting_replicas(cluster, self.now);
+        let services = health.apply_vote_objects(cluster, update, self.now);
+        let (replicas, size) = health.reporting_replicas(cluster, self.now);
+        self.actions.push(Action::SelectReplicas(cluster, replicas));
+        self.compilation.trim_memory |= size + MIN_TRIMMED_SIZE <= size_before;
+        self.queue_services(services, None);
+    }
+
+    /// Adds a changed Service, route or Gateway to the change log, once its cluster is synced.
+    fn log_service_change(&mut self, cluster: ClusterId, update: &Update) {
+        if !self.index.is_synced(cluster) {
+            return;
+        }
+        let key = |key: &ObjectKey| {
+            Some(
+                ServiceKey { namespace: Label::parse(&key.namespace).ok()?, name: Label::parse(&key.name).ok()? }
+                    .into(),
+            )
+        };
+        match update {
+            Update::Apply(Object::Service(service)) => {
+                self.notify(ChangeKind::Service, cluster, Some(&service.key.clone().into()), "was added or changed");
+            }
+            Update::Delete(ObjectKind::Service, object) => {
+                self.notify(ChangeKind::Service, cluster, key(object).as_ref(), "was deleted");
+            }
+            Update::Apply(object) if object.kind().spec().requirement == Requirement::Hosts => {
+                // Controllers often write parts of the status that Signpost does not use.
+                let (kind, key) = (object.kind(), object.key());
+                if self.index.host_object(cluster, kind, &key).as_ref() != Some(object) {
+                    self.notify(
+                        ChangeKind::Service,
+                        cluster,
+                        None,
+                        format!("{} {key} was added or changed", kind.name()),
+                    );
+                }
+            }
+            Update::Delete(kind, key) if self.index.host_object(cluster, *kind, key).is_some() => {
+                self.notify(ChangeKind::Service, cluster, None, format!("{} {key} was deleted", kind.name()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Logs the exceeded limits of a cluster and its services, once for each.
+    fn warn_of_limit(&mut self, cluster: ClusterId, exceeded: LimitExceeded) {
+        self.actions.push(Action::CountExceededLimit(cluster));
+        for exceeded in self.index.exceeded_limits(cluster).chain([exceeded]) {
+            // The number of warnings is bounded: after so many, the operator knows.
+            if self.limit_warnings.len() >= MAX_LIMIT_WARNINGS
+                || !self.limit_warnings.insert((cluster, exceeded.clone()))
+            {
+                continue;
+            }
+            let config = self.publisher.config();
+            let (name, limits) = (&config.cluster(cluster).name, &config.limits);
+            match exceeded {
+                LimitExceeded::Objects(kind) => warn!(
+                    cluster = %name,
+                    kind = kind.label(),
+                    limit = limits.objects_per_cluster,
+                    "limits.objectsPerCluster reached, ignoring further objects"
+                ),
+                LimitExceeded::Endpoints(service) => warn!(
+                    cluster = %name,
+                    %service,
+                    limit = limits.endpoints_per_service,
+                    "limits.endpointsPerService reached, ignoring further endpoints"
+                ),
+                LimitExceeded::Slices(service) => warn!(
+                    cluster = %name,
+                    %service,
+                    limit = MAX_SLICES,
+                    "too many EndpointSlices of one service, ignoring further ones"
+                ),
+            }
+        }
+    }
+}
+
+/// Effects of directives, which are operators' instructions such as a drain, on the table and the health checks.
+impl Control {
+    fn apply_directive(&mut self, cluster: ClusterId, update: Update) {
+        let (reading, read_at) = self.wall_clock;
+        let wall_clock = reading.checked_add(self.now - read_at).unwrap_or(Timestamp::MAX);
+        let changes = self.overrides.directives.apply(cluster, update, self.now, wall_clock);
+        if changes.exceeded_limit {
+            self.warn_of_limit(cluster, LimitExceeded::Objects(ObjectKind::Directive));
+        }
+        self.apply_directive_changes(changes);
+    }
+
+    fn tick_directives(&mut self) {
+        let changes = self.overrides.directives.tick(self.now);
+        self.apply_directive_changes(changes);
+    }
+
+    /// Updates the table after changes of directives, and queues the affected services.
+    fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
+        let DirectiveChanges { changed_subjects, shifted_clusters, lost, exceeded_limit: _ } = changes;
+        for (cluster, key) in lost {
+            let text = format!("the ConfigMap {key} is gone with its namespace, its directive stays in force");
+            self.notify(ChangeKind::Directive, cluster, None, text);
+            warn!(
+                cluster = %self.cluster_name(cluster),
+                directive = %key,
+                "ConfigMap gone with its namespace, its directive stays in force until `signpost undrain` or its end time"
+            );
+        }
+        for cluster in shifted_clusters {
+            self.publisher.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
+        }
+        if changed_subjects.is_empty() {
+            return;
+        }
+        let (mut changed_clusters, mut changed_services) = (BTreeSet::new(), BTreeSet::new());
+        for subject in changed_subjects {
+            // A gradual drain has many steps, which are not logged.
+            if self.overrides.directives.effect(&subject).shifted_share == 0 {
+                self.log_directive_effect(&subject);
+            }
+            match subject {
+                LoadSubject::Service(cluster, key) => {
+                    let hosts = key.as_service().into_iter().flat_map(|key| self.index.hosts_of_service(cluster, key));
+                    changed_services.extend(hosts.map(FederatedKey::Host));
+                    changed_services.insert(key);
+                }
+                LoadSubject::Cluster(cluster) => drop(changed_clusters.insert(cluster)),
+            }
+        }
+        let (mut services, mut failing_open) = (Vec::new(), Vec::new());
+        let mut check = |service: &FederatedService| {
+            let key = &service.key;
+            let mut backends = service.backends.iter();
+            if changed_services.contains(key) || backends.any(|backend| changed_clusters.contains(&backend.cluster)) {
+                if self.overrides.directives.drains_all_backends(service) {
+                    failing_open.push(key.clone());
+                }
+                services.push(key.clone());
+            }
+        };
+        if changed_clusters.is_empty() {
+            let keys: Vec<FederatedKey> = changed_services.iter().cloned().collect();
+            self.index.services(&keys, |_, service| service.into_iter().for_each(&mut check));
+        } else {
+            self.index.all_services().for_each(check);
+        }
+        if let Some(first) = failing_open.first() {
+            warn!(service = %first, services = failing_open.len(), "all clusters drained, failing open");
+        }
+        self.queue_services(services, None);
+        self.update_breaker_release();
+    }
+
+    /// Applies `release` directives to the health monitor. An instance obeys directives of its own cluster;
+    /// without a quorum, it obeys those of all clusters.
+    fn update_breaker_release(&mut self) {
+        let config = self.publisher.config();
+        let own = config.health.as_ref().and_then(|health| match &health.quorum {
+            QuorumConfig::Local => None,
+            QuorumConfig::Majority(majority) => Some(majority.own_cluster),
+        });
+        let is_obeyed = |id: &ClusterId| own.is_none_or(|own| own == Some(*id));
+        let clusters = config.clusters_with_ids().map(|(id, _)| id).filter(is_obeyed);
+        let (released, now) = (self.overrides.directives.is_released(clusters), self.now);
+        self.update_health(|health| health.set_released(released, now));
+    }
+
+    fn log_directive_effect(&mut self, subject: &LoadSubject) {
+        let (cluster, service) = match subject {
+            LoadSubject::Cluster(cluster) => (*cluster, None),
+            LoadSubject::Service(cluster, key) => (*cluster, Some(key)),
+        };
+        let DirectiveEffect { drained, forced_health, short_ttl, breaker_released, .. } =
+            self.overrides.directives.effect(subject);
+        let effect = match (forced_health, drained, short_ttl) {
+            _ if breaker_released => "releases the breaker: all endpoints that are down are removed",
+            (Some(Health::Down), ..) => "is forced down",
+            (Some(_), ..) => "is forced up",
+            (None, true, _) => "is drained",
+            (None, false, true) => "will be removed soon: answers have the shortest TTL",
+            (None, false, false) => "has no active directive",
+        };
+        self.notify(ChangeKind::Directive, cluster, service, effect);
+        let service = service.map_or_else(|| "all".to_owned(), ToString::to_string);
+        info!(cluster = %self.cluster_name(cluster), %service, effect, "directive effect changed");
+    }
+}
+
+/// State of whole clusters: synced, restored from a snapshot, unresponsive, or with mass losses.
+impl Control {
+    /// Marks a cluster as synced if the index has all its objects. Call it only after its services are in the table,
+    /// because unknown names can then become NXDOMAIN.
+    fn publish_sync_state(&mut self, cluster: ClusterId) {
+        if self.index.is_synced(cluster) {
+            self.clusters[cluster.index()].is_synced = true;
+            self.publisher.set_synced(cluster);
+        }
+    }
+
+    fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
+        let RestoredCluster { written, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
+        self.restore_health(HealthMemory::of_reached(self.cluster_name(cluster).clone(), reached_endpoints), self.now);
+        let mut kinds = self.config().cluster(cluster).kinds();
+        kinds.retain(|kind| is_in_snapshots(*kind));
+        let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
+        // Directives are only used if the source will update them.
+        let directives = if kinds.contains(&ObjectKind::Directive) { directives } else { Vec::new() };
+        let state = &mut self.clusters[cluster.index()];
+        (state.restored_kinds, state.snapshot_written) = (kinds, written);
+        self.publisher.set_from_snapshot(cluster, true);
+        self.apply_directive(
+            cluster,
+            Update::Reset { kind: ObjectKind::Directive, objects: directives, keep: Vec::new() },
+        );
+        self.overrides.directives.restore_namespaces(cluster, directive_namespaces);
+        for changes in self.index.restore(cluster, objects, &overdue, self.now) {
+            self.queue_changes(IndexChanges { synced: None, ..changes });
+        }
+        self.compile_all();
+        self.publish_sync_state(cluster);
+        self.actions.push(Action::ReportSynced);
+        let (services, slices) = self.index.counts(cluster);
+        info!(cluster = %self.cluster_name(cluster), services, slices, %written, "restored from snapshot");
+    }
+
+    /// Records that the cluster's source has listed a kind. The list of the last kind ends the use of a snapshot.
+    fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind) {
+        let restored = &mut self.clusters[cluster.index()].restored_kinds;
+        let is_last = *restored == [kind];
+        restored.retain(|other| *other != kind);
+        if is_last {
+            self.publisher.set_from_snapshot(cluster, false);
+            info!(cluster = %self.cluster_name(cluster), "all objects listed, data from the snapshot no longer used");
+        }
+    }
+
+    /// Updates the rank of a cluster according to its last contact. Before the first one, the time counts from the start.
+    fn check_responsiveness(&mut self, cluster: ClusterId, last_contact: Option<Moment>) {
+        // An unsynced cluster has no state to distrust.
+        let is_unresponsive = self.now >= self.cluster(cluster).unresponsive_from(last_contact)
+            && self.index.is_synced(cluster)
+            && self.config().cluster(cluster).is_watched();
+        if std::mem::replace(&mut self.clusters[cluster.index()].is_unresponsive, is_unresponsive) == is_unresponsive {
+            return;
+        }
+        self.publisher.set_unresponsive(cluster, is_unresponsive);
+        let name = self.cluster_name(cluster);
+        let change = if is_unresponsive {
+            warn!(cluster = %name, "API server unresponsive for 60 s, preferring equally near clusters");
+            "is unresponsive: equally near clusters are preferred"
+        } else {
+            info!(cluster = %name, "API server responsive again");
+            "is responsive again"
+        };
+        self.notify(ChangeKind::Cluster, cluster, None, change);
+    }
+
+    /// Updates the rank of a cluster after a change of its objects.
+    fn check_held_readiness(&mut self, cluster: ClusterId) {
+        let held = self.index.held_readiness(cluster);
+        let is_unready = held > 0;
+        if std::mem::replace(&mut self.clusters[cluster.index()].is_mass_unready, is_unready) == is_unready {
+            return;
+        }
+        self.publisher.set_mass_unready(cluster, is_unready);
+        let name = self.cluster_name(cluster);
+        let change = if is_unready {
+            warn!(
+                cluster = %name,
+                services = held,
+                "most services unready within 60 s, keeping them in answers behind all other clusters"
+            );
+            "lost most ready services at once: they stay in the answers, behind all other clusters"
+        } else {
+            info!(cluster = %name, "mass loss of readiness ended, unready services are omitted again");
+            "has its normal rank again, and unready services are omitted"
+        };
+        self.notify(ChangeKind::Cluster, cluster, None, change);
+    }
+
+    fn next_relist(&self) -> Option<Moment> {
+        self.index.held_deletions().iter().map(|held| self.cluster(held.cluster).next_relist(held)).min()
+    }
+
+    /// Requests a new list for each kind with held deletions, when one is due.
+    fn request_relists(&mut self) {
+        let all = self.index.held_deletions();
+        for (id, state) in (0..).map(ClusterId).zip(&mut self.clusters) {
+            state.last_relists.retain(|kind, _| all.iter().any(|held| (held.cluster, held.kind) == (id, *kind)));
+        }
+        for held in all {
+            if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
+                new.insert(self.now);
+                let text =
+                    format!("{} deletions of {} are held until a list confirms them", held.count, held.kind.name());
+                self.notify(ChangeKind::Cluster, held.cluster, None, text);
+                warn!(
+                    cluster = %self.cluster_name(held.cluster),
+                    kind = held.kind.label(),
+                    held = held.count,
+                    "more than half of the objects deleted within 60 s, holding deletions until a list confirms them"
+                );
+            }
+            let state = &mut self.clusters[held.cluster.index()];
+            if self.now >= state.next_relist(&held) {
+                state.last_relists.insert(held.kind, self.now);
+                self.actions.push(Action::Relist(held.cluster));
+            }
+        }
+    }
+}
+
+/// Compilation of changed services into the table.
+impl Control {
+    /// Returns `None` if the table contains all changes.
+    pub fn pending_work(&self) -> Option<PendingWork> {
+        self.compilation.pending_work()
+    }
+
+    /// Queues services for compilation. `synced` is a cluster that is synced once they are compiled.
+    fn queue_services(&mut self, services: Vec<FederatedKey>, synced: Option<ClusterId>) {
+        if services.len() > SERVICES_PER_TURN {
+            self.publisher.reserve(services.len());
+            self.compilation.backlog.add(services, synced);
+        } else {
+            self.compilation.batch.extend(services);
+            self.compilation.synced_by_batch.extend(synced);
+        }
+    }
+
+    fn compile_all(&mut self) {
+        while self.pending_work().is_some() {
+            self.compile_turn();
+        }
+    }
+
+    /// Compiles a part of the batch. If that completes the batch, a part of the backlog follows.
+    fn compile_turn(&mut self) {
+        let Compilation { batch, dirty_clusters, .. } = &mut self.compilation;
+        self.actions.extend(std::mem::take(dirty_clusters).into_iter().map(Action::SaveSnapshot));
+        batch.sort();
+        batch.dedup();
+        let services = batch.split_off(batch.len().saturating_sub(SERVICES_PER_TURN));
+        self.compile(&services);
+        if !self.compilation.batch.is_empty() {
+            return;
+        }
+        let services = self.compilation.backlog.next_services(SERVICES_PER_TURN).to_vec();
+        self.compile(&services);
+        let mut synced = std::mem::take(&mut self.compilation.synced_by_batch);
+        synced.extend(self.compilation.backlog.finished());
+        if !synced.is_empty() {
+            synced.into_iter().for_each(|cluster| self.finish_sync(cluster));
+            self.actions.push(Action::ReportSynced);
+            self.forget_hostnames();
+        }
+        if self.compilation.backlog.is_empty() {
+            for cluster in std::mem::take(&mut self.compilation.shrunken_clusters) {
+                self.publisher.set_surviving_services(cluster, None);
+            }
+            if std::mem::take(&mut self.compilation.trim_memory) {
+                self.actions.push(Action::TrimMemory);
+            }
+        }
+    }
+
+    /// Writes the current state of services to the table.
+    fn compile(&mut self, services: &[FederatedKey]) {
+        self.index.services(services, |key, service| {
+            let notes = self.overrides.publish(&mut self.publisher, key, service, self.now);
+            let new = self.compilation.notes.set(key, notes);
+            if let Some(service) = service {
+                self.compilation.note_log.write(self.publisher.config(), service, &new, self.now);
+            }
+            yield_if_due();
+        });
+        // A long list can compile a host name before its Service.
+        for (cluster, service) in self.overrides.changed_annotations.drain(..) {
+            self.compilation.batch.extend(self.index.hosts_of_service(cluster, &service).map(FederatedKey::Host));
+        }
+    }
+
+    /// Writes the remaining services of a cluster that lost most of them to the table. Answers are then
+    /// correct before all lost services are compiled. Some usually remain, such as the API server's own Service.
+    fn set_surviving_services(&mut self, cluster: ClusterId, changes: &IndexChanges) {
+        let (services, _) = self.index.counts(cluster);
+        // The list cannot contain host names.
+        let is_too_long = services > MAX_SURVIVING_SERVICES || self.index.has_routes(cluster);
+        if changes.services.len() <= SERVICES_PER_TURN || is_too_long {
+            return;
+        }
+        // While exports conflict, a record contains only the winner. The loser may have to replace it now.
+        let conflicts = self.compilation.notes.select(|category| category == Category::ExportConflict);
+        let mut conflicting: Vec<FederatedKey> = conflicts.map(|(key, _)| key.clone()).collect();
+        conflicting.dedup();
+        if conflicting.len() <= SERVICES_PER_TURN {
+            self.compile(&conflicting);
+            self.publisher.set_surviving_services(cluster, Some(self.index.services_in(cluster)));
+            self.compilation.shrunken_clusters.insert(cluster);
+        }
+    }
+
+    /// Removes the hostnames of services that no cluster has any more, for example after a cluster was removed.
+    fn forget_hostnames(&mut self) {
+        // The services of an unsynced cluster may return, and the addresses of their hostnames are still useful.
+        if !self.clusters.iter().all(|cluster| cluster.is_synced) {
+            return;
+        }
+        let services: Vec<FederatedKey> = self.overrides.hostnames.services().cloned().collect();
+        let mut gone = Vec::new();
+        self.index.services(&services, |key, service| gone.extend(service.is_none().then_some(key)));
+        gone.into_iter().for_each(|key| self.overrides.hostnames.set_hostnames(key, &[], Moment::default()));
+    }
+
+    fn finish_sync(&mut self, cluster: ClusterId) {
+        self.publish_sync_state(cluster);
+        let (services, slices) = self.index.counts(cluster);
+        let text = format!("is synced: {services} services, {slices} EndpointSlices");
+        self.notify(ChangeKind::Cluster, cluster, None, text);
+        info!(cluster = %self.cluster_name(cluster), services, slices, "synced");
+    }
+}
+
+/// Change of the configuration. Clusters keep their state by name, because their IDs can change.
+impl Control {
+    fn reconfigure(&mut self, settings: NewSettings) {
+        let NewSettings { config, zones, geo_map, replica } = settings;
+        // Pending work and actions refer to clusters by their old IDs. The snapshots of all clusters are written again,
+        // because the rules of a cluster may have changed.
+        self.compile_all();
+        self.actions.retain(|action| !matches!(action, Action::SaveSnapshot(_)));
+        self.compilation.dirty_clusters.clear();
+        self.actions.extend(config.clusters_with_ids().map(|(id, _)| Action::SaveSnapshot(id)));
+        self.limit_warnings.clear();
+
+        let (old, now) = (self.config().clone(), self.now);
+        let was_synced = |name: &Label| old.find_cluster(name).is_some_and(|(id, _)| self.index.is_synced(id));
+        self.unsynced.reconfigure(&config, was_synced, now);
+        let mut index = new_index(&config).with_hash_seed(self.hash_seed);
+        self.clusters = config.clusters_with_ids().map(|(id, _)| self.move_cluster(&config, id, &mut index)).collect();
+        self.index = index;
+        self.overrides.reconfigure(&old, &config, replica, now);
+        if old.health.is_some() && config.health.is_none() {
+            self.actions.extend([Action::StopProber, Action::StopReporter]);
+        }
+        self.replace_table(config, &zones, geo_map);
+        self.update_health(|health| health.remove_unused(now));
+        self.update_breaker_release();
+        self.compile_all();
+        self.forget_hostnames();
+        let text = "a new configuration is in use".to_owned();
+        self.actions.push(Action::Notify(Change {
+            kind: ChangeKind::Configuration,
+            cluster: None,
+            service: None,
+            text,
+        }));
+    }
+
+    /// Returns the state of a cluster of the new configuration. Its objects move to `index` if the new configuration allows
+    /// all of them.
+    fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> TrackedCluster {
+        let (old, cluster) = (self.publisher.config(), config.cluster(id));
+        let mut state = TrackedCluster::default();
+        if let Some((old_id, old_cluster)) = old.find_cluster(&cluster.name) {
+            state = std::mem::take(&mut self.clusters[old_id.index()]);
+            // The source may have changed, for example the address of the API server. Its first list corrects the
+            // differences.
+            if ClusterScope::new(old_cluster).is_within(&ClusterScope::new(cluster)) {
+                index.adopt(id, &mut self.index, old_id);
+                if config.limits.endpoints_per_service < old.limits.endpoints_per_service {
+                    index.remove_excess_endpoints(id, self.now);
+                }
+            } else {
+                state.last_relists.clear();
+            }
+        } else {
+            // Clusters of the first list of Secrets are not late: an earlier process may have answered for them.
+            state.is_late_registration = old.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
+        }
+        state.is_late_registration &= cluster.is_registered();
+        state.is_synced = index.is_synced(id);
+        state.is_mass_unready = index.held_readiness(id) > 0;
+        let kinds = cluster.kinds();
+        state.restored_kinds.retain(|kind| state.is_synced && kinds.contains(kind));
+        state
+    }
+
+    /// Compiles all services into a new table. Queries use the old one until the new one is complete.
+    fn replace_table(&mut self, config: Arc<Config>, zones: &[ZoneData], geo_map: GeoMap) {
+        let services = self.index.all_services();
+        let logged = std::mem::take(&mut self.compilation.notes);
+        let fill = |table: &mut Publisher| {
+            table.set_geo_map(geo_map);
+            self.unsynced.apply_to(table);
+            table.reserve(services.count());
+            for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
+                state.apply_to(cluster, table);
+                table.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
+            }
+            services.for_each(|service| {
+                let notes = self.overrides.publish(table, &service.key, Some(service), self.now);
+                if !notes.is_empty() && logged.get(&service.key) != notes {
+                    self.compilation.note_log.write(table.config(), service, &notes, self.now);
+                }
+                self.compilation.notes.set(&service.key, notes);
+            });
+        };
+        let is_synced =
+            |id: ClusterId| self.clusters[id.index()].is_synced || self.clusters[id.index()].is_late_registration;
+        self.actions.push(Action::Release(self.publisher.replace(config, zones, fill, is_synced)));
+    }
+}
+
+/// Handover to a successor process.
+impl Control {
+    /// Returns the state for [`Event::HandedOver`] in the next process. `last_contact` returns
+    /// the value of [`Event::Contact`].
+    pub fn memory(&self, last_contact: impl Fn(ClusterId) -> Option<Moment>, now: Moment) -> ControlMemory {
+        let cluster_memory = |id: ClusterId| {
+            let state = self.cluster(id);
+            let limit_end = self.unsynced.limit_end(self.cluster_name(id)).filter(|_| !state.is_late_registration);
+            ClusterMemory {
+                snapshot_time: state.snapshot_time(),
+                unresponsive_in: state.unresponsive_from(last_contact(id)) - now,
+                absent_in: limit_end.unwrap_or(now) - now,
+                grace: self.index.grace_memory(id, now),
+                loads: Vec::new(),
+                load_reports: self.overrides.load_reports.received(id),
+            }
+        };
+        let mut clusters: Vec<_> = self.config().clusters_with_ids().map(|(id, _)| cluster_memory(id)).collect();
+        self.overrides.loads.memory(now).for_each(|(id, load)| clusters[id.index()].loads.push(load));
+        ControlMemory {
+            clusters: self.config().cluster_names().into_iter().zip(clusters).collect(),
+            hostnames: self.overrides.hostnames.memory(),
+            health: self.health_memory(now),
+        }
+    }
+
+    fn take_over(&mut self, memory: ControlMemory) {
+        let ControlMemory { clusters, hostnames, health } = memory;
+        for (name, memory) in clusters {
+            if let Some(cluster) = self.config().find_cluster(&name).map(|(id, _)| id) {
+                self.take_over_cluster(cluster, memory);
+            }
+        }
+        let services = self.overrides.hostnames.restore(hostnames);
+        self.queue_services(services, None);
+        self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
+        // The verdicts need the probes of all addresses, including the resolved ones.
+        self.compile_all();
+        self.restore_health(health, self.now);
+        self.compile_all();
+    }
+
+    /// Adds the directives of the predecessor. The next list ends those that were deleted, unless their namespace is gone.
+    fn inherit_directives(
+        &mut self,
+        cluster: ClusterId,
+        directives: Vec<Object>,
+        namespaces: BTreeMap<ObjectKey, Arc<str>>,
+    ) {
+        if directives.is_empty() {
+            return;
+        }
+        directives.into_iter().for_each(|directive| self.apply_directive(cluster, Update::Apply(directive)));
+        self.overrides.directives.restore_namespaces(cluster, namespaces);
+        self.actions.push(Action::Relist(cluster));
+    }
+
+    fn take_over_cluster(&mut self, cluster: ClusterId, memory: ClusterMemory) {
+        let ClusterMemory { snapshot_time, unresponsive_in, absent_in, grace, loads, load_reports } = memory;
+        let (now, state) = (self.now, &mut self.clusters[cluster.index()]);
+        match snapshot_time {
+            Some(written) => state.snapshot_written = written,
+            // The objects have arrived in the form of a snapshot, but they are current.
+            None => state.restored_kinds.clear(),
+        }
+        state.contact_deadline = Some(now + unresponsive_in);
+        state.apply_to(cluster, &mut self.publisher);
+        self.check_responsiveness(cluster, None);
+        self.unsynced.set_limit_end(&self.publisher.config().cluster(cluster).name, now + absent_in);
+        let services = self.index.restore_grace(cluster, grace, now);
+        self.queue_services(services, None);
+        self.check_held_readiness(cluster);
+        self.overrides.load_reports.restore(cluster, load_reports);
+        let subjects = loads.into_iter().map(|load| self.overrides.loads.restore(cluster, load, now)).collect();
+        self.apply_shedding_changes(subjects);
+    }
+}
+
+/// Shortcuts for drivers whose input does not change: commands without a server, and test cases. They perform no actions.
+impl Control {
+    /// Replaces all objects of a cluster with the first lists of its source.
+    pub fn set_objects(&mut self, cluster: ClusterId, mut objects: Vec<Object>) {
+        let mut kinds = self.config().cluster(cluster).kinds();
+        // EndpointSlices come first, because Services without them are held back.
+        kinds.sort_by_key(|kind| *kind != ObjectKind::EndpointSlice);
+        for kind in kinds {
+            let objects = objects.extract_if(.., |object| object.kind() == kind).collect();
+            self.handle(self.now, Event::ClusterUpdate(cluster, Update::Reset { kind, objects, keep: Vec::new() }));
+        }
+    }
+
+    /// Compiles all changes. Loads get their final effect at once, as if they had been constant for a long time.
+    pub fn settle(&mut self) {
+        // Compilation finds the loads in annotations.
+        self.compile_all();
+        let changed = self.overrides.loads.converge(self.now);
+        self.apply_shedding_changes(changed);
+        self.compile_all();
     }
 }
 
@@ -232,6 +964,11 @@ impl Control {
     /// Returns `None` if nothing is probed.
     pub fn health(&self) -> Option<&HealthMonitor> {
         self.overrides.health.as_ref()
+    }
+
+    /// Reports whether the cluster is not synced and its time limit has ended.
+    pub fn is_absent(&self, cluster: ClusterId) -> bool {
+        !self.index.is_synced(cluster) && self.unsynced.is_absent(self.cluster_name(cluster))
     }
 
     pub fn notes(&self) -> &Notes {
@@ -285,6 +1022,52 @@ impl Control {
         let mut all = Vec::new();
         self.index.all_services().for_each(|service| all.push(service.clone()));
         all
+    }
+}
+
+/// Returns an empty index with the rules and limits of a configuration.
+pub fn new_index(config: &Config) -> Index {
+    Index::new(config.clusters.iter().map(index_policy).collect())
+        .with_host_rules(config)
+        .with_max_objects(config.limits.objects_per_cluster)
+        .with_max_endpoints(config.limits.endpoints_per_service)
+}
+
+/// Returns the rules by which the index interprets the objects of a cluster.
+fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
+    let kinds = cluster.kinds();
+    ClusterPolicy {
+        // Manifests may omit EndpointSlices.
+        slices: if cluster.source.is_api_server() { SlicePolicy::Expected } else { SlicePolicy::Optional },
+        has_services: cluster.export != ExportRule::Nothing,
+        honor_service_exports: cluster.export == ExportRule::ServiceExport,
+        needs_exports: kinds.contains(&ObjectKind::ServiceExport),
+        needs_imports: kinds.contains(&ObjectKind::ServiceImport),
+        needs_hosts: kinds.contains(&ObjectKind::HttpRoute),
+    }
+}
+
+/// Shortcuts for test cases. They set state directly that would otherwise need a long series of events.
+#[cfg(any(test, feature = "test-support"))]
+impl Control {
+    /// Sets the verdict on an address for all services that are compiled from now on.
+    pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::health::Health) {
+        self.overrides.assumed_health.insert(address, health);
+    }
+
+    /// Replaces the limits for vote reports, so that small reports can exceed them.
+    #[cfg(test)]
+    pub fn set_report_limits(&mut self, limits: crate::health::ReportLimits) {
+        let health = self.overrides.health.as_mut().expect("the configuration has health checks");
+        health.tracker_mut().update_votes(self.now, |vote_counter| {
+            *vote_counter = vote_counter.clone().with_limits(limits);
+            Default::default()
+        });
+    }
+
+    /// Ranks a cluster as after a mass loss of readiness.
+    pub fn assume_mass_unready(&mut self, cluster: ClusterId) {
+        self.publisher.set_mass_unready(cluster, true);
     }
 }
 

@@ -103,7 +103,7 @@ impl Driver {
 
     pub(super) fn publish_metrics(&self) {
         let mut scrape = Scrape::default();
-        self.control.write_metrics(self.now(), &mut scrape);
+        signpost_core::control::write_metrics(&self.control, self.now(), &mut scrape);
         self.health_tasks.write_probe_metrics(&mut scrape);
         if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
             self.health_tasks.write_report_metrics(&mut scrape);

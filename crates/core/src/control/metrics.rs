@@ -8,74 +8,65 @@ use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
 
-impl Control {
-    /// Adds the current values of all metrics of the state machine.
-    pub fn write_metrics(&self, now: Moment, scrape: &mut Scrape) {
-        let help = "Names of services and namespaces in the answer table.";
-        scrape.gauge("signpost_table_names", help, &[], self.publisher.name_count());
-        for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
-            let help = "Names and addresses of services omitted from answers, by reason.";
-            scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], self.notes().count(category));
-        }
-        let SheddingCounts { shedding, overloaded } = self.loads().counts();
-        let help = "Cluster backends that shed clients to other clusters because of load.";
-        scrape.gauge("signpost_backends_shedding", help, &[], shedding);
-        let help = "Overloaded cluster backends, which answers list last.";
-        scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
-        let help = "Load balancer hostnames whose last lookup failed for IPv4, IPv6 or both.";
-        scrape.gauge("signpost_hostnames_unresolved", help, &[], self.hostnames().unresolved_count());
-        for (family, count) in ["ipv4", "ipv6"].into_iter().zip(self.hostnames().failed_lookups()) {
-            let help = "Failed lookups of load balancer hostnames, by address family.";
-            scrape.counter("signpost_hostname_lookup_failures_total", help, &[("family", family)], count);
-        }
-        for TrackedDirective { cluster, directive, phase, is_lost, .. } in self.directives().tracked(now) {
-            let (cluster, action, phase) =
-                (self.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
-            let help = "Operators' directives by cluster, action and phase.";
-            scrape.gauge(
-                "signpost_directives",
-                help,
-                &[("cluster", cluster), ("action", action), ("phase", phase)],
-                1_u64,
-            );
-            let help = "Directives that stay in force although their namespace was deleted.";
-            scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
-        }
-        self.write_cluster_metrics(scrape);
-        if let Some(health) = self.health() {
-            health.write_metrics(now, scrape);
-        }
+/// Adds the current values of all metrics of the state machine.
+pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
+    let help = "Names of services and namespaces in the answer table.";
+    scrape.gauge("signpost_table_names", help, &[], control.publisher.name_count());
+    for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
+        let help = "Names and addresses of services omitted from answers, by reason.";
+        scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));
     }
+    let SheddingCounts { shedding, overloaded } = control.loads().counts();
+    let help = "Cluster backends that shed clients to other clusters because of load.";
+    scrape.gauge("signpost_backends_shedding", help, &[], shedding);
+    let help = "Overloaded cluster backends, which answers list last.";
+    scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
+    let help = "Load balancer hostnames whose last lookup failed for IPv4, IPv6 or both.";
+    scrape.gauge("signpost_hostnames_unresolved", help, &[], control.hostnames().unresolved_count());
+    for (family, count) in ["ipv4", "ipv6"].into_iter().zip(control.hostnames().failed_lookups()) {
+        let help = "Failed lookups of load balancer hostnames, by address family.";
+        scrape.counter("signpost_hostname_lookup_failures_total", help, &[("family", family)], count);
+    }
+    for TrackedDirective { cluster, directive, phase, is_lost, .. } in control.directives().tracked(now) {
+        let (cluster, action, phase) =
+            (control.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
+        let help = "Operators' directives by cluster, action and phase.";
+        scrape.gauge("signpost_directives", help, &[("cluster", cluster), ("action", action), ("phase", phase)], 1_u64);
+        let help = "Directives that stay in force although their namespace was deleted.";
+        scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
+    }
+    write_cluster_metrics(control, scrape);
+    if let Some(health) = control.health() {
+        health.write_metrics(now, scrape);
+    }
+}
 
-    fn write_cluster_metrics(&self, scrape: &mut Scrape) {
-        for (id, cluster) in self.config().clusters_with_ids() {
-            let (state, labels) = (self.cluster(id), &[("cluster", cluster.name.as_str())]);
-            let help = "1 once all kinds of a cluster's objects were listed.";
-            scrape.gauge("signpost_cluster_synced", help, labels, state.is_synced);
-            let help = "1 while a cluster's data comes from its snapshot and its API server has not confirmed it.";
-            scrape.gauge("signpost_cluster_from_snapshot", help, labels, state.snapshot_time().is_some());
-            let help =
-                "1 if a cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.";
-            scrape.gauge("signpost_cluster_absent", help, labels, self.is_absent(id));
-            let help = "1 while a cluster's API server has sent no event or bookmark for 60 s; equally near \
-                clusters are preferred.";
-            scrape.gauge("signpost_cluster_unresponsive", help, labels, state.is_unresponsive);
-            let help =
-                "Unready services that count as ready, because most services of the cluster became unready at once.";
-            scrape.gauge("signpost_cluster_held_readiness", help, labels, self.index.held_readiness(id));
-            let help = "Load balancer hostnames that are not resolved, because the cluster has too many.";
-            scrape.gauge(
-                "signpost_cluster_hostnames_omitted",
-                help,
-                labels,
-                self.hostnames().omitted_count(&cluster.name),
-            );
-        }
-        for held in self.index.held_deletions() {
-            let labels = &[("cluster", self.cluster_name(held.cluster).as_str()), ("kind", held.kind.label())];
-            let help = "Deletions held until a list confirms them.";
-            scrape.gauge("signpost_cluster_held_deletions", help, labels, held.count);
-        }
+fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
+    for (id, cluster) in control.config().clusters_with_ids() {
+        let (state, labels) = (control.cluster(id), &[("cluster", cluster.name.as_str())]);
+        let help = "1 once all kinds of a cluster's objects were listed.";
+        scrape.gauge("signpost_cluster_synced", help, labels, state.is_synced);
+        let help = "1 while a cluster's data comes from its snapshot and its API server has not confirmed it.";
+        scrape.gauge("signpost_cluster_from_snapshot", help, labels, state.snapshot_time().is_some());
+        let help = "1 if a cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.";
+        scrape.gauge("signpost_cluster_absent", help, labels, control.is_absent(id));
+        let help = "1 while a cluster's API server has sent no event or bookmark for 60 s; equally near \
+            clusters are preferred.";
+        scrape.gauge("signpost_cluster_unresponsive", help, labels, state.is_unresponsive);
+        let help = "Unready services that count as ready, because most services of the cluster became unready at once.";
+        scrape.gauge("signpost_cluster_held_readiness", help, labels, control.index.held_readiness(id));
+        let help = "Load balancer hostnames that are not resolved, because the cluster has too many.";
+        scrape.gauge(
+            "signpost_cluster_hostnames_omitted",
+            help,
+            labels,
+            control.hostnames().omitted_count(&cluster.name),
+        );
+    }
+    for held in control.index.held_deletions() {
+        let labels = &[("cluster", control.cluster_name(held.cluster).as_str()), ("kind", held.kind.label())];
+        let help = "Deletions held until a list confirms them.";
+        scrape.gauge("signpost_cluster_held_deletions", help, labels, held.count);
     }
 }
 

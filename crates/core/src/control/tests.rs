@@ -7,7 +7,6 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::clusters::UNRESPONSIVE_AFTER;
-use super::compilation::SERVICES_PER_TURN;
 use super::*;
 use crate::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use crate::index::ObjectKind;
@@ -85,7 +84,7 @@ impl Control {
     /// Returns the value of a metric for each cluster.
     fn metric(&self, name: &str, labels: &[(&'static str, &str)]) -> Vec<Option<f64>> {
         let mut scrape = Scrape::default();
-        self.write_metrics(self.now, &mut scrape);
+        write_metrics(self, self.now, &mut scrape);
         let value =
             |cluster: &ClusterConfig| scrape.get(name, &[&[("cluster", cluster.name.as_str())], labels].concat());
         self.config().clusters.iter().map(value).collect()

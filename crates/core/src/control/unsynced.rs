@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::{Action, Change, ChangeKind, Control};
-use crate::model::{ClusterId, Label, Moment};
+use super::{Action, Change, ChangeKind};
+use crate::index::Index;
+use crate::model::{Label, Moment};
 use crate::settings::Config;
 use crate::table::Publisher;
 
@@ -85,35 +86,15 @@ impl UnsyncedSources {
         self.0.entry(UnsyncedSource::Cluster(cluster.clone())).and_modify(|limit| limit.ends = ends);
     }
 
-    /// Returns the end of the next time limit.
-    pub fn next_deadline(&self) -> Option<Moment> {
-        self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()
-    }
-}
-
-/// Makes names nonexistent that only this source may have.
-fn ignore(source: &UnsyncedSource, table: &mut Publisher) {
-    match source {
-        UnsyncedSource::Cluster(name) => {
-            let cluster = table.config().find_cluster(name).map(|(id, _)| id);
-            table.set_synced(cluster.expect("the sources are those of the table's configuration"));
-        }
-        UnsyncedSource::ClusterSecrets => table.ignore_pending_registrations(),
-    }
-}
-
-impl Control {
-    /// Ignores the sources whose time limits have ended.
-    pub(super) fn check_unsynced_sources(&mut self) {
-        let now = self.now;
-        if self.unsynced.next_deadline().is_none_or(|deadline| now < deadline) {
+    /// Ignores the sources whose time limits have ended, and adds a notification for each to `actions`.
+    pub fn check(&mut self, now: Moment, index: &Index, publisher: &mut Publisher, actions: &mut Vec<Action>) {
+        if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
-        let Control { unsynced, index, publisher, actions, .. } = self;
         let config = publisher.config().clone();
         let is_synced = |name: &Label| config.find_cluster(name).is_some_and(|(id, _)| index.is_synced(id));
-        unsynced.0.retain(|source, _| !matches!(source, UnsyncedSource::Cluster(name) if is_synced(name)));
-        for (source, limit) in unsynced.0.iter_mut().filter(|(_, limit)| !limit.is_absent && limit.ends <= now) {
+        self.0.retain(|source, _| !matches!(source, UnsyncedSource::Cluster(name) if is_synced(name)));
+        for (source, limit) in self.0.iter_mut().filter(|(_, limit)| !limit.is_absent && limit.ends <= now) {
             limit.is_absent = true;
             ignore(source, publisher);
             let name = match source {
@@ -134,9 +115,24 @@ impl Control {
         }
     }
 
-    /// Reports whether the cluster is not synced and its time limit has ended.
-    pub fn is_absent(&self, cluster: ClusterId) -> bool {
-        let source = UnsyncedSource::Cluster(self.publisher.config().cluster(cluster).name.clone());
-        !self.index.is_synced(cluster) && self.unsynced.0.get(&source).is_some_and(|limit| limit.is_absent)
+    /// Reports whether the time limit of a cluster has ended. It has no meaning once the cluster is synced.
+    pub fn is_absent(&self, cluster: &Label) -> bool {
+        self.0.get(&UnsyncedSource::Cluster(cluster.clone())).is_some_and(|limit| limit.is_absent)
+    }
+
+    /// Returns the end of the next time limit.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()
+    }
+}
+
+/// Makes names nonexistent that only this source may have.
+fn ignore(source: &UnsyncedSource, table: &mut Publisher) {
+    match source {
+        UnsyncedSource::Cluster(name) => {
+            let cluster = table.config().find_cluster(name).map(|(id, _)| id);
+            table.set_synced(cluster.expect("the sources are those of the table's configuration"));
+        }
+        UnsyncedSource::ClusterSecrets => table.ignore_pending_registrations(),
     }
 }
