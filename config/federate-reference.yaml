@@ -1,3 +1,5 @@
+# yaml-language-server: $schema=federate-schema.json
+#
 # Reference of all configuration keys of `signpost federate`. Keys with a default are shown with it. Required keys
 # are marked, and their values are examples.
 #

@@ -1,3 +1,5 @@
+# yaml-language-server: $schema=schema.json
+#
 # Reference of all configuration keys. Keys with a default are shown with it. Required keys are marked, and
 # their values are examples.
 #
@@ -141,8 +143,8 @@ clusters:
     # is in several ranges, the longest prefix decides. Up to 256 CIDRs. Default: none.
     insideIngressCidrs: []
     # Globally routable ranges that contain addresses of this cluster's load balancers. Other globally
-    # routable addresses are not published. Up to 256 CIDRs. Default: null, which means that all are
-    # published.
+    # routable addresses are not published. Up to 256 CIDRs, or `all`. Default: null, which means that all
+    # are published.
     globalIngressCidrs: null
     # Services that are federated. Default: loadBalancer.
     #   loadBalancer: Services of type LoadBalancer.
@@ -152,7 +154,7 @@ clusters:
     #   none: no Services. The cluster only votes, and its Services are not read.
     # Zones with the schema mcs always contain the Services with a ServiceExport.
     export: loadBalancer
-    # Namespaces that this cluster may export: 1 to 1024. Default: null, which means all.
+    # Namespaces that this cluster may export: 1 to 1024, or `all`. Default: null, which means all.
     namespaces: null
     # Weight relative to equally near clusters: how often this cluster's addresses come first. 0 to 65535.
     # Default: 100. 0 drains the cluster: its addresses are omitted unless all clusters are drained. The

@@ -1,34 +1,35 @@
-//! Configuration. `raw` parses the file to `RawConfig`; `resolve` checks it, fills in all defaults and
-//! returns a [`Config`].
+//! Configuration files: [`load`] reads that of `signpost serve`, and [`FederateConfig::load`] that of `signpost federate`.
 //!
-//! `config/reference.yaml` shows every key. [`FederateConfig`] is the configuration of `signpost federate`, which
-//! `config/federate-reference.yaml` shows. Errors ([`ConfigErrors`]) state file, line, column, key and what
-//! was expected. A file with a syntax or type error reports only the first one, otherwise all problems are
-//! reported together.
+//! `yaml` parses a file, and the types of [`signpost_core::settings`] read their keys from the result. Errors
+//! ([`ConfigErrors`]) state file, line, column, key and what was expected. A syntax error, an unknown or missing key, or a
+//! value of the wrong type is reported alone. All other problems are reported together.
+//!
+//! Tests check that `config/reference.yaml` shows every key, and generate `config/schema.json` from the keys that the
+//! settings read.
 
-mod error;
-mod raw;
-mod resolve;
-mod special;
+mod federate;
+mod machine;
+#[cfg(test)]
+mod schema_tests;
+mod yaml;
 mod zone_file;
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::Path;
+use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use serde::de::DeserializeOwned;
 use signpost_core::settings::Config;
+use signpost_core::settings::document::{ConfigProblem, Document, Key, Position};
+pub use signpost_core::settings::values::is_topology;
 use signpost_core::zonefile::ZoneData;
 
-pub use self::error::{ConfigErrors, ConfigFault, ConfigProblem, Position};
-pub use self::resolve::{FederateConfig, MemberConfig, is_topology};
-pub use self::special::Unpublishable;
+pub use self::federate::{FederateConfig, MemberConfig};
+use self::machine::ThisMachine;
 pub use self::zone_file::load_zone;
 
-/// Maximum size of the configuration file in bytes. A file with 1,024 clusters of 20 lines each has 600 kB.
-pub const MAX_CONFIG_SIZE: u64 = 1 << 20;
+/// Maximum number of problems that an error lists. Further problems are only counted.
+const MAX_SHOWN: usize = 100;
 
 /// Configuration with which the running server answers.
 pub struct ActiveConfig {
@@ -48,35 +49,46 @@ impl ActiveConfig {
 
 /// Reads and checks the file at `path`. It also checks that the files it refers to exist.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
-    // `auto` is the only default that depends on the machine: as many UDP workers as available cores.
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-    let config = parse_file(path).and_then(|raw| resolve::resolve(path, raw, cores));
-    config.map_err(|problems| ConfigErrors { path: path.to_owned(), problems })
+    load_with(path, Config::read)
 }
 
-/// Parses a configuration file of any type, or returns its first problem.
-fn parse_file<T: DeserializeOwned>(path: &Path) -> Result<T, Vec<ConfigProblem>> {
-    let whole = |fault| vec![ConfigProblem { position: None, key: String::new(), fault }];
-    let octets = read_limited(path).map_err(|error| whole(ConfigFault::Unreadable(error)))?;
-    let octets = octets.ok_or_else(|| whole(ConfigFault::TooLarge))?;
-    let text = str::from_utf8(&octets).map_err(|error| {
-        let position = end_of(&octets[..error.valid_up_to()]);
-        vec![ConfigProblem { position: Some(position), key: String::new(), fault: ConfigFault::NotUtf8 }]
-    })?;
-    raw::parse(text)
+fn load_with<T>(path: &Path, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {
+    let failed = |problems| ConfigErrors { path: path.to_owned(), problems };
+    let root = yaml::read(path).map_err(|problem| failed(vec![problem]))?;
+    Document::new(path, &ThisMachine).read(&root, read).map_err(failed)
 }
 
-/// Returns the file's content, or `None` if it is larger than [`MAX_CONFIG_SIZE`].
-fn read_limited(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let mut octets = Vec::new();
-    File::open(path)?.take(MAX_CONFIG_SIZE + 1).read_to_end(&mut octets)?;
-    Ok((octets.len() as u64 <= MAX_CONFIG_SIZE).then_some(octets))
+/// Problems of one configuration file, ordered by position; at least one.
+#[derive(Debug)]
+pub struct ConfigErrors {
+    pub path: PathBuf,
+    pub problems: Vec<ConfigProblem>,
 }
 
-/// Returns the position after `octets`, which are valid UTF-8.
-fn end_of(octets: &[u8]) -> Position {
-    let text = String::from_utf8_lossy(octets);
-    let line = text.matches('\n').count() as u64 + 1;
-    let column = text.rsplit('\n').next().unwrap_or_default().chars().count() as u64 + 1;
-    Position { line, column }
+impl fmt::Display for ConfigErrors {
+    /// Writes one line per problem: `config/demo.yaml:12:9: clusters[1].name: ...`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = self.path.display();
+        for (i, problem) in self.problems.iter().take(MAX_SHOWN).enumerate() {
+            write!(f, "{}{path}:", if i > 0 { "\n" } else { "" })?;
+            if let Some(Position { line, column }) = problem.position {
+                write!(f, "{line}:{column}:")?;
+            }
+            if !problem.key.is_empty() {
+                write!(f, " {}:", printable(&problem.key))?;
+            }
+            write!(f, " {}", printable(&problem.message))?;
+        }
+        match self.problems.len().saturating_sub(MAX_SHOWN) {
+            0 => Ok(()),
+            more => write!(f, "\n{path}: and {more} more problems"),
+        }
+    }
+}
+
+impl std::error::Error for ConfigErrors {}
+
+/// Escapes control characters, which must not get from the file to a terminal.
+fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

@@ -44,13 +44,9 @@ fn limits() -> Limits {
     Limits {
         udp_workers: 2,
         udp_receive_buffer: 1 << 20,
-        tcp_connections: 1024,
-        tcp_connections_per_client: 32,
-        tcp_idle: Duration::from_secs(10),
-        sync_wait: Duration::from_secs(30),
-        lame_duck: Duration::ZERO,
         objects_per_cluster: 1000,
         endpoints_per_service: 1000,
+        ..Limits::default()
     }
 }
 

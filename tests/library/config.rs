@@ -82,7 +82,11 @@ fn each_configuration_has_the_expected_result() {
         let (name, rest) = case.split_once('\n').expect("a name");
         let (yaml, expected) = rest.split_once("=>\n").expect("an expectation");
         let actual = directory.load(expand(yaml).as_bytes());
-        if actual != expected.trim_end() {
+        let is_expected = match expected.trim_end().strip_suffix("...") {
+            Some(start) => actual.starts_with(start) && !actual.contains('\n'),
+            None => actual == expected.trim_end(),
+        };
+        if !is_expected {
             write!(failures, "\n=== {name}\n{yaml}=>\n{actual}\n").expect("writing to a String");
         }
         count += 1;
@@ -100,6 +104,17 @@ fn files_must_be_utf8_and_limited_in_size() {
     assert_eq!(directory.load(&large), "ok");
     large.push(b'#');
     assert_eq!(directory.load(&large), " is larger than the limit of 1048576 bytes");
+}
+
+#[test]
+fn the_key_decides_whether_a_value_is_a_text_or_a_number() {
+    let keys = "identity: {version: &v 1.10, server: off}\nlimits: {tcpConnections: 0x10, objectsPerCluster: '7'}";
+    let clusters = "clusters: [{name: 007, manifests: m1, region: *v}]";
+    let config =
+        ConfigDirectory::new().config(&expand(&format!("\u{feff}# Zürich\n@zones\n@listeners\n{keys}\n{clusters}")));
+    assert_eq!(config.identity, ServerIdentity { version: Some("1.10".to_owned()), server: Some("off".to_owned()) });
+    assert_eq!((config.clusters[0].name.as_str(), &config.clusters[0].region), ("007", &Some(Region("1.10".into()))));
+    assert_eq!((config.limits.tcp_connections, config.limits.objects_per_cluster), (16, 7));
 }
 
 proptest::proptest! {
@@ -340,9 +355,9 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         tcp_connections_per_client: 20,
         tcp_idle: Duration::from_millis(1500),
         sync_wait: Duration::ZERO,
-        lame_duck: Duration::ZERO,
         objects_per_cluster: 9,
         endpoints_per_service: 8,
+        ..Limits::default()
     };
     assert_eq!(config.limits, limits);
 }

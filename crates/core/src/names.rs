@@ -27,6 +27,11 @@ pub enum NameError {
 }
 
 impl Name {
+    /// Returns the name `.`, which all other names are below.
+    pub fn root() -> Name {
+        Name(Box::new([0]))
+    }
+
     /// Parses presentation format without escapes. The final dot is optional, and upper case becomes lower case.
     pub fn parse(text: &str) -> Result<Name, NameError> {
         let text = text.strip_suffix('.').unwrap_or(text);

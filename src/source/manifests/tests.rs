@@ -17,17 +17,7 @@ fn cluster() -> ClusterConfig {
 }
 
 fn limits() -> Limits {
-    Limits {
-        udp_workers: 1,
-        udp_receive_buffer: 1,
-        tcp_connections: 1,
-        tcp_connections_per_client: 1,
-        tcp_idle: Duration::from_secs(1),
-        sync_wait: Duration::from_secs(1),
-        lame_duck: Duration::ZERO,
-        objects_per_cluster: 10_000,
-        endpoints_per_service: 1000,
-    }
+    Limits { objects_per_cluster: 10_000, endpoints_per_service: 1000, ..Limits::default() }
 }
 
 fn service(name: &str, port: u32) -> String {

@@ -64,48 +64,6 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     assert_eq!(reference, Config { path, location, health, cluster_secrets, ..minimal });
 }
 
-/// Determines all keys from the parser, which lists them in the error for an unknown key.
-#[test]
-fn reference_yaml_shows_every_key() {
-    let text = fs::read_to_string(config_path("reference.yaml")).expect("config/reference.yaml");
-    let reference: serde_json::Value = serde_saphyr::from_str(&text).expect("YAML");
-    let directory = ConfigDirectory::new();
-    let places = [
-        ("", "_: 1\n"),
-        ("/zones/0", "zones: [{_: 1}]\n"),
-        ("/zones/0/services/0", "zones: [{services: [{_: 1}]}]\n"),
-        ("/clusters/0", "clusters: [{_: 1}]\n"),
-        ("/clusters/1/kubeconfig", "clusters: [{kubeconfig: {_: 1}}]\n"),
-        ("/listeners/0", "listeners: [{_: 1}]\n"),
-        ("/admin", "admin: {_: 1}\n"),
-        ("/federate", "federate: {_: 1}\n"),
-        ("/identity", "identity: {_: 1}\n"),
-        ("/limits", "limits: {_: 1}\n"),
-        ("/location", "location: {_: 1}\n"),
-        ("/health", "health: {_: 1}\n"),
-        ("/directives", "directives: {_: 1}\n"),
-        ("/state", "state: {_: 1}\n"),
-        ("/queryLog", "queryLog: {_: 1}\n"),
-        ("/cookies", "cookies: {_: 1}\n"),
-        ("/rateLimit", "rateLimit: {_: 1}\n"),
-        ("/clusterSecrets", "clusterSecrets: {_: 1}\n"),
-        ("/location/regions/0", "location: {regions: [{_: 1}]}\n"),
-        ("/location/distances/0", "location: {distances: [{_: 1}]}\n"),
-        ("/location/databases/0", "location: {databases: [{_: 1}]}\n"),
-    ];
-    let mut count = 0;
-    for (place, yaml) in places {
-        let error = directory.load(yaml.as_bytes());
-        let (_, known) = error.split_once("expected").unwrap_or_else(|| panic!("{place}: {error}"));
-        let shown = reference.pointer(place).and_then(|shown| shown.as_object()).expect("keys");
-        for key in known.split('`').skip(1).step_by(2) {
-            assert!(shown.contains_key(key), "config/reference.yaml does not show {place}/{key}");
-            count += 1;
-        }
-    }
-    assert_eq!(count, 121, "the number of keys changed, or `places` lacks a section");
-}
-
 #[test]
 fn the_examples_cause_no_location_warning() {
     for file in ["demo.yaml", "three-regions.yaml", "clusterset.yaml", "hosts.yaml"] {

@@ -1,11 +1,12 @@
 //! Rules that decide which namespaces of which clusters may claim the host names of a zone.
 
-use super::Namespaces;
-use crate::model::{Label, Reason};
+use super::values::{is_not, quoted};
+use super::{ClusterNames, Key, MAX_CLUSTERS, Namespaces};
+use crate::model::{Label, Reason, are_labels};
 use crate::names::Name;
 
 /// Maximum number of rules of one zone.
-pub const MAX_CLAIM_RULES: usize = 1024;
+const MAX_CLAIM_RULES: usize = 1024;
 
 /// Permission to claim a host name and all names below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +28,47 @@ pub struct Claimant<'a> {
 }
 
 impl ClaimRule {
+    /// Reads `claims` of a zone. A zone with the schema `hosts` has at least one rule, and other zones have none.
+    pub(super) fn read_all(at: &Key<'_>, zone: &Name, has_hosts: bool, known: &ClusterNames<'_>) -> Vec<ClaimRule> {
+        let entries = at.list(MAX_CLAIM_RULES, "rules");
+        if !has_hosts {
+            at.report_if(at.is_set(), "`claims` needs the schema `hosts`");
+            return Vec::new();
+        }
+        if !at.is_set() {
+            return vec![ClaimRule::default_for(zone)];
+        }
+        at.report_if(
+            entries.is_empty(),
+            "an empty list would allow no host name; leave the key out to give each namespace NAMESPACE.ZONE",
+        );
+        entries.iter().filter_map(|at| ClaimRule::read(at, zone, known)).collect()
+    }
+
+    fn read(at: &Key<'_>, zone: &Name, known: &ClusterNames<'_>) -> Option<ClaimRule> {
+        let suffix = at.required("suffix").parse(|text| parse_suffix(text, zone));
+        let namespaces =
+            Namespaces::read(&at.key("namespaces"), "allow no namespace; write `all` to allow all namespaces");
+        let list = at.key("clusters");
+        list.report_if(
+            list.is_empty_list(),
+            "an empty list would allow no cluster; leave the key out to allow all clusters",
+        );
+        let clusters = list.values(MAX_CLUSTERS, "clusters", |name| {
+            if !known.has_secrets {
+                known.find(name)?;
+            }
+            Label::parse(name).map_err(|error| error.to_string())
+        });
+        let (suffix, per_namespace) = suffix?;
+        // A forgotten key must not give the names to everybody.
+        at.shown_at(&at.key("suffix")).report_if(
+            !per_namespace && !at.key("namespaces").is_set(),
+            "the key `namespaces` is missing: list the namespaces that may claim these names, as in `[shop]`, or write `all`",
+        );
+        Some(ClaimRule { suffix, per_namespace, namespaces, clusters: list.is_set().then_some(clusters) })
+    }
+
     /// Returns the rule of a zone without `claims`: the namespace `shop` may claim `shop.ZONE` and the names below it.
     pub fn default_for(zone: &Name) -> ClaimRule {
         ClaimRule { suffix: zone.clone(), per_namespace: true, namespaces: Namespaces::All, clusters: None }
@@ -44,6 +86,25 @@ impl ClaimRule {
     fn includes(&self, claimant: Claimant<'_>) -> bool {
         self.namespaces.allows(claimant.namespace.as_str())
             && self.clusters.as_ref().is_none_or(|clusters| clusters.contains(claimant.cluster))
+    }
+}
+
+/// Parses the suffix of a rule. Returns the domain in the zone, and whether `$namespace.` precedes it.
+fn parse_suffix(text: &str, zone: &Name) -> Result<(Name, bool), String> {
+    if text.contains('*') {
+        let advice = "leave it out, a suffix includes all names and wildcards below it";
+        return Err(format!("{} contains `*`: {advice}", quoted(text)));
+    }
+    let below_namespace = text.strip_prefix("$namespace.");
+    let domain = below_namespace.unwrap_or(text);
+    let domain = domain.strip_suffix('.').unwrap_or(domain).to_ascii_lowercase();
+    match Name::parse(&domain).ok().filter(|_| are_labels(&domain)) {
+        Some(name) if name.is_at_or_below(zone) => Ok((name, below_namespace.is_some())),
+        Some(name) => Err(format!("{name} is outside the zone {zone}")),
+        None => Err(is_not(
+            text,
+            "a suffix: a domain name whose first label may be $namespace, as in $namespace.example.com",
+        )),
     }
 }
 

@@ -1,10 +1,24 @@
 //! Rules for publishing the addresses of a cluster's load balancers.
 
-use std::net::IpAddr;
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
+use super::values::{cidr, earlier_use, is_not};
+use super::{Key, MAX_CIDRS};
 use crate::location::is_special_purpose;
+
+/// Addresses that are never published, even if they are declared (RFC 6890), and their names in error messages.
+const UNPUBLISHABLE: [(IpNet, &str); 6] = [
+    (IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 8), "unspecified"),
+    (IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4), "multicast"),
+    (IpNet::new_assert(IpAddr::V4(Ipv4Addr::BROADCAST), 32), "broadcast"),
+    (IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 128), "unspecified"),
+    (IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0)), 8), "multicast"),
+    // An AAAA record must not contain an IPv4 address.
+    (IpNet::new_assert(IpAddr::V6(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped()), 96), "IPv4-mapped"),
+];
 
 /// Declared address ranges of a cluster's load balancers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -29,6 +43,26 @@ pub enum Visibility {
 }
 
 impl IngressRanges {
+    /// Reads the three keys with the ranges, which `clusterSecrets` and each cluster have.
+    pub(super) fn read(at: &Key<'_>) -> IngressRanges {
+        let mut declared = HashMap::new();
+        let mut read_special = |name| {
+            let read_item = |item: &Key<'_>| {
+                let cidr = item.parse(special_cidr)?;
+                if let Some(first) = earlier_use(&mut declared, cidr, &item.path) {
+                    item.report(format!("{cidr} overlaps {cidr} of {first}"));
+                }
+                Some(cidr)
+            };
+            at.key(name).distinct(MAX_CIDRS, "CIDRs").iter().filter_map(read_item).collect()
+        };
+        IngressRanges {
+            everywhere: read_special("ingressCidrs"),
+            inside_clusters: read_special("insideIngressCidrs"),
+            global: at.key("globalIngressCidrs").unless_all().map(|at| at.values(MAX_CIDRS, "CIDRs", global_cidr)),
+        }
+    }
+
     /// Returns the clients to which `address` is published.
     pub fn visibility(&self, address: IpAddr) -> Visibility {
         if !is_special_purpose(address) {
@@ -57,9 +91,69 @@ fn longest_prefix(ranges: &[IpNet], address: IpAddr) -> Option<u8> {
     ranges.iter().filter(|range| range.contains(&address)).map(IpNet::prefix_len).max()
 }
 
+/// Parses a range of special-purpose addresses (RFC 6890). Declaring globally routable addresses in this way would
+/// have no effect, because they are published anyway.
+fn special_cidr(text: &str) -> Result<IpNet, String> {
+    let cidr = cidr(text)?;
+    match UNPUBLISHABLE.iter().find(|(range, _)| range.contains(&cidr) || cidr.contains(range)) {
+        Some((range, kind)) => Err(format!("{cidr} overlaps {range} ({kind}), whose addresses are never published")),
+        // No two special-purpose ranges have a gap between them that a CIDR can span. If both ends are special, all
+        // addresses between them are.
+        None if is_special_purpose(cidr.network()) && is_special_purpose(cidr.broadcast()) => Ok(cidr),
+        None => Err(format!(
+            "{cidr} contains globally routable addresses, which are published without being declared: declare only \
+             special-purpose ranges (RFC 6890) such as 10.0.0.0/8"
+        )),
+    }
+}
+
+/// Parses a range of globally routable addresses. It may also contain special-purpose ones, on which it has no effect.
+fn global_cidr(text: &str) -> Result<IpNet, String> {
+    let cidr = cidr(text)?;
+    match special_cidr(text) {
+        Ok(_) => Err(format!(
+            "{cidr} contains only special-purpose addresses (RFC 6890): declare them in ingressCidrs or insideIngressCidrs"
+        )),
+        Err(error) if UNPUBLISHABLE.iter().any(|(range, _)| range.contains(&cidr)) => Err(error),
+        Err(_) => Ok(cidr),
+    }
+}
+
+/// Parses an address that the operator configured for a service.
+pub(super) fn published_address(text: &str) -> Result<IpAddr, String> {
+    let address: IpAddr = text.parse().map_err(|_| is_not(text, "an IP address"))?;
+    match UNPUBLISHABLE.iter().find(|(range, _)| range.contains(&address)) {
+        Some((_, kind)) => Err(format!("{address} is {kind} and never published")),
+        None => Ok(address),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_special_purpose_ranges_can_be_declared() {
+        let error = |result: Result<IpNet, String>| result.unwrap_err();
+        for range in ["10.0.0.0/8", "100.64.0.0/10", "192.0.2.0/24", "240.0.0.0/5", "2001:db8::/32", "fc00::/7"] {
+            // The next wider prefix also contains the neighbouring addresses.
+            let wider = special_cidr(range).unwrap().supernet().expect("the prefix is longer than 0");
+            assert!(special_cidr(&wider.trunc().to_string()).is_err(), "{wider}");
+        }
+        for (range, kind) in UNPUBLISHABLE {
+            let expected = if kind == "IPv4-mapped" { "IPv4 written as IPv6" } else { "never published" };
+            assert!(error(special_cidr(&range.to_string())).contains(expected), "{range}");
+        }
+        for global in ["1.0.0.0/8", "8.8.8.8/32", "2001:4860::/32", "2600::/12"] {
+            assert!(error(special_cidr(global)).contains("globally routable"), "{global}");
+            assert!(global_cidr(global).is_ok(), "{global}");
+        }
+        for special in ["10.0.0.0/8", "fd00::/8", "192.168.1.0/24"] {
+            assert!(error(global_cidr(special)).contains("only special-purpose"), "{special}");
+        }
+        assert!(error(global_cidr("239.0.0.0/8")).contains("never published"));
+        assert!(global_cidr("0.0.0.0/0").is_ok());
+    }
 
     #[test]
     fn the_longest_prefix_decides() {

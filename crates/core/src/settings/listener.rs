@@ -1,14 +1,19 @@
-//! Listening addresses.
+//! Listening addresses of the DNS server and of the admin interface, and conflicts between them.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use crate::model::ListenerPolicy;
+use super::values::{is_not, partial_cidr, socket_address};
+use super::{ClusterNames, ExposedListener, Key, Leak, MAX_CIDRS};
+use crate::model::{ListenerPolicy, View, ViewRule, are_labels};
+use crate::names::Name;
 
+/// Maximum number of listening addresses of all listeners. Each address has its own sockets and UDP workers.
+const MAX_ADDRESSES: usize = 512;
 /// Maximum number of listening addresses with XDP on one interface. The XDP program compares each frame with all of them.
-pub const MAX_XDP_ADDRESSES: usize = 8;
+const MAX_XDP_ADDRESSES: usize = 8;
 
 /// Address on which queries are answered over UDP and TCP.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -42,4 +47,141 @@ impl Listener {
     pub fn without_xdp(&self) -> Listener {
         Listener { xdp: None, ..self.clone() }
     }
+}
+
+impl XdpSettings {
+    /// Reads the name of an interface, or a mapping with the name and options.
+    fn read(at: &Key<'_>) -> Option<XdpSettings> {
+        let option = |name| at.is_mapping() && at.key(name).flag() == Some(true);
+        let name = if at.is_mapping() { at.required("interface") } else { at.clone() };
+        let (copy, cache, interface) = (option("copy"), option("cache"), name.text()?);
+        // `xdp: true` looks like a switch, but would name an interface that does not exist.
+        let is_switch = interface.to_ascii_lowercase().parse::<bool>().is_ok() || interface.parse::<u64>().is_ok();
+        at.report_if(is_switch && !at.is_mapping(), "expected the name of a network interface, or `{interface: NAME}`");
+        let is_allowed = |c: u8| c.is_ascii_graphic() && !b"/:".contains(&c);
+        if !(1..16).contains(&interface.len()) || !interface.bytes().all(is_allowed) {
+            let syntax = "it has 1 to 15 characters, without `/`, `:` and spaces";
+            at.report(is_not(interface, &format!("the name of a network interface, as in eth0: {syntax}")));
+        }
+        Some(XdpSettings { interface: interface.to_owned(), copy, cache })
+    }
+}
+
+/// Listeners of the section `listeners`, with what later checks and warnings need to know of them.
+#[derive(Default)]
+pub struct Listeners {
+    pub(super) all: Vec<Listener>,
+    /// Path of the key of each listener's address.
+    keys: Vec<String>,
+    pub(super) exposed: Vec<ExposedListener>,
+}
+
+impl Listeners {
+    /// Reads the section. `in_pod` states whether this process runs in a Pod.
+    pub(super) fn read(at: &Key<'_>, clusters: &ClusterNames<'_>, in_pod: bool) -> Listeners {
+        let entries = at.list(usize::MAX, "listeners");
+        at.report_if(entries.is_empty(), "at least one listener is needed");
+        let mut listeners = Listeners::default();
+        let count = entries.iter().map(|at| listeners.read_entry(at, clusters, in_pod)).sum();
+        at.check_count(count, MAX_ADDRESSES, "addresses of listeners");
+        listeners
+    }
+
+    /// Adds one listener for each address of an entry, up to the limit. Returns the number of its addresses.
+    fn read_entry(&mut self, at: &Key<'_>, clusters: &ClusterNames<'_>, in_pod: bool) -> usize {
+        let addresses = at.required("addresses").list(usize::MAX, "addresses");
+        at.key("addresses").report_if(addresses.is_empty(), "at least one address is needed");
+        let view = read_view(&at.key("view"), clusters).unwrap_or(ViewRule::Fixed(View::External));
+        let client_subnet = at.key("clientSubnet").flag().unwrap_or(ListenerPolicy::from(view).client_subnet);
+        at.key("clientSubnet").report_if(
+            client_subnet && view.is_internal(),
+            "`clientSubnet: true` is not possible with an internal view: all its clients are inside one cluster",
+        );
+        let proxy = |text: &str| partial_cidr(text, ", which could then choose their address: list only the proxies");
+        let proxies: Arc<[IpNet]> = at.key("proxyProtocol").values(MAX_CIDRS, "CIDRs", proxy).into();
+        let is_protected = at.key("protected").flag().unwrap_or(false);
+        let xdp = XdpSettings::read(&at.key("xdp"));
+        for at in addresses.iter().take(MAX_ADDRESSES - self.all.len()) {
+            let Some(address) = at.parse(socket_address) else { continue };
+            self.check_overlap(address, false, at);
+            if xdp.is_some() && address.ip().is_unspecified() {
+                let reason = "the XDP program cannot tell which addresses belong to this host";
+                at.report(format!("`xdp` needs a single address instead of {address}: {reason}"));
+            }
+            let leak = Leak::find(address.ip(), view, in_pod).filter(|_| !is_protected);
+            self.exposed.extend(leak.map(|leak| ExposedListener { key: at.path.clone(), address, leak }));
+            let policy = ListenerPolicy { view, client_subnet };
+            self.all.push(Listener { address, policy, proxies: proxies.clone(), xdp: xdp.clone() });
+            self.keys.push(at.path.clone());
+        }
+        if let Some(xdp) = &xdp {
+            self.check_interface(xdp, &at.key("xdp"));
+            for (other, is_used) in
+                [("proxyProtocol", !proxies.is_empty()), ("view: bySource", view == ViewRule::BySource)]
+            {
+                let reason = "the XDP program does not know the client's view";
+                at.key("xdp")
+                    .report_if(xdp.cache && is_used, format!("`cache: true` is not possible with `{other}`: {reason}"));
+            }
+        }
+        addresses.len()
+    }
+
+    /// Checks the listeners so far that use XDP on the same interface as `xdp`.
+    fn check_interface(&self, xdp: &XdpSettings, at: &Key<'_>) {
+        let name = &xdp.interface;
+        let users = || self.all.iter().filter_map(|other| other.xdp.as_ref()).filter(|other| other.interface == *name);
+        at.report_if(
+            users().any(|other| other.copy != xdp.copy),
+            format!("another listener uses {name:.80} with another value of `copy`; all listeners of an interface must agree"),
+        );
+        at.check_count(users().count(), MAX_XDP_ADDRESSES, "addresses on one interface");
+    }
+
+    /// Reports the first listener so far that cannot be bound together with `address`. With `is_dual_stack`, this
+    /// address covers IPv4 too.
+    fn check_overlap(&self, address: SocketAddr, is_dual_stack: bool, at: &Key<'_>) {
+        let overlaps = |other: SocketAddr| {
+            let is_wildcard = address.ip().is_unspecified() || other.ip().is_unspecified();
+            let shares_family = address.is_ipv4() == other.is_ipv4() || is_dual_stack;
+            address.port() == other.port() && (address.ip() == other.ip() || (is_wildcard && shares_family))
+        };
+        if let Some((other, key)) = self.all.iter().zip(&self.keys).find(|(other, _)| overlaps(other.address)) {
+            at.report(format!("{address} overlaps {} of {key}", other.address));
+        }
+    }
+
+    /// Reads the section `admin`, whose address must differ from those of the listeners. Returns the address, or `None`
+    /// if the interface is off, and the accepted host names. The default address is 127.0.0.1 with this port.
+    pub fn read_admin(&self, at: &Key<'_>, port: u16) -> (Option<SocketAddr>, Vec<String>) {
+        if at.word(&[("off", false), ("{address: ADDRESS}", true)]) == Some(false) {
+            return (None, Vec::new());
+        }
+        let address = at.key("address").parse(socket_address).unwrap_or((Ipv4Addr::LOCALHOST, port).into());
+        // DNS listeners set `IPV6_V6ONLY`. The admin interface does not, so `[::]` usually covers both families.
+        self.check_overlap(address, address.is_ipv6() && address.ip().is_unspecified(), &at.key("address"));
+        (Some(address), at.key("hosts").values(64, "host names", admin_host))
+    }
+}
+
+fn read_view(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<ViewRule> {
+    let external = Some(ViewRule::Fixed(View::External));
+    let Some(view) =
+        at.word(&[("external", external), ("bySource", Some(ViewRule::BySource)), ("{internal: CLUSTER}", None)])?
+    else {
+        return at.required("internal").parse(|name| clusters.find(name)).map(|id| ViewRule::Fixed(View::Internal(id)));
+    };
+    at.report_if(
+        view == ViewRule::BySource && !clusters.has_client_cidrs,
+        "`bySource` needs at least one cluster with `clientCidrs`; without them, use `external`",
+    );
+    Some(view)
+}
+
+/// Parses a host name of the admin interface, and returns it in lower case and without a final dot.
+fn admin_host(text: &str) -> Result<String, String> {
+    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    let is_valid = Name::parse(&name).is_ok() && are_labels(&name) && name.parse::<IpAddr>().is_err();
+    let expected = "a host name without a port, as in signpost.example.com (IP addresses need no entry)";
+    is_valid.then_some(name).ok_or_else(|| is_not(text, expected))
 }

@@ -1,12 +1,16 @@
 //! Configured locations of regions and clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use ipnet::IpNet;
 
+use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
+use super::{ClusterConfig, Key, PathKind};
 use crate::location::{self, Coordinates};
 use crate::model::{AvailabilityZone, Region};
+
+const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
 
 /// Configured regions, distances and client locations.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -26,12 +30,80 @@ pub struct LocationConfig {
 }
 
 impl LocationConfig {
+    /// Reads the section `location`.
+    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig]) -> LocationConfig {
+        let (regions, distances) = (read_regions(&at.key("regions")), read_distances(&at.key("distances")));
+        let of_clusters = clusters.iter().filter_map(|cluster| cluster.region.as_ref());
+        let of_distances = distances.keys().flat_map(|(one, other)| [one, other]);
+        let known: BTreeSet<&str> =
+            regions.keys().chain(of_clusters).chain(of_distances).map(|region| &*region.0).collect();
+        let (known, mut cidrs) = (Vec::from_iter(known), HashMap::new());
+        let (places, databases) = (at.key("places").list(1024, "places"), at.key("databases").list(16, "databases"));
+        LocationConfig {
+            places: places.iter().filter_map(|at| PlaceList::read(at, &known, &mut cidrs)).collect(),
+            databases: databases.iter().map(|at| Database::read(at, &known)).collect(),
+            without_places: at.key("places").is_empty_list(),
+            regions,
+            distances,
+        }
+    }
+
     /// Returns the configured coordinates of a region, else the built-in ones.
     pub fn coordinates(&self, region: &Region) -> Option<Coordinates> {
         self.regions.get(region).copied().or_else(|| location::cloud_region_coordinates(&region.0))
     }
 }
 
+fn read_regions(at: &Key<'_>) -> BTreeMap<Region, Coordinates> {
+    let mut regions = BTreeMap::new();
+    // All public clouds together have fewer regions than this limit.
+    for at in at.list(4096, "regions") {
+        let name = at.required("name").parse(topology);
+        let [latitude, longitude] =
+            ["latitude", "longitude"].map(|name| at.required(name).decimal().unwrap_or_default());
+        if let Some((name, coordinates)) = name.zip(at.key("latitude").check(Coordinates::new(latitude, longitude))) {
+            let is_repeated = regions.insert(Region(name.clone()), coordinates).is_some();
+            at.key("name").report_if(is_repeated, format_args!("{name:?} is listed twice"));
+        }
+    }
+    regions
+}
+
+fn read_distances(at: &Key<'_>) -> BTreeMap<(Region, Region), u32> {
+    let mut distances = BTreeMap::new();
+    // The limit is enough for each pair of a hundred regions.
+    for at in at.list(10_000, "distances") {
+        let between = at.required("between");
+        // Two places on Earth are at most 20,037 km apart, but the network path may be longer.
+        let kilometers = at.required("kilometers").number(0..=100_000, "km").unwrap_or_default();
+        let ends: Vec<_> = between.list(usize::MAX, "regions").iter().map(|end| end.parse(topology)).collect();
+        let Some(mut ends) = ends.into_iter().collect::<Option<Vec<_>>>() else { continue };
+        ends.sort();
+        match &ends[..] {
+            [one, other] if one != other => {
+                let is_repeated = distances.insert((Region(one.clone()), Region(other.clone())), kilometers).is_some();
+                between.report_if(is_repeated, format_args!("\"{one} and {other}\" is listed twice"));
+            }
+            _ => between.report("two different regions are needed"),
+        }
+    }
+    distances
+}
+
+/// Parses a region that is built in or `known`, which is sorted. Others could not be compared with those of clusters.
+fn known_region(text: &str, known: &[&str]) -> Result<Region, String> {
+    let region = Region(topology(text)?);
+    if known.binary_search(&text).is_ok() || location::cloud_region_coordinates(text).is_some() {
+        return Ok(region);
+    }
+    Err(format!(
+        "the region {} is unknown: add its coordinates to location.regions; {}",
+        quoted(text),
+        suggestion(text, known)
+    ))
+}
+
+/// Client networks with their locations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlaceList {
     Inline {
@@ -41,6 +113,40 @@ pub enum PlaceList {
     },
     /// File with lines of CIDR, region and optional availability zone; reread when it changes.
     File(PathBuf),
+}
+
+impl PlaceList {
+    /// Reads an entry of `places`. `used` has the CIDRs of the earlier entries.
+    fn read(at: &Key<'_>, known: &[&str], used: &mut HashMap<IpNet, String>) -> Option<PlaceList> {
+        const SHAPE: &str = "set either `file` alone, or both `region` and `cidrs`";
+        let [region, zone, cidrs, file] = ["region", "availabilityZone", "cidrs", "file"].map(|name| at.key(name));
+        match (region.is_set(), cidrs.is_set(), file.is_set()) {
+            (true, true, false) => {
+                let read_item = |item: &Key<'_>| {
+                    let cidr = item.parse(cidr)?;
+                    if let Some(first) = earlier_use(used, cidr, &item.path) {
+                        item.report(format!("{cidr} overlaps {cidr} of {first}"));
+                    }
+                    Some(cidr)
+                };
+                let cidrs = cidrs.list(4096, "CIDRs").iter().filter_map(read_item).collect();
+                let availability_zone = zone.parse(topology).map(AvailabilityZone);
+                Some(PlaceList::Inline {
+                    region: region.parse(|text| known_region(text, known))?,
+                    availability_zone,
+                    cidrs,
+                })
+            }
+            (false, false, true) => {
+                zone.report_if(zone.is_set(), SHAPE);
+                file.checked_path(PathKind::ReadableFile, "the place file").map(PlaceList::File)
+            }
+            _ => {
+                at.shown_at(&region.if_set().or(cidrs.if_set()).unwrap_or(file)).report(SHAPE);
+                None
+            }
+        }
+    }
 }
 
 /// MaxMind DB file, reread when it changes. An address gets the location of the first of these that applies:
@@ -57,8 +163,34 @@ pub struct Database {
 }
 
 impl Database {
+    fn read(at: &Key<'_>, known: &[&str]) -> Database {
+        let code = |text: &str, is_valid: bool| {
+            let syntax = "countries have two capital letters (ISO 3166-1), continents are AF, AN, AS, EU, NA, OC, SA";
+            is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, &format!("a code: {syntax}")))
+        };
+        let country = |text: &str| code(text, text.len() == 2 && text.bytes().all(|b| b.is_ascii_uppercase()));
+        let system = |text: &str| text.parse().map_err(|_| is_not(text, "the number of an autonomous system"));
+        Database {
+            file: at.required("file").checked_path(PathKind::ReadableFile, "the database").unwrap_or_default(),
+            autonomous_systems: read_region_map(&at.key("autonomousSystems"), known, system),
+            countries: read_region_map(&at.key("countries"), known, country),
+            continents: read_region_map(&at.key("continents"), known, |text| code(text, CONTINENTS.contains(&text))),
+        }
+    }
+
     /// Returns the regions that are assigned to codes and autonomous systems.
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.autonomous_systems.values().chain(self.countries.values()).chain(self.continents.values())
     }
+}
+
+/// Reads a mapping from the codes that `parse` accepts to regions.
+fn read_region_map<T: Ord>(
+    at: &Key<'_>,
+    known: &[&str],
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> BTreeMap<T, Region> {
+    let read =
+        |(code, at): (&str, Key<'_>)| Some((at.check(parse(code))?, at.parse(|text| known_region(text, known))?));
+    at.entries().into_iter().filter_map(read).collect()
 }

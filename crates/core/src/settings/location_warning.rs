@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::{Alternatives, ClusterConfig, Config, Database, ExportRule, PlaceList, Schema};
+use super::values::nearest_word;
+use super::{ClusterConfig, Config, Database, ExportRule, PlaceList, Schema};
 use crate::location::cloud_regions;
 use crate::model::{Label, Region, View, ViewRule};
 
@@ -114,7 +115,7 @@ impl Config {
             .chain(cloud_regions().map(|name| -> &str { name }))
             .filter(|name| *name != &*unknown.0)
             .collect();
-        Alternatives::new(&unknown.0, &known).nearest
+        nearest_word(&unknown.0, &known).map(str::to_owned)
     }
 }
 

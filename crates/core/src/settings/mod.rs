@@ -1,10 +1,13 @@
-//! Validated settings, without undecided values. The program creates a [`Config`] from the configuration file.
+//! Validated settings, without undecided values. Each type reads itself from the keys of the configuration file, with
+//! the methods of [`Key`].
 
-mod alternatives;
 mod claims;
+mod cluster;
+pub mod document;
 #[cfg(any(test, feature = "test-support"))]
 mod examples;
 mod exposed_listener;
+mod health;
 mod ingress;
 mod listener;
 mod location;
@@ -12,62 +15,46 @@ mod location_warning;
 mod registered;
 mod scope;
 mod source;
+pub mod values;
+mod zone;
 
 use std::collections::{BTreeSet, HashMap};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 
-pub use self::alternatives::Alternatives;
-pub use self::claims::{ClaimRule, Claimant, MAX_CLAIM_RULES, check_claim};
+pub use self::claims::{ClaimRule, Claimant, check_claim};
+use self::cluster::ClusterNames;
+pub use self::cluster::{ClusterConfig, DistinctClusters, ExportRule, Namespaces};
+use self::document::{Key, PathKind};
 pub use self::exposed_listener::{ExposedListener, Leak};
+pub use self::health::{HealthConfig, MajorityConfig, QuorumConfig};
 pub use self::ingress::{IngressRanges, Visibility};
-pub use self::listener::{Listener, MAX_XDP_ADDRESSES, XdpSettings};
+pub use self::listener::{Listener, Listeners, XdpSettings};
 pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
 pub use self::source::{ApiAccess, ClusterSource};
-use crate::health::{DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, Probe, ProbeRules, ProbeThresholds};
-use crate::model::{
-    AvailabilityZone, ClusterId, CookieSecrets, FederatedKey, HostName, Label, Network, Region, View, ViewRule,
-};
+use self::values::{cidr, is_not, socket_address};
+pub use self::zone::{AnswerMode, BalancerNameMode, FamilyRule, Schema, ServiceConfig, ZoneConfig};
+use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
 use crate::names::Name;
 
-pub const MAX_ZONES: usize = 256;
 /// Maximum number of clusters, configured and registered ones together. A [`ClusterId`] has 16 bits, and each
 /// cluster needs its own connections.
 pub const MAX_CLUSTERS: usize = 1024;
-/// Maximum number of listening addresses of all listeners. Each address has its own sockets and UDP workers.
-pub const MAX_LISTENER_ADDRESSES: usize = 512;
 /// Maximum number of views (perspectives of clients) in use, including the external one. Answers are compiled
 /// for each view, and a view's number has 8 bits.
-pub const MAX_VIEWS: usize = 255;
+const MAX_VIEWS: usize = 255;
 /// Maximum number of entries in a list of CIDRs.
-pub const MAX_CIDRS: usize = 256;
+const MAX_CIDRS: usize = 256;
 /// Maximum number of availability zones per cluster.
 pub const MAX_AVAILABILITY_ZONES: usize = 64;
-/// Maximum number of entries in a list of namespaces.
-pub const MAX_NAMESPACES: usize = 1024;
-/// Maximum number of regions with configured coordinates. All public clouds together have fewer regions.
-pub const MAX_REGIONS: usize = 4096;
-/// Maximum number of configured distances: enough for each pair of a hundred regions.
-pub const MAX_DISTANCES: usize = 10_000;
-/// Maximum number of entries in `location.places`.
-pub const MAX_PLACE_LISTS: usize = 1024;
-/// Maximum number of CIDRs in an entry of `location.places`. Place files may contain more.
-pub const MAX_PLACE_CIDRS: usize = 4096;
-pub const MAX_DATABASES: usize = 16;
+/// Maximum number of resolvers for the host names of load balancers.
 pub const MAX_RESOLVERS: usize = 8;
-/// Maximum number of names for the admin interface.
-pub const MAX_ADMIN_HOSTS: usize = 64;
-/// Maximum number of services per zone that have their own settings.
-pub const MAX_SERVICE_OVERRIDES: usize = 10_000;
-/// Maximum number of configured addresses per service.
-pub const MAX_ADDRESSES_PER_SERVICE: usize = 100;
 
 /// Weight of a cluster without a configured weight. Only the ratio between weights matters.
 pub const DEFAULT_WEIGHT: u16 = 100;
@@ -125,7 +112,16 @@ pub struct QueryLogConfig {
     pub per_second: u32,
 }
 
-/// Limit for the UDP responses to each client network. It prevents that forged queries direct many responses to a victim.
+impl QueryLogConfig {
+    fn read(at: &Key<'_>) -> QueryLogConfig {
+        QueryLogConfig {
+            one_in: at.key("oneIn").number(1..=1_000_000_000, "queries").unwrap_or(1_000),
+            per_second: at.key("perSecond").number(1..=10_000, "queries").unwrap_or(100),
+        }
+    }
+}
+
+/// Limit for the UDP responses to each client network, so that forged queries cannot flood a victim with responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateLimitConfig {
     /// Maximum number of responses per second to one network (IPv4 /24, IPv6 /56) for one name.
@@ -138,222 +134,20 @@ pub struct RateLimitConfig {
     pub exempt: Vec<IpNet>,
 }
 
-/// Settings for probes of external addresses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HealthConfig {
-    /// Time between two probes of an address; it varies by a tenth. `None`: see [`default_probe_interval`](crate::health::default_probe_interval).
-    pub interval: Option<Duration>,
-    /// Time after which a probe without an answer has failed; at most `interval`. `None`: it depends on the round-trip time.
-    pub timeout: Option<Duration>,
-    pub thresholds: ProbeThresholds,
-    pub quorum: QuorumConfig,
-}
-
-impl HealthConfig {
-    /// Returns the rules for a target, whose own specification takes precedence. `default_interval` comes from
-    /// [`default_probe_interval`](crate::health::default_probe_interval).
-    pub fn probe_rules(&self, probe: &Probe, default_interval: Duration) -> ProbeRules {
-        let spec = probe.spec.as_deref();
-        let interval = spec.and_then(|spec| spec.interval).or(self.interval);
-        let timeout = spec.and_then(|spec| spec.timeout).or(self.timeout);
-        ProbeRules {
-            interval: interval.unwrap_or(default_interval),
-            timeout: timeout.unwrap_or(DEFAULT_PROBE_TIMEOUT).min(interval.unwrap_or(MAX_DEFAULT_INTERVAL)),
-            adapts_timeout: timeout.is_none(),
-            thresholds: ProbeThresholds {
-                fall: spec.and_then(|spec| spec.fall).unwrap_or(self.thresholds.fall),
-                rise: spec.and_then(|spec| spec.rise).unwrap_or(self.thresholds.rise),
-            },
-        }
-    }
-}
-
-/// Instances that decide whether an address is down.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QuorumConfig {
-    /// Decision by each instance for itself.
-    Local,
-    Majority(MajorityConfig),
-}
-
-/// Settings for deciding by a majority of the voting clusters whether an address is down.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MajorityConfig {
-    /// Cluster that this instance votes for, and whose API server it writes its votes to. `None`: it only
-    /// counts votes.
-    pub own_cluster: Option<ClusterId>,
-    /// Namespace of the objects with votes, the same in each cluster.
-    pub namespace: Label,
-    /// Name of this instance, unique in its cluster; `None`: taken from the environment.
-    pub replica: Option<String>,
-    /// True if a single voter may decide alone that an address is down.
-    pub allow_single_voter: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneConfig {
-    pub name: Name,
-    pub schema: Schema,
-    /// Zone file with static data: SOA, NS and other records at fixed names.
-    pub file: PathBuf,
-    /// TTL in seconds of service records and of NODATA answers.
-    pub ttl: u32,
-    /// TTL in seconds of NXDOMAIN answers, and of services that have no address yet.
-    pub negative_ttl: u32,
-    /// Maximum number of addresses in one answer, except for pods of headless services.
-    pub max_answers: u8,
-    /// Maximum number of pods of headless services, and of SRV records, in one answer.
-    pub max_pods: u16,
-    /// Mode of answers to clients outside of clusters.
-    pub external_mode: AnswerMode,
-    /// Mode of answers to clients inside a cluster.
-    pub internal_mode: AnswerMode,
-    pub families: FamilyRule,
-    pub hostnames: BalancerNameMode,
-    /// Services or host names that have their own settings.
-    pub services: HashMap<FederatedKey, ServiceConfig>,
-    /// Permissions to claim host names; empty unless the schema is `hosts`.
-    pub claims: Vec<ClaimRule>,
-    /// True if listeners with TLS and the `appProtocol` of Services result in HTTPS and SVCB records.
-    pub https_records: bool,
-    /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
-    pub acme_challenges: Option<Name>,
-}
-
-/// Settings of one service. They replace those of its zone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceConfig {
-    /// TTL in seconds, which takes precedence over annotations; `None`: the zone's, or a lower one that a cluster's
-    /// annotation requests.
-    pub ttl: Option<u32>,
-    pub max_answers: u8,
-    pub external_mode: AnswerMode,
-    pub internal_mode: AnswerMode,
-    pub hostnames: BalancerNameMode,
-    /// Addresses of a load balancer in front of all clusters. They replace the external addresses of each
-    /// cluster.
-    pub addresses: Vec<IpAddr>,
-}
-
-/// Selection of a service's addresses for an answer. SRV answers contain all bands in every mode, because SRV
-/// priorities state the order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AnswerMode {
-    /// Answers contain all addresses, the best ones first.
-    Ordered,
-    /// Answers contain the addresses of the best band, and `spare` addresses of the next bands.
-    Nearest { spare: u8 },
-    /// Answers contain one address.
-    Single,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Schema {
-    /// Names of the form `<service>.<namespace>.<zone>`.
-    Federation,
-    /// Names of the form `<service>.<namespace>.svc.<zone>` (MCS DNS specification); only for clients inside
-    /// clusters.
-    Mcs,
-    /// Host names of routes, Ingresses and annotated Services.
-    Hosts,
-    /// Names with static data only; no services.
-    Static,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FamilyRule {
-    /// Answers contain IPv6 addresses only if no available cluster has only IPv4, so that clients which prefer IPv6
-    /// do not all use the other clusters. An available cluster with only IPv6 overrides this rule.
-    Common,
-    /// Answers contain every address family that any exporting cluster has.
-    Any,
-}
-
-/// Answer for a load balancer that has a host name instead of addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BalancerNameMode {
-    /// Addresses that the host name resolves to, together with the addresses of the other clusters.
-    Addresses,
-    /// A CNAME record with the host name. Answers then contain only one cluster at a time.
-    Cname,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct ClusterConfig {
-    pub name: Label,
-    pub source: ClusterSource,
-    pub region: Option<Region>,
-    pub availability_zones: Vec<AvailabilityZone>,
-    /// True if the location comes from the node labels, because neither region nor availability zones are
-    /// configured.
-    pub location_from_nodes: bool,
-    pub network: Option<Network>,
-    /// Addresses of this cluster's own clients, for listeners with the view `bySource`.
-    pub client_cidrs: Vec<IpNet>,
-    /// Address ranges of this cluster's load balancers.
-    pub ingress: IngressRanges,
-    pub export: ExportRule,
-    pub namespaces: Namespaces,
-    /// Weight of this cluster's addresses relative to equally near clusters. 0: drained; used only if all
-    /// clusters are drained.
-    pub weight: u16,
-    /// Namespace of this cluster's votes on endpoints; `None`: the cluster does not vote.
-    pub vote_namespace: Option<Label>,
-    /// Namespace from which operators' directives are read. From manifests, directives of all namespaces are read.
-    pub directive_namespace: Option<Label>,
-    /// True if a zone has the schema `mcs`, so ServiceExports and ServiceImports of this cluster are read.
-    pub mcs: bool,
-    /// True if a zone has the schema `hosts`, so routes, Gateways, Ingresses and all Services of this cluster are read.
-    pub hosts: bool,
-}
-
-impl ClusterConfig {
-    /// Reports whether ServiceExports of this cluster have an effect.
-    pub fn uses_service_exports(&self) -> bool {
-        self.mcs || self.export == ExportRule::ServiceExport
-    }
-}
-
-impl Schema {
-    /// Reports whether the zone contains names from clusters: those of services, or host names.
-    pub fn has_services(self) -> bool {
-        match self {
-            Schema::Federation | Schema::Mcs | Schema::Hosts => true,
-            Schema::Static => false,
-        }
-    }
-}
-
-/// Rule that selects the Services of a cluster that are federated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum ExportRule {
-    /// Services of type LoadBalancer.
-    LoadBalancer,
-    /// Services with the annotation `signpost.dev/export: "true"`.
-    Annotated,
-    /// Services with a ServiceExport of the same name (MCS API).
-    ServiceExport,
-    All,
-    /// Empty selection: the cluster only votes, and its Services are not read.
-    Nothing,
-}
-
-/// Namespaces that a cluster may export.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Namespaces {
-    All,
-    /// Sorted, without duplicates.
-    Only(Vec<Label>),
-}
-
-impl Namespaces {
-    pub fn allows(&self, namespace: &str) -> bool {
-        match self {
-            Namespaces::All => true,
-            Namespaces::Only(list) => list.binary_search_by(|l| l.as_str().cmp(namespace)).is_ok(),
-        }
+impl RateLimitConfig {
+    /// Returns `None` if response rate limiting is off.
+    fn read(at: &Key<'_>) -> Option<RateLimitConfig> {
+        let log_only = at.key("mode").word(&[("on", Some(false)), ("logOnly", Some(true)), ("off", None)]);
+        Some(RateLimitConfig {
+            // The default is that of NSD. docs/reference/wire.md explains why resolvers do not reach it.
+            responses_per_second: at
+                .key("responsesPerSecond")
+                .number(1..=100_000, "responses per second")
+                .unwrap_or(200),
+            slip: at.key("slip").number(1..=10, "responses").unwrap_or(2),
+            exempt: at.key("exemptCidrs").values(MAX_CIDRS, "CIDRs", cidr),
+            log_only: log_only.unwrap_or(Some(false))?,
+        })
     }
 }
 
@@ -366,6 +160,18 @@ pub struct ServerIdentity {
     pub server: Option<String>,
 }
 
+impl ServerIdentity {
+    fn read(at: &Key<'_>) -> ServerIdentity {
+        // Each text must fit into one character-string of a TXT record (RFC 1035 section 3.3).
+        let printable = |text: &str| {
+            let is_valid = (1..=255).contains(&text.len()) && !text.contains(char::is_control);
+            is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, "1 to 255 octets of printable text"))
+        };
+        ServerIdentity { version: at.key("version").parse(printable), server: at.key("server").parse(printable) }
+    }
+}
+
+/// Limits for resources and time-outs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Number of UDP worker threads per listening address.
@@ -390,7 +196,104 @@ pub struct Limits {
     pub endpoints_per_service: u32,
 }
 
+impl Limits {
+    fn read(at: &Key<'_>) -> Limits {
+        let workers = at.key("udpWorkers");
+        let is_number = workers.word(&[("auto", false), ("NUMBER", true)]) == Some(true);
+        let udp_workers = is_number.then(|| workers.number(1..=256, "threads, or `auto`")).flatten();
+        let tcp_connections = at.key("tcpConnections").number(1..=65_536, "connections").unwrap_or(1024);
+        Limits {
+            udp_workers: udp_workers.unwrap_or(at.document.machine.cores().clamp(1, 256) as u16),
+            // The buffer holds the queries that arrive while a worker is not running. The kernel doubles its size.
+            udp_receive_buffer: at.key("udpReceiveBuffer").number(65_536..=268_435_456, "octets").unwrap_or(4 << 20),
+            tcp_connections,
+            tcp_connections_per_client: at
+                .key("tcpConnectionsPerClient")
+                .number(1..=u64::from(tcp_connections), "connections (as many as `tcpConnections`)")
+                .unwrap_or(tcp_connections.min(32)),
+            // A shorter time would not allow a second query, and a longer one would fill the server with unused connections.
+            tcp_idle: at.key("tcpIdle").duration(1..=3600).unwrap_or(Duration::from_secs(10)),
+            sync_wait: at.key("syncWait").duration(0..=600).unwrap_or(Duration::from_secs(30)),
+            // Kubernetes kills a pod 30 s after SIGTERM, unless `terminationGracePeriodSeconds` is longer.
+            lame_duck: at.key("lameDuck").duration(0..=300).unwrap_or(Duration::ZERO),
+            // The default is twice the largest number that was measured in a cluster.
+            objects_per_cluster: at.key("objectsPerCluster").number(1..=10_000_000, "objects").unwrap_or(200_000),
+            endpoints_per_service: at.key("endpointsPerService").number(1..=1_000_000, "endpoints").unwrap_or(20_000),
+        }
+    }
+}
+
+/// Reads the secrets for DNS cookies. After a problem it returns zeros, and the configuration is discarded.
+fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
+    let file = at.key("secretFile");
+    let secrets = file.check(at.document.machine.cookie_secrets(file.relative_path().as_deref()));
+    secrets.unwrap_or(CookieSecrets { active: CookieSecret([0; 16]), other: None })
+}
+
 impl Config {
+    /// Reads the configuration of `signpost serve`. Sections that others refer to come first.
+    pub fn read(at: &Key<'_>) -> Config {
+        let mut health = at.key("health").if_set().map(|at| HealthConfig::read(&at));
+        let votes = health.as_ref().and_then(HealthConfig::vote_namespace).cloned();
+        let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
+        let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref());
+        let mut cluster_secrets = at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at));
+        let names = ClusterNames {
+            configured: entries.iter().map(|at| at.key("name").text().unwrap_or_default()).collect(),
+            has_secrets: cluster_secrets.is_some(),
+            has_client_cidrs: entries
+                .iter()
+                .any(|at| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list())),
+        };
+        if let Some(health) = &mut health {
+            health.read_own_cluster(&at.key("health"), &clusters, &names);
+        }
+        let zones = ZoneConfig::read_all(&at.key("zones"), &names);
+
+        // These settings determine which kinds of objects are read from each cluster.
+        let directives = at.key("directives").required("namespace").parse(Label::parse).or(votes);
+        let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
+        for cluster in &mut clusters {
+            (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
+        }
+        if let Some(secrets) = &mut cluster_secrets {
+            (secrets.directive_namespace, secrets.mcs, secrets.hosts) = (directives, mcs, hosts);
+        }
+
+        let mut sources =
+            clusters.iter().map(|cluster| &cluster.source).chain(cluster_secrets.iter().map(|s| &s.source));
+        let in_pod = sources.any(|source| *source == ClusterSource::InCluster);
+        let listeners = Listeners::read(&at.key("listeners"), &names, in_pod);
+        let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), 8055);
+        let config = Config {
+            path: at.document.path.to_owned(),
+            zones,
+            listeners: listeners.all,
+            exposed_listeners: listeners.exposed,
+            admin,
+            admin_hosts,
+            identity: ServerIdentity::read(&at.key("identity")),
+            limits: Limits::read(&at.key("limits")),
+            location: LocationConfig::read(&at.key("location"), &clusters),
+            clusters,
+            resolvers: at.key("resolvers").values(MAX_RESOLVERS, "resolvers", socket_address),
+            explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
+            health,
+            state_directory: at
+                .key("state")
+                .key("directory")
+                .checked_path(PathKind::OptionalDirectory, "the state directory"),
+            query_log: at.key("queryLog").if_set().map(|at| QueryLogConfig::read(&at)),
+            cookie_secrets: read_cookie_secrets(&at.key("cookies")),
+            rate_limit: RateLimitConfig::read(&at.key("rateLimit")),
+            cluster_secrets,
+            control_plane: at.key("federate").key("address").parse(socket_address),
+            kubeconfig_digests: KubeconfigDigests::new(),
+        };
+        at.key("listeners").check_count(config.views().len(), MAX_VIEWS, "views in use");
+        config
+    }
+
     /// Returns the views that answers are compiled for: the external one, then each internal one that a
     /// listener uses, ordered by cluster.
     pub fn views(&self) -> Vec<View> {

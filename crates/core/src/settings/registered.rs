@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::{ClusterConfig, ClusterSource, Config, ExportRule, IngressRanges, MAX_CLUSTERS, Namespaces};
+use super::cluster::read_weight;
+use super::values::default_label;
+use super::{ClusterConfig, ClusterSource, Config, ExportRule, IngressRanges, Key, MAX_CLUSTERS, Namespaces};
 use crate::model::{Label, Region};
 
 /// Location of the Secrets that register clusters, and the permissions of these clusters.
@@ -67,6 +69,40 @@ pub enum RegistrationConflict {
 }
 
 impl ClusterSecrets {
+    /// Reads the section `clusterSecrets`.
+    pub(super) fn read(at: &Key<'_>) -> ClusterSecrets {
+        let secrets = ClusterSecrets {
+            namespace: at.required("namespace").parse(Label::parse).unwrap_or_else(default_label),
+            source: ClusterSource::read_api(at).unwrap_or(ClusterSource::InCluster),
+            local_servers: at.key("localServers").flag().unwrap_or(false),
+            ingress: IngressRanges::read(at),
+            export: ExportRule::read(&at.key("export")),
+            namespaces: Namespaces::read(&at.key("namespaces"), "export nothing; write `all` to export all namespaces"),
+            weight: read_weight(&at.key("weight")),
+            // These depend on other sections, and `Config::read` sets them.
+            directive_namespace: None,
+            mcs: false,
+            hosts: false,
+            listed: false,
+        };
+        at.key("export").report_if(
+            secrets.export == ExportRule::Nothing,
+            "`none` is for clusters that only vote, and registered clusters cannot vote",
+        );
+        // Everybody who can write the Secrets can add clusters to the federation. The operator therefore decides
+        // explicitly which names and addresses these clusters may publish.
+        let require = |name, list| {
+            let message = format!("the key `{name}` is missing: list {list}, or write `all`");
+            at.report_if(!at.key(name).is_set(), message);
+        };
+        require("namespaces", "the namespaces that registered clusters may export, as in `[shop]`");
+        require(
+            "globalIngressCidrs",
+            "the globally routable ranges of the registered clusters' load balancers, as in `[104.16.0.0/13]`",
+        );
+        secrets
+    }
+
     /// Reports whether both read the same Secrets and validate them by the same rules.
     pub fn has_same_source(&self, other: &ClusterSecrets) -> bool {
         let source = |one: &ClusterSecrets| (one.source.clone(), one.namespace.clone(), one.local_servers);

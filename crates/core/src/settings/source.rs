@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Credentials;
+use super::{Credentials, Key, PathKind};
 
 /// Origin of a cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -31,6 +31,33 @@ pub enum ApiAccess<'a> {
 }
 
 impl ClusterSource {
+    /// Reads the source of a cluster from one of the keys `manifests`, `kubeconfig` and `inCluster`.
+    pub(super) fn read(at: &Key<'_>) -> Option<ClusterSource> {
+        let directory = at.key("manifests").checked_path(PathKind::ReadableDirectory, "the manifest directory");
+        let manifests = directory.map(|directory| ("manifests", ClusterSource::Manifests { directory }));
+        ClusterSource::read_one(at, manifests, "`manifests`, `kubeconfig` and `inCluster: true`")
+    }
+
+    /// Reads an API server from one of the keys `kubeconfig` and `inCluster`.
+    pub fn read_api(at: &Key<'_>) -> Option<ClusterSource> {
+        ClusterSource::read_one(at, None, "`kubeconfig` and `inCluster: true`")
+    }
+
+    /// Returns the only source among the keys for API servers and `other`. `expected` lists all keys in the error.
+    fn read_one(at: &Key<'_>, other: Option<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
+        let file = at.key("kubeconfig").required("file").checked_path(PathKind::ReadableFile, "the kubeconfig");
+        let context = at.key("kubeconfig").key("context").text().map(str::to_owned);
+        let kubeconfig = file.map(|file| ("kubeconfig", ClusterSource::Kubeconfig { file, context }));
+        let in_cluster = (at.key("inCluster").flag() == Some(true)).then_some(("inCluster", ClusterSource::InCluster));
+        let (names, mut sources): (Vec<_>, Vec<_>) = [other, kubeconfig, in_cluster].into_iter().flatten().unzip();
+        match names.len() {
+            1 => return sources.pop(),
+            0 => at.report(format!("exactly one of {expected} is needed, found none")),
+            _ => at.report(format!("exactly one of {expected} is needed, found `{}`", names.join("` and `"))),
+        }
+        None
+    }
+
     /// Returns the access to the cluster's API server, or `None` if the source has none.
     pub fn api_access(&self) -> Option<ApiAccess<'_>> {
         match self {

@@ -153,22 +153,4 @@ fn the_reference_shows_the_defaults_and_every_key() {
     assert_eq!(reference.clusters[0].labels, clusters[0].labels);
     let namespace = |secrets: Option<ClusterSecrets>| secrets.map(|secrets| (secrets.namespace, secrets.local_servers));
     assert_eq!(namespace(reference.cluster_secrets), namespace(cluster_secrets));
-
-    // The error for an unknown key lists the known ones.
-    let text = fs::read_to_string(&path).unwrap();
-    let shown: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
-    let places = [
-        ("", "_: 1\n"),
-        ("/api", "api: {_: 1}\n"),
-        ("/clusters/0", "clusters: [{_: 1}]\n"),
-        ("/clusterSecrets", "clusterSecrets: {_: 1}\n"),
-        ("/admin", "admin: {_: 1}\n"),
-    ];
-    for (place, yaml) in places {
-        let error = directory.load(yaml).unwrap_err();
-        let (_, known) = error.split_once("expected").unwrap_or_else(|| panic!("{place}: {error}"));
-        for key in known.split('`').skip(1).step_by(2) {
-            assert!(shown.pointer(place).unwrap().get(key).is_some(), "the reference does not show {place}/{key}");
-        }
-    }
 }

@@ -1,0 +1,236 @@
+//! Settings of the clusters, and conflicts between them.
+
+use std::collections::HashMap;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::values::{default_label, earlier_use, partial_cidr, quoted, suggestion, topology};
+use super::{ClusterSource, DEFAULT_WEIGHT, IngressRanges, Key, MAX_AVAILABILITY_ZONES, MAX_CIDRS};
+use crate::model::{AvailabilityZone, ClusterId, Label, Network, Region};
+
+/// Cluster of the federation.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ClusterConfig {
+    pub name: Label,
+    pub source: ClusterSource,
+    pub region: Option<Region>,
+    pub availability_zones: Vec<AvailabilityZone>,
+    /// True if the location comes from the node labels, because neither region nor availability zones are
+    /// configured.
+    pub location_from_nodes: bool,
+    pub network: Option<Network>,
+    /// Addresses of this cluster's own clients, for listeners with the view `bySource`.
+    pub client_cidrs: Vec<IpNet>,
+    /// Address ranges of this cluster's load balancers.
+    pub ingress: IngressRanges,
+    pub export: ExportRule,
+    pub namespaces: Namespaces,
+    /// Weight of this cluster's addresses relative to equally near clusters. 0: drained; used only if all
+    /// clusters are drained.
+    pub weight: u16,
+    /// Namespace of this cluster's votes on endpoints; `None`: the cluster does not vote.
+    pub vote_namespace: Option<Label>,
+    /// Namespace from which operators' directives are read. From manifests, directives of all namespaces are read.
+    pub directive_namespace: Option<Label>,
+    /// True if a zone has the schema `mcs`, so ServiceExports and ServiceImports of this cluster are read.
+    pub mcs: bool,
+    /// True if a zone has the schema `hosts`, so routes, Gateways, Ingresses and all Services of this cluster are read.
+    pub hosts: bool,
+}
+
+impl ClusterConfig {
+    /// Reads the entries of `clusters`. `votes` is the namespace of votes on endpoint health, or `None` if no cluster votes.
+    pub(super) fn read_all(entries: &[Key<'_>], votes: Option<&Label>) -> Vec<ClusterConfig> {
+        let (mut distinct, mut clients) = (DistinctClusters::default(), Vec::new());
+        let clusters = entries.iter().map(|at| ClusterConfig::read(at, votes, &mut distinct, &mut clients)).collect();
+        check_overlapping_clients(&clients);
+        clusters
+    }
+
+    /// Reads one cluster, and adds its client CIDRs to `clients`.
+    fn read<'a>(
+        at: &Key<'a>,
+        votes: Option<&Label>,
+        distinct: &mut DistinctClusters,
+        clients: &mut Vec<(IpNet, Key<'a>)>,
+    ) -> ClusterConfig {
+        let name = distinct.read_name(at);
+        let source = distinct.check_source(ClusterSource::read(at), at);
+        // Only an API server has nodes and can hold votes.
+        let has_api = source.is_api_server();
+        let is_voter = at.key("voter").flag().unwrap_or(has_api);
+        at.key("voter").report_if(
+            is_voter && !has_api,
+            "a cluster that is read from manifests cannot vote: voters write to their cluster's API server",
+        );
+        let region = at.key("region").parse(topology).map(Region);
+        let zones = at.key("availabilityZones").values(MAX_AVAILABILITY_ZONES, "availability zones", topology);
+        let export = ExportRule::read(&at.key("export"));
+        let read_client = |item: Key<'a>| {
+            let advice = "; if all clients of a listener are inside one cluster, use `view: {internal: ...}`";
+            let cidr = item.parse(|text| partial_cidr(text, advice))?;
+            clients.push((cidr, item));
+            Some(cidr)
+        };
+        ClusterConfig {
+            name,
+            source,
+            location_from_nodes: has_api && export != ExportRule::Nothing && region.is_none() && zones.is_empty(),
+            region,
+            availability_zones: zones.into_iter().map(AvailabilityZone).collect(),
+            network: at.key("network").parse(topology).map(Network),
+            client_cidrs: at
+                .key("clientCidrs")
+                .distinct(MAX_CIDRS, "CIDRs")
+                .into_iter()
+                .filter_map(read_client)
+                .collect(),
+            ingress: IngressRanges::read(at),
+            export,
+            namespaces: Namespaces::read(
+                &at.key("namespaces"),
+                "export nothing; leave the key out to export all namespaces",
+            ),
+            weight: read_weight(&at.key("weight")),
+            vote_namespace: votes.filter(|_| is_voter).cloned(),
+            // These depend on other sections, and `Config::read` sets them.
+            directive_namespace: None,
+            mcs: false,
+            hosts: false,
+        }
+    }
+
+    /// Reports whether ServiceExports of this cluster have an effect.
+    pub fn uses_service_exports(&self) -> bool {
+        self.mcs || self.export == ExportRule::ServiceExport
+    }
+}
+
+/// Rule that selects the Services of a cluster that are federated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ExportRule {
+    /// Services of type LoadBalancer.
+    LoadBalancer,
+    /// Services with the annotation `signpost.dev/export: "true"`.
+    Annotated,
+    /// Services with a ServiceExport of the same name (MCS API).
+    ServiceExport,
+    All,
+    /// Empty selection: the cluster only votes, and its Services are not read.
+    Nothing,
+}
+
+impl ExportRule {
+    pub(super) fn read(at: &Key<'_>) -> ExportRule {
+        use ExportRule::{All, Annotated, LoadBalancer, Nothing, ServiceExport};
+        let rules = [
+            ("loadBalancer", LoadBalancer),
+            ("serviceExport", ServiceExport),
+            ("annotated", Annotated),
+            ("all", All),
+            ("none", Nothing),
+        ];
+        at.word(&rules).unwrap_or(LoadBalancer)
+    }
+}
+
+/// Namespaces that a cluster may export.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Namespaces {
+    All,
+    /// Sorted, without duplicates.
+    Only(Vec<Label>),
+}
+
+impl Namespaces {
+    /// Reads a list or `all`. `if_empty` completes the error "an empty list would".
+    pub(super) fn read(at: &Key<'_>, if_empty: &str) -> Namespaces {
+        let Some(at) = at.unless_all() else { return Namespaces::All };
+        at.report_if(at.is_empty_list(), format_args!("an empty list would {if_empty}"));
+        let mut labels = at.values(1024, "namespaces", Label::parse);
+        labels.sort();
+        Namespaces::Only(labels)
+    }
+
+    pub fn allows(&self, namespace: &str) -> bool {
+        match self {
+            Namespaces::All => true,
+            Namespaces::Only(list) => list.binary_search_by(|l| l.as_str().cmp(namespace)).is_ok(),
+        }
+    }
+}
+
+pub(super) fn read_weight(at: &Key<'_>) -> u16 {
+    at.number(0..=65_535, "(only the ratio between clusters matters)").unwrap_or(DEFAULT_WEIGHT)
+}
+
+/// Clusters to which other sections can refer.
+#[derive(Default)]
+pub(super) struct ClusterNames<'a> {
+    /// Names of the configured clusters as they are written, even if they are invalid.
+    pub configured: Vec<&'a str>,
+    /// True if Secrets can register clusters with any other name.
+    pub has_secrets: bool,
+    /// True if any cluster has `clientCidrs`.
+    pub has_client_cidrs: bool,
+}
+
+impl ClusterNames<'_> {
+    /// Returns the id of the configured cluster with this name.
+    pub fn find(&self, name: &str) -> Result<ClusterId, String> {
+        let found = (0..).map(ClusterId).zip(&self.configured).find(|(_, known)| **known == name);
+        let unknown = || format!("there is no cluster {}; {}", quoted(name), suggestion(name, &self.configured));
+        found.map(|(id, _)| id).ok_or_else(unknown)
+    }
+}
+
+/// Names and sources of the clusters that were read so far, each with the path of its entry. All must be different.
+#[derive(Default)]
+pub struct DistinctClusters {
+    names: HashMap<String, String>,
+    sources: HashMap<ClusterSource, String>,
+}
+
+impl DistinctClusters {
+    /// Reads the name of the cluster at this entry.
+    pub fn read_name(&mut self, at: &Key<'_>) -> Label {
+        let name = at.required("name");
+        if let Some(text) = name.text()
+            && let Some(first) = earlier_use(&mut self.names, text.to_owned(), &at.path)
+        {
+            name.report(format!("the cluster {} is already {first}", quoted(text)));
+        }
+        name.parse(Label::parse).unwrap_or_else(default_label)
+    }
+
+    /// Returns the source of the cluster at this entry, or a substitute if it is invalid (`None`).
+    pub fn check_source(&mut self, source: Option<ClusterSource>, at: &Key<'_>) -> ClusterSource {
+        let Some(source) = source else { return ClusterSource::InCluster };
+        if let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
+            at.report(format!("{first} already reads this source; a cluster has only one name"));
+        }
+        source
+    }
+}
+
+/// Reports client CIDRs that overlap, each time at the one that is later in the file.
+///
+/// Two CIDRs are either nested or disjoint. If they are sorted by network, the wider one first, each needs to be
+/// compared only with the last one that was not nested.
+fn check_overlapping_clients(cidrs: &[(IpNet, Key<'_>)]) {
+    let mut order: Vec<usize> = (0..cidrs.len()).collect();
+    order.sort_by_key(|&i| (cidrs[i].0.network(), cidrs[i].0.prefix_len()));
+    let mut outer: Option<usize> = None;
+    for i in order {
+        match outer {
+            Some(wide) if cidrs[wide].0.contains(&cidrs[i].0) => {
+                let ((early, first), (late, at)) = (&cidrs[wide.min(i)], &cidrs[wide.max(i)]);
+                at.report(format!("{late} overlaps {early} of {}", first.path));
+            }
+            _ => outer = Some(i),
+        }
+    }
+}

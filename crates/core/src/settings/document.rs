@@ -1,0 +1,415 @@
+//! Reading of a configuration file's keys into settings, with all its problems and their positions.
+//!
+//! Each settings type has a function `read` that states key, range and default of each field:
+//!
+//! ```text
+//! ttl: at.key("ttl").number(5..=86_400, "s").unwrap_or(30),
+//! ```
+//!
+//! A method of [`Key`] reports an invalid value and returns `None`, so reading continues with the default and finds all
+//! problems. A key that no function asks for is unknown. `read` must therefore ask for all its keys before it returns.
+//!
+//! `#[derive(Deserialize)]` was tried, with and without the crate `garde`. serde stops at the first malformed value, and
+//! garde's errors lack range and unit. Half of the settings combine several keys, so they needed a second set of types.
+//! With errors as good as these, that version was about 1,000 lines longer.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::values::{is_not, quoted, suggestion};
+use crate::model::{CookieSecrets, parse_duration};
+
+/// Value in a YAML file, after anchors and merge keys have been resolved.
+#[derive(Debug)]
+pub struct Node {
+    pub position: Option<Position>,
+    pub value: Value,
+}
+
+#[derive(Debug)]
+pub enum Value {
+    Null,
+    /// Text as it is written, and its value if YAML reads it as a number. The key decides whether `1.10` is a text.
+    Scalar(String, Option<f64>),
+    List(Vec<Node>),
+    Map(Vec<(Node, Node)>),
+}
+
+/// Line and column in the file, both counted from 1; the column counts characters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    pub line: u64,
+    pub column: u64,
+}
+
+#[derive(Debug)]
+pub struct ConfigProblem {
+    /// Position of the value; `None` if the key is not written.
+    pub position: Option<Position>,
+    /// Path of the key, for example `clusters[1].name`; empty if the problem concerns the whole file.
+    pub key: String,
+    /// What is wrong, and how to fix it.
+    pub message: String,
+}
+
+/// Facts about the machine that the settings depend on. The program provides them, because the core has no I/O.
+pub trait Machine {
+    /// Checks a path of the configuration. The error continues a sentence that starts with the path.
+    fn check_path(&self, path: &Path, kind: PathKind) -> Result<(), String>;
+    /// Returns the secrets for DNS cookies from a file, or without one the random secret of this process.
+    fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
+    /// Returns the number of available processor cores.
+    fn cores(&self) -> usize;
+}
+
+/// Requirement for a path in the configuration.
+#[derive(Debug, Clone, Copy)]
+pub enum PathKind {
+    ReadableFile,
+    ReadableDirectory,
+    /// Directory that is created if it does not exist.
+    OptionalDirectory,
+}
+
+/// What the settings accept at a key. The check for unknown keys and the JSON Schema are derived from this.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Form {
+    Text,
+    Flag,
+    Decimal,
+    Number(RangeInclusive<u64>),
+    Word(&'static str),
+    /// List with at most this many items.
+    List(usize),
+    /// Mapping that may have a key with this name.
+    Key(&'static str),
+    /// Mapping that must have a key with this name.
+    RequiredKey(&'static str),
+    /// Mapping whose keys the user chooses, such as labels.
+    AnyKeys,
+}
+
+/// Configuration file while it is read.
+pub struct Document<'a> {
+    /// Path of the file. Relative paths in the file start from its directory.
+    pub path: &'a Path,
+    pub machine: &'a dyn Machine,
+    /// Forms that were asked for so far, by the path of the key.
+    pub forms: RefCell<BTreeMap<String, Vec<Form>>>,
+    problems: RefCell<Vec<(Severity, ConfigProblem)>>,
+}
+
+/// Kinds of problems, the gravest first. The first two often cause further problems, so they are reported alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    /// Unknown key, or value of the wrong type.
+    Malformed,
+    MissingKey,
+    InvalidValue,
+}
+
+impl<'a> Document<'a> {
+    pub fn new(path: &'a Path, machine: &'a dyn Machine) -> Document<'a> {
+        Document { path, machine, forms: RefCell::default(), problems: RefCell::default() }
+    }
+
+    pub fn key(&'a self, root: &'a Node) -> Key<'a> {
+        Key { document: self, path: String::new(), node: Some(root) }
+    }
+
+    /// Returns the settings that `read` makes of the file, or the problems in the order of the file.
+    pub fn read<T>(&'a self, root: &'a Node, read: fn(&Key<'_>) -> T) -> Result<T, Vec<ConfigProblem>> {
+        let settings = read(&self.key(root));
+        self.key(root).report_unknown_keys();
+        let mut problems = self.problems.take();
+        problems.sort_by_key(|(severity, problem)| (*severity, problem.position));
+        match problems.first() {
+            None => return Ok(settings),
+            Some((Severity::Malformed | Severity::MissingKey, _)) => problems.truncate(1),
+            Some((Severity::InvalidValue, _)) => {}
+        }
+        Err(problems.into_iter().map(|(_, problem)| problem).collect())
+    }
+}
+
+/// Key or list item of a [`Document`]. It may be missing from the file; its value is then read as `None` or empty.
+#[derive(Clone)]
+pub struct Key<'a> {
+    pub document: &'a Document<'a>,
+    /// Path such as `clusters[1].name`; empty for the whole file.
+    pub path: String,
+    node: Option<&'a Node>,
+}
+
+impl<'a> Key<'a> {
+    /// Returns an optional key of this mapping. `null` means the same as a missing key.
+    pub fn key(&self, name: &'static str) -> Key<'a> {
+        let node = self.find(name).filter(|node| !matches!(node.value, Value::Null));
+        self.child(name, node)
+    }
+
+    /// Returns a key that this mapping must have, unless the mapping itself is missing.
+    pub fn required(&self, name: &'static str) -> Key<'a> {
+        self.accept(Form::RequiredKey(name));
+        let node = self.find(name);
+        if node.is_none() && self.is_set() {
+            let first = self.pairs().first().map(|(key, _)| key).or(self.node);
+            Key { node: first, ..self.clone() }.record(Severity::MissingKey, format!("the key `{name}` is missing"));
+        }
+        self.child(name, node)
+    }
+
+    /// Returns the name and the value of each key of a mapping whose keys the user chooses.
+    pub fn entries(&self) -> Vec<(&'a str, Key<'a>)> {
+        self.accept(Form::AnyKeys);
+        let entry = |(key, value): &'a (Node, Node)| Some((self.child("?", Some(key)).text()?, value));
+        self.pairs().iter().filter_map(entry).map(|(name, value)| (name, self.child(name, Some(value)))).collect()
+    }
+
+    /// Returns the items of a list, but at most `limit`. `what` names them in the error.
+    pub fn list(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
+        let items = self.typed(Form::List(limit), "a list", |value| match value {
+            Value::List(items) => Some(&items[..]),
+            Value::Null | Value::Scalar(..) | Value::Map(_) => None,
+        });
+        let items = items.unwrap_or_default();
+        self.check_count(items.len(), limit, what);
+        items.iter().take(limit).enumerate().map(|(i, item)| self.item(i, item)).collect()
+    }
+
+    /// Returns the items of a list of texts, and reports each text that is repeated.
+    pub fn distinct(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
+        let (mut items, mut seen) = (self.list(limit, what), HashSet::new());
+        items.retain(|item| {
+            item.parse(|text| if seen.insert(text) { Ok(()) } else { Err(format!("{} is listed twice", quoted(text))) })
+                .is_some()
+        });
+        items
+    }
+
+    /// Returns the valid values of a list of different texts.
+    pub fn values<T, E: Display>(&self, limit: usize, what: &str, parse: impl Fn(&str) -> Result<T, E>) -> Vec<T> {
+        self.distinct(limit, what).iter().filter_map(|item| item.parse(&parse)).collect()
+    }
+
+    pub fn text(&self) -> Option<&'a str> {
+        let expected = match self.node.map(|node| &node.value) {
+            Some(Value::Null) => "a string, found nothing",
+            _ => "a string (one that begins with [ or { needs quotes)",
+        };
+        self.typed(Form::Text, expected, Value::text)
+    }
+
+    /// Returns the result of `parse` for the text, or reports its error.
+    pub fn parse<T, E: Display>(&self, parse: impl FnOnce(&'a str) -> Result<T, E>) -> Option<T> {
+        self.check(parse(self.text()?))
+    }
+
+    pub fn flag(&self) -> Option<bool> {
+        self.typed(Form::Flag, "true or false", |value| value.text()?.to_ascii_lowercase().parse().ok())
+    }
+
+    pub fn decimal(&self) -> Option<f64> {
+        self.typed(Form::Decimal, "a number", Value::number)
+    }
+
+    /// Returns a whole number within `range`, which `N` can represent. `unit` follows the range in the error.
+    pub fn number<N: TryFrom<u64>>(&self, range: RangeInclusive<u64>, unit: &str) -> Option<N> {
+        let is_whole = |number: &f64| number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(number);
+        let whole = |value: &Value| value.number().filter(is_whole).map(|number| number as u64);
+        let number = self.typed(Form::Number(range.clone()), "a whole number, 0 or more", whole)?;
+        let valid = N::try_from(number).ok().filter(|_| range.contains(&number));
+        self.check(
+            valid.ok_or_else(|| format!("{number} is out of range: {} to {} {unit}", range.start(), range.end())),
+        )
+    }
+
+    /// Returns a duration such as `500ms` or `10s` within a range of seconds.
+    pub fn duration(&self, seconds: RangeInclusive<u64>) -> Option<Duration> {
+        let (min, max) = seconds.into_inner();
+        self.parse(|text| match parse_duration(text) {
+            Some(time) if (Duration::from_secs(min)..=Duration::from_secs(max)).contains(&time) => Ok(time),
+            Some(_) => Err(format!("{text:.80} is out of range: {min}s to {max}s")),
+            None => Err(is_not(text, "a duration: a whole number with the unit ms, s, m, h or d, as in 500ms or 10s")),
+        })
+    }
+
+    /// Returns the meaning of the written word.
+    ///
+    /// A choice can also be a placeholder: `NUMBER`, `[...]` for a list, or a mapping such as `{address: ADDRESS}`. It
+    /// matches every value of this type, which the caller then reads.
+    pub fn word<T: Copy>(&self, choices: &[(&'static str, T)]) -> Option<T> {
+        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+        let is_word = |choice: &str| choice.starts_with(char::is_lowercase);
+        words.iter().filter(|word| is_word(word)).for_each(|word| self.accept(Form::Word(word)));
+        let value = &self.node?.value;
+        let chosen = choices.iter().find(|(choice, _)| match value {
+            Value::Scalar(text, number) => {
+                (is_word(choice) && choice == text) || (*choice == "NUMBER" && number.is_some())
+            }
+            Value::List(_) => *choice == "[...]",
+            Value::Map(_) => choice.starts_with('{'),
+            Value::Null => false,
+        });
+        if chosen.is_none() {
+            let text = value.text().unwrap_or_default();
+            // `internal` lacks the rest of `{internal: CLUSTER}`, and is no misspelling of `external`.
+            let incomplete = words.iter().find(|word| word.starts_with(&format!("{{{text}:")));
+            let advice = suggestion(text, incomplete.map_or(&words, std::slice::from_ref));
+            let message = if text.is_empty() { advice } else { format!("`{text:.80}` is not a valid value; {advice}") };
+            self.record(Severity::Malformed, message);
+        }
+        chosen.map(|(_, meaning)| *meaning)
+    }
+
+    /// Returns this key if it is a list, and `None` if it is missing or the word `all`.
+    pub fn unless_all(&self) -> Option<&Self> {
+        self.word(&[("all", None), ("[...]", Some(self))]).flatten()
+    }
+
+    /// Returns a path, which is written relative to the configuration file.
+    pub fn relative_path(&self) -> Option<PathBuf> {
+        Some(self.document.path.parent().unwrap_or(Path::new("")).join(self.text()?))
+    }
+
+    /// Returns a path, and reports if it is not of the required kind. `what` names it in the error.
+    pub fn checked_path(&self, kind: PathKind, what: &str) -> Option<PathBuf> {
+        let path = self.relative_path()?;
+        self.check(self.document.machine.check_path(&path, kind).map_err(|error| format!("{what} {path:?}{error}")));
+        Some(path)
+    }
+
+    /// Reports whether the file has a value for the key, even an invalid one.
+    pub fn is_set(&self) -> bool {
+        self.node.is_some()
+    }
+
+    /// Returns this key if the file has a value for it.
+    pub fn if_set(self) -> Option<Key<'a>> {
+        self.is_set().then_some(self)
+    }
+
+    pub fn is_mapping(&self) -> bool {
+        matches!(self.node, Some(Node { value: Value::Map(_), .. }))
+    }
+
+    pub fn is_empty_list(&self) -> bool {
+        matches!(self.node, Some(Node { value: Value::List(items), .. }) if items.is_empty())
+    }
+
+    /// Returns this key with the position of `other`, for a problem that is easier to find there.
+    pub fn shown_at(&self, other: &Key<'a>) -> Key<'a> {
+        Key { node: other.node, ..self.clone() }
+    }
+
+    /// Reports a problem with the value of this key.
+    pub fn report(&self, message: impl Display) {
+        self.record(Severity::InvalidValue, message.to_string());
+    }
+
+    pub fn report_if(&self, is_wrong: bool, message: impl Display) {
+        if is_wrong {
+            self.report(message);
+        }
+    }
+
+    /// Returns the value of `result`, or reports its error.
+    pub fn check<T>(&self, result: Result<T, impl Display>) -> Option<T> {
+        result.map_err(|error| self.report(error)).ok()
+    }
+
+    /// Reports if `count` exceeds `limit`. `what` names the counted things.
+    pub fn check_count(&self, count: usize, limit: usize, what: &str) {
+        self.report_if(count > limit, format_args!("{count} {what} are too many: the limit is {limit}"));
+    }
+
+    fn record(&self, severity: Severity, message: String) {
+        let position = self.node.and_then(|node| node.position);
+        self.document
+            .problems
+            .borrow_mut()
+            .push((severity, ConfigProblem { position, key: self.path.clone(), message }));
+    }
+
+    fn accept(&self, form: Form) {
+        let mut forms = self.document.forms.borrow_mut();
+        let forms = forms.entry(self.path.clone()).or_default();
+        if !forms.contains(&form) {
+            forms.push(form);
+        }
+    }
+
+    /// Returns the value as `convert` reads it. If that fails, the value does not have the `expected` type.
+    fn typed<T>(&self, form: Form, expected: &str, convert: impl FnOnce(&'a Value) -> Option<T>) -> Option<T> {
+        self.accept(form);
+        let value = convert(&self.node?.value);
+        if value.is_none() {
+            self.record(Severity::Malformed, format!("expected {expected}"));
+        }
+        value
+    }
+
+    fn pairs(&self) -> &'a [(Node, Node)] {
+        match self.node.map(|node| &node.value) {
+            Some(Value::Map(pairs)) => return pairs,
+            Some(_) => self.record(Severity::Malformed, "expected keys with values".to_owned()),
+            None => {}
+        }
+        &[]
+    }
+
+    fn find(&self, name: &'static str) -> Option<&'a Node> {
+        self.accept(Form::Key(name));
+        self.pairs().iter().find(|(key, _)| key.value.text() == Some(name)).map(|(_, value)| value)
+    }
+
+    fn child(&self, name: &str, node: Option<&'a Node>) -> Key<'a> {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        // A YAML key has up to 1,024 characters; 80 are enough to identify it.
+        Key { document: self.document, path: format!("{}{dot}{name:.80}", self.path), node }
+    }
+
+    fn item(&self, index: usize, node: &'a Node) -> Key<'a> {
+        Key { document: self.document, path: format!("{}[{index}]", self.path), node: Some(node) }
+    }
+
+    /// Reports the keys at and below this one that nobody has asked for.
+    fn report_unknown_keys(&self) {
+        let forms = self.document.forms.borrow();
+        let Some((forms, node)) = forms.get(&self.path).zip(self.node) else { return };
+        let name = |form: &Form| if let Form::Key(name) = form { Some(*name) } else { None };
+        let known: Vec<&str> = forms.iter().filter_map(name).collect();
+        match &node.value {
+            Value::List(items) => {
+                items.iter().enumerate().for_each(|(i, item)| self.item(i, item).report_unknown_keys())
+            }
+            Value::Map(pairs) if !known.is_empty() => {
+                for (key, value) in pairs {
+                    let name = key.value.text().unwrap_or("?");
+                    if known.contains(&name) {
+                        self.child(name, Some(value)).report_unknown_keys();
+                    } else {
+                        let message = format!("unknown key; {}", suggestion(name, &known));
+                        self.child(name, Some(key)).record(Severity::Malformed, message);
+                    }
+                }
+            }
+            Value::Null | Value::Scalar(..) | Value::Map(_) => {}
+        }
+    }
+}
+
+impl Value {
+    fn text(&self) -> Option<&str> {
+        if let Value::Scalar(text, _) = self { Some(text) } else { None }
+    }
+
+    /// Returns the number, which may also be written in quotes.
+    fn number(&self) -> Option<f64> {
+        if let Value::Scalar(text, number) = self { number.or_else(|| text.parse().ok()) } else { None }
+    }
+}

@@ -1,0 +1,111 @@
+//! Settings for probes of external addresses, and for votes on their health.
+
+use std::num::NonZeroU8;
+use std::time::Duration;
+
+use super::values::{default_label, pod_name};
+use super::{ClusterConfig, ClusterNames, ClusterSource, Key};
+use crate::health::{DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, Probe, ProbeRules, ProbeThresholds};
+use crate::model::probe_spec::PROBE_INTERVALS;
+use crate::model::{ClusterId, Label};
+
+/// Settings for probes of external addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthConfig {
+    /// Time between two probes of an address; it varies by a tenth. `None`: see [`default_probe_interval`](crate::health::default_probe_interval).
+    pub interval: Option<Duration>,
+    /// Time after which a probe without an answer has failed; at most `interval`. `None`: it depends on the round-trip time.
+    pub timeout: Option<Duration>,
+    pub thresholds: ProbeThresholds,
+    pub quorum: QuorumConfig,
+}
+
+impl HealthConfig {
+    /// Reads the section `health`, except for the key `cluster`: see [`HealthConfig::read_own_cluster`].
+    pub(super) fn read(at: &Key<'_>) -> HealthConfig {
+        let is_majority = at.required("quorum").word(&[("local", false), ("majority", true)]) == Some(true);
+        let majority = MajorityConfig {
+            own_cluster: None,
+            namespace: at.key("namespace").parse(Label::parse).unwrap_or_else(default_label),
+            replica: at.key("replica").parse(pod_name),
+            allow_single_voter: at.key("allowSingleVoter").flag().unwrap_or(false),
+        };
+        let interval = at.key("interval").duration(PROBE_INTERVALS.start().as_secs()..=PROBE_INTERVALS.end().as_secs());
+        let probes = |name, default| {
+            NonZeroU8::new(at.key(name).number(1..=100, "probes").unwrap_or(default)).expect("the range starts at 1")
+        };
+        HealthConfig {
+            interval,
+            // An endpoint has only one probe at a time, so the timeout cannot exceed the interval.
+            timeout: at.key("timeout").duration(1..=interval.unwrap_or(MAX_DEFAULT_INTERVAL).as_secs()),
+            thresholds: ProbeThresholds { fall: probes("fall", 3), rise: probes("rise", 2) },
+            quorum: if is_majority { QuorumConfig::Majority(majority) } else { QuorumConfig::Local },
+        }
+    }
+
+    /// Reads the cluster for which this instance votes, and checks the voters. The default is the cluster in which
+    /// this process runs.
+    pub(super) fn read_own_cluster(&mut self, at: &Key<'_>, clusters: &[ClusterConfig], names: &ClusterNames<'_>) {
+        let named = at.key("cluster").parse(|name| names.find(name));
+        let QuorumConfig::Majority(majority) = &mut self.quorum else { return };
+        let is_voter = |cluster: &ClusterConfig| cluster.vote_namespace.is_some();
+        at.key("quorum").report_if(
+            !clusters.iter().any(is_voter),
+            "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
+        );
+        if let Some(own) = named.map(|id| &clusters[id.index()]).filter(|own| !is_voter(own)) {
+            let reason = "it is read from manifests, or has `voter: false`";
+            at.key("cluster").report(format!("\"{}\" is not a voter: {reason}", own.name));
+        }
+        let mut numbered = (0..).map(ClusterId).zip(clusters);
+        let local = numbered.find(|(_, cluster)| cluster.source == ClusterSource::InCluster && is_voter(cluster));
+        majority.own_cluster = named.or(local.map(|(id, _)| id));
+    }
+
+    /// Returns the namespace of the objects with votes, or `None` if no cluster votes.
+    pub(super) fn vote_namespace(&self) -> Option<&Label> {
+        match &self.quorum {
+            QuorumConfig::Local => None,
+            QuorumConfig::Majority(majority) => Some(&majority.namespace),
+        }
+    }
+
+    /// Returns the rules for a target, whose own specification takes precedence. `default_interval` comes from
+    /// [`default_probe_interval`](crate::health::default_probe_interval).
+    pub fn probe_rules(&self, probe: &Probe, default_interval: Duration) -> ProbeRules {
+        let spec = probe.spec.as_deref();
+        let interval = spec.and_then(|spec| spec.interval).or(self.interval);
+        let timeout = spec.and_then(|spec| spec.timeout).or(self.timeout);
+        ProbeRules {
+            interval: interval.unwrap_or(default_interval),
+            timeout: timeout.unwrap_or(DEFAULT_PROBE_TIMEOUT).min(interval.unwrap_or(MAX_DEFAULT_INTERVAL)),
+            adapts_timeout: timeout.is_none(),
+            thresholds: ProbeThresholds {
+                fall: spec.and_then(|spec| spec.fall).unwrap_or(self.thresholds.fall),
+                rise: spec.and_then(|spec| spec.rise).unwrap_or(self.thresholds.rise),
+            },
+        }
+    }
+}
+
+/// Instances that decide whether an address is down.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum QuorumConfig {
+    /// Decision by each instance for itself.
+    Local,
+    Majority(MajorityConfig),
+}
+
+/// Settings for deciding by a majority of the voting clusters whether an address is down.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MajorityConfig {
+    /// Cluster that this instance votes for, and whose API server it writes its votes to. `None`: it only
+    /// counts votes.
+    pub own_cluster: Option<ClusterId>,
+    /// Namespace of the objects with votes, the same in each cluster.
+    pub namespace: Label,
+    /// Name of this instance, unique in its cluster; `None`: taken from the environment.
+    pub replica: Option<String>,
+    /// True if a single voter may decide alone that an address is down.
+    pub allow_single_voter: bool,
+}

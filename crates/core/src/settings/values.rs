@@ -1,0 +1,122 @@
+//! Syntax of the names, addresses and CIDRs that several sections of the configuration contain. The errors are
+//! complete messages, which [`Key::parse`](super::Key::parse) reports.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+
+use crate::model::{Label, are_labels};
+use crate::names::Name;
+
+/// Returns a value for an error message: in quotes, without control characters, and shortened to 80 characters.
+pub fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(80).collect::<String>())
+}
+
+/// Returns the message for a text that does not have the `expected` syntax.
+pub fn is_not(text: &str, expected: &str) -> String {
+    format!("{} is not {expected}", quoted(text))
+}
+
+/// Returns the word of which `written` is probably a misspelling: at most a third of its letters are wrong.
+pub fn nearest_word<'a>(written: &str, words: &[&'a str]) -> Option<&'a str> {
+    let written = written.to_ascii_lowercase();
+    let distances = words.iter().map(|word| (strsim::osa_distance(&written, &word.to_ascii_lowercase()), *word));
+    let near = distances.filter(|(distance, word)| *distance <= word.len() / 3);
+    near.min_by_key(|(distance, _)| *distance).map(|(_, word)| word)
+}
+
+/// Returns the end of the message for an unknown word: the possible word that resembles it, else all of them.
+pub fn suggestion(written: &str, words: &[&str]) -> String {
+    /// Maximum number of words that a message lists, because a federation may have a thousand clusters.
+    const MAX_LISTED: usize = 20;
+    match (nearest_word(written, words), words) {
+        (Some(nearest), _) => format!("did you mean `{nearest}`?"),
+        (None, []) => "none is configured".to_owned(),
+        (None, [word]) => format!("expected `{word}`"),
+        _ if words.len() <= MAX_LISTED => format!("expected one of `{}`", words.join("`, `")),
+        _ => format!("expected one of `{}`, ...", words[..MAX_LISTED].join("`, `")),
+    }
+}
+
+/// Records that the key with this `path` has a value that must be unique. Returns the path of an earlier key with the
+/// same value.
+pub fn earlier_use<'a, T: Eq + Hash>(uses: &'a mut HashMap<T, String>, value: T, path: &str) -> Option<&'a str> {
+    let first = uses.entry(value).or_insert_with(|| path.to_owned());
+    (first != path).then_some(first)
+}
+
+/// Returns the default namespace of Signpost's own objects. It also replaces invalid labels, so that reading continues.
+pub fn default_label() -> Label {
+    Label::from_valid(b"signpost")
+}
+
+/// Parses the name of a DNS zone, with or without the final dot.
+pub fn zone_name(text: &str) -> Result<Name, String> {
+    let lower = text.to_ascii_lowercase();
+    match Name::parse(&lower) {
+        Ok(name) if are_labels(lower.strip_suffix('.').unwrap_or(&lower)) => Ok(name),
+        Ok(_) => Err(is_not(
+            text,
+            "a zone name: each label is 1 to 63 letters, digits and inner hyphens (an internationalised name is \
+             written as its A-label, xn--...)",
+        )),
+        Err(error) => Err(is_not(text, &format!("a zone name: {error}"))),
+    }
+}
+
+/// Parses the name of an instance. It becomes a part of object names, which have up to 253 octets including a number.
+pub fn pod_name(text: &str) -> Result<String, String> {
+    let is_valid = text.len() <= 200 && are_labels(text);
+    let expected = "a pod name: DNS labels separated by dots, up to 200 octets";
+    is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, expected))
+}
+
+/// Reports whether the text is a valid, non-empty value of a Kubernetes label, such as the region of a node.
+pub fn is_topology(text: &str) -> bool {
+    let bytes = text.as_bytes();
+    let inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
+    bytes.len() <= 63 && edge(bytes.first()) && edge(bytes.last()) && bytes.iter().all(inner)
+}
+
+/// Parses a region, availability zone or network. The syntax is that of the node labels with which they are compared.
+pub fn topology(text: &str) -> Result<Arc<str>, String> {
+    let expected = "a topology name: 1 to 63 letters, digits and inner `-`, `_`, `.` (a Kubernetes label value)";
+    is_topology(text).then(|| text.into()).ok_or_else(|| is_not(text, expected))
+}
+
+/// Parses a unicast IP address with a port.
+pub fn socket_address(text: &str) -> Result<SocketAddr, String> {
+    let expected = "an address with a port, as in 127.0.0.1:53 or [::1]:53";
+    let address: SocketAddr = text.parse().map_err(|_| is_not(text, expected))?;
+    match address.ip() {
+        _ if address.port() == 0 => Err(format!("{address}: a port from 1 to 65535 is needed")),
+        ip if ip.is_multicast() || ip == Ipv4Addr::BROADCAST => {
+            Err(format!("{address}: nothing can listen on a multicast or broadcast address"))
+        }
+        ip if ip != ip.to_canonical() => Err(format!("{text:.80} is IPv4 written as IPv6: write it as IPv4")),
+        _ => Ok(address),
+    }
+}
+
+/// Parses a CIDR without host bits.
+pub fn cidr(text: &str) -> Result<IpNet, String> {
+    let cidr: IpNet = text.parse().map_err(|_| is_not(text, "a CIDR, as in 10.0.0.0/8 or fd00::/8"))?;
+    if cidr != cidr.trunc() {
+        return Err(format!("{cidr} has host bits set; the network is {}", cidr.trunc()));
+    }
+    if cidr.network() != cidr.network().to_canonical() {
+        return Err(format!("{text} is IPv4 written as IPv6: write it as IPv4"));
+    }
+    Ok(cidr)
+}
+
+/// Parses a CIDR that must not contain all addresses. `advice` completes the error for one that does.
+pub fn partial_cidr(text: &str, advice: &str) -> Result<IpNet, String> {
+    let cidr = cidr(text)?;
+    if cidr.prefix_len() > 0 { Ok(cidr) } else { Err(format!("{cidr} contains all clients{advice}")) }
+}

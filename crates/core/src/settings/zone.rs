@@ -1,0 +1,302 @@
+//! Settings of zones, and of the services that have their own settings.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use super::ingress::published_address;
+use super::values::{earlier_use, is_not, quoted, zone_name};
+use super::{ClaimRule, ClusterNames, Key, PathKind};
+use crate::model::{FederatedKey, HostName, HostNameError, Label, ServiceKey};
+use crate::names::{Name, NameError};
+
+const MAX_ZONES: usize = 256;
+/// Range of the TTLs of services in seconds.
+const TTLS: RangeInclusive<u64> = 5..=86_400;
+/// Longest label that the schema `mcs` puts in front of a zone's name.
+const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
+
+/// DNS zone that this server is authoritative for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ZoneConfig {
+    pub name: Name,
+    pub schema: Schema,
+    /// Zone file with static data: SOA, NS and other records at fixed names.
+    pub file: PathBuf,
+    /// TTL in seconds of service records and of NODATA answers.
+    pub ttl: u32,
+    /// TTL in seconds of NXDOMAIN answers, and of services that have no address yet.
+    pub negative_ttl: u32,
+    /// Maximum number of addresses in one answer, except for pods of headless services.
+    pub max_answers: u8,
+    /// Maximum number of pods of headless services, and of SRV records, in one answer.
+    pub max_pods: u16,
+    /// Mode of answers to clients outside of clusters.
+    pub external_mode: AnswerMode,
+    /// Mode of answers to clients inside a cluster.
+    pub internal_mode: AnswerMode,
+    pub families: FamilyRule,
+    pub hostnames: BalancerNameMode,
+    /// Services or host names that have their own settings.
+    pub services: HashMap<FederatedKey, ServiceConfig>,
+    /// Permissions to claim host names; empty unless the schema is `hosts`.
+    pub claims: Vec<ClaimRule>,
+    /// True if listeners with TLS and the `appProtocol` of Services result in HTTPS and SVCB records.
+    pub https_records: bool,
+    /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
+    pub acme_challenges: Option<Name>,
+}
+
+/// Settings of one service. They replace those of its zone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceConfig {
+    /// TTL in seconds, which takes precedence over annotations; `None`: the zone's, or a lower one that a cluster's
+    /// annotation requests.
+    pub ttl: Option<u32>,
+    pub max_answers: u8,
+    pub external_mode: AnswerMode,
+    pub internal_mode: AnswerMode,
+    pub hostnames: BalancerNameMode,
+    /// Addresses of a load balancer in front of all clusters. They replace the external addresses of each
+    /// cluster.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// Selection of a service's addresses for an answer. SRV answers contain all bands in every mode, because SRV
+/// priorities state the order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnswerMode {
+    /// Answers contain all addresses, the best ones first.
+    Ordered,
+    /// Answers contain the addresses of the best band, and `spare` addresses of the next bands.
+    Nearest { spare: u8 },
+    /// Answers contain one address.
+    Single,
+}
+
+/// Form of the names in a zone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Schema {
+    /// Names of the form `<service>.<namespace>.<zone>`.
+    Federation,
+    /// Names of the form `<service>.<namespace>.svc.<zone>` (MCS DNS specification); only for clients inside
+    /// clusters.
+    Mcs,
+    /// Host names of routes, Ingresses and annotated Services.
+    Hosts,
+    /// Names with static data only; no services.
+    Static,
+}
+
+/// Rule for the address families (A, AAAA) that a service is answered with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FamilyRule {
+    /// Answers contain IPv6 addresses only if no available cluster has only IPv4, so that clients which prefer IPv6
+    /// do not all use the other clusters. An available cluster with only IPv6 overrides this rule.
+    Common,
+    /// Answers contain every address family that any exporting cluster has.
+    Any,
+}
+
+/// Answer for a load balancer that has a host name instead of addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BalancerNameMode {
+    /// Addresses that the host name resolves to, together with the addresses of the other clusters.
+    Addresses,
+    /// A CNAME record with the host name. Answers then contain only one cluster at a time.
+    Cname,
+}
+
+impl Schema {
+    /// Reports whether the zone contains names from clusters: those of services, or host names.
+    pub fn has_services(self) -> bool {
+        match self {
+            Schema::Federation | Schema::Mcs | Schema::Hosts => true,
+            Schema::Static => false,
+        }
+    }
+}
+
+impl ZoneConfig {
+    /// Reads the section `zones`.
+    pub(super) fn read_all(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Vec<ZoneConfig> {
+        let (mut zones, mut names) = (Vec::new(), HashMap::new());
+        for at in at.list(MAX_ZONES, "zones") {
+            let zone = ZoneConfig::read(&at, clusters);
+            if let Some(first) = earlier_use(&mut names, zone.name.clone(), &at.path) {
+                let is_valid = zone.name.label_count() > 0;
+                at.key("name").report_if(is_valid, format!("the zone {} is already {first}", zone.name));
+            }
+            zones.push(zone);
+        }
+        at.report_if(zones.is_empty(), "at least one zone is needed");
+        // The schema `mcs` takes two places in the table of zones.
+        let count = zones.len() + zones.iter().filter(|zone| zone.schema == Schema::Mcs).count();
+        at.check_count(count, MAX_ZONES, "zones, with those of the schema mcs twice");
+        zones
+    }
+
+    pub(super) fn read(at: &Key<'_>, clusters: &ClusterNames<'_>) -> ZoneConfig {
+        use Schema::{Federation, Hosts, Mcs, Static};
+        // The root replaces an invalid name. It contains all names, so it causes no further problems.
+        let name = at.required("name").parse(zone_name).unwrap_or_else(Name::root);
+        let schemas = [("federation", Federation), ("mcs", Mcs), ("hosts", Hosts), ("static", Static)];
+        let schema = at.key("schema").word(&schemas).unwrap_or(Federation);
+        // The MCS DNS specification requires a record for each ready endpoint, whatever the families of other endpoints.
+        let families = if schema == Mcs { FamilyRule::Any } else { FamilyRule::Common };
+        let modes = Modes::read(at, Modes::DEFAULT);
+        let mut zone = ZoneConfig {
+            schema,
+            file: at.required("file").checked_path(PathKind::ReadableFile, "the zone file").unwrap_or_default(),
+            ttl: at.key("ttl").number(TTLS, "s").unwrap_or(30),
+            // RFC 2308 section 5: negative answers are cached for one to three hours at most.
+            negative_ttl: at.key("negativeTtl").number(1..=10_800, "s").unwrap_or(5),
+            // Eight AAAA records fit into 512 octets with any name.
+            max_answers: at.key("maxAnswers").number(1..=255, "addresses").unwrap_or(8),
+            // The fast path returns up to eight SRV records, and more than 4000 addresses do not fit into a message.
+            // BIND resolvers return SERVFAIL for more than 100 records.
+            max_pods: at.key("maxPods").number(10..=4000, "pods").unwrap_or(100),
+            external_mode: modes.external,
+            internal_mode: modes.internal,
+            families: at
+                .key("families")
+                .word(&[("common", FamilyRule::Common), ("any", FamilyRule::Any)])
+                .unwrap_or(families),
+            hostnames: BalancerNameMode::read(&at.key("hostnames"), schema).unwrap_or(BalancerNameMode::Addresses),
+            services: HashMap::new(),
+            claims: ClaimRule::read_all(&at.key("claims"), &name, schema == Hosts, clusters),
+            https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
+            acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
+            name,
+        };
+        zone.services = zone.read_services(&at.key("services"), modes);
+        zone.check_schema(at, clusters);
+        zone
+    }
+
+    /// Checks that the other keys of the zone are possible with its schema.
+    fn check_schema(&self, at: &Key<'_>, clusters: &ClusterNames<'_>) {
+        at.key("schema").shown_at(&at.key("name")).report_if(
+            self.schema.has_services() && clusters.configured.is_empty() && !clusters.has_secrets,
+            "a zone whose schema is not `static` needs at least one cluster, or clusterSecrets",
+        );
+        if self.schema == Schema::Mcs && self.name.child(LONGEST_MCS_LABEL).is_err() {
+            at.key("name").report(is_not(&self.name.to_string(), &format!("a zone name: {}", NameError::LongName)));
+        }
+        for (name, reason) in [("services", ""), ("httpsRecords", ", which has no generated records")] {
+            if self.schema == Schema::Static && at.key(name).is_set() {
+                at.key(name).report(format!("`{name}` is not allowed in a zone with the schema `static`{reason}"));
+            }
+        }
+    }
+
+    /// Reads the services that have their own settings. The zone's settings and `modes` are their defaults.
+    fn read_services(&self, at: &Key<'_>, modes: Modes) -> HashMap<FederatedKey, ServiceConfig> {
+        let (mut services, mut keys) = (HashMap::new(), HashMap::new());
+        for (i, at) in at.list(10_000, "services").iter().enumerate() {
+            let key = self.read_service_key(at);
+            let modes = Modes::read(at, modes);
+            let service = ServiceConfig {
+                ttl: at.key("ttl").number(TTLS, "s"),
+                max_answers: at.key("maxAnswers").number(1..=255, "addresses").unwrap_or(self.max_answers),
+                external_mode: modes.external,
+                internal_mode: modes.internal,
+                hostnames: BalancerNameMode::read(&at.key("hostnames"), self.schema).unwrap_or(self.hostnames),
+                addresses: at.key("addresses").values(100, "addresses", published_address),
+            };
+            let Some(key) = key else { continue };
+            if let Some(first) = keys.insert(key.clone(), i) {
+                let name = at.key("host").if_set().unwrap_or(at.key("name"));
+                at.shown_at(&name).report(format!("the service {key} is already services[{first}]"));
+            }
+            services.insert(key, service);
+        }
+        services
+    }
+
+    /// Reads the service or host name to which an entry of `services` applies.
+    fn read_service_key(&self, at: &Key<'_>) -> Option<FederatedKey> {
+        let [name, namespace, host] = ["name", "namespace", "host"].map(|name| at.key(name));
+        let require = |name| at.report_if(!at.key(name).is_set(), format_args!("the key `{name}` is missing"));
+        if self.schema == Schema::Hosts {
+            if let Some(other) = name.if_set().or(namespace.if_set()) {
+                let advice = "in a zone with the schema `hosts`, write `host` instead of `name` and `namespace`";
+                at.shown_at(&other).report(advice);
+                return None;
+            }
+            require("host");
+            return host.parse(|text| host_in_zone(text, &self.name)).map(FederatedKey::Host);
+        }
+        if host.text().is_some() {
+            host.report("`host` needs the schema `hosts`");
+            return None;
+        }
+        require("name");
+        require("namespace");
+        let (name, namespace) = (name.parse(Label::parse), namespace.parse(Label::parse));
+        Some(FederatedKey::Service(ServiceKey { namespace: namespace?, name: name? }))
+    }
+}
+
+/// Answer modes of a zone or service. `spare` is kept even if no mode uses it, because services inherit it.
+#[derive(Clone, Copy)]
+struct Modes {
+    external: AnswerMode,
+    internal: AnswerMode,
+    spare: u8,
+}
+
+impl Modes {
+    const DEFAULT: Modes =
+        Modes { external: AnswerMode::Nearest { spare: 0 }, internal: AnswerMode::Ordered, spare: 0 };
+
+    fn read(at: &Key<'_>, defaults: Modes) -> Modes {
+        let spare = at.key("spare").number(0..=255, "addresses").unwrap_or(defaults.spare);
+        let nearest = AnswerMode::Nearest { spare };
+        let mode = |name, default| {
+            let default = if matches!(default, AnswerMode::Nearest { .. }) { nearest } else { default };
+            let modes = [("ordered", AnswerMode::Ordered), ("nearest", nearest), ("single", AnswerMode::Single)];
+            at.key(name).word(&modes).unwrap_or(default)
+        };
+        let (external, internal) = (mode("externalMode", defaults.external), mode("internalMode", defaults.internal));
+        at.key("spare").report_if(
+            at.key("spare").is_set() && external != nearest && internal != nearest,
+            "`spare` applies only to the mode `nearest`, which neither externalMode nor internalMode has",
+        );
+        Modes { external, internal, spare }
+    }
+}
+
+impl BalancerNameMode {
+    /// Reads the mode. Aliases are possible only in schemas whose names need no other records.
+    fn read(at: &Key<'_>, schema: Schema) -> Option<BalancerNameMode> {
+        let mode = at.word(&[("addresses", BalancerNameMode::Addresses), ("cname", BalancerNameMode::Cname)])?;
+        at.report_if(
+            mode == BalancerNameMode::Cname && !matches!(schema, Schema::Federation | Schema::Hosts),
+            "`cname` needs the schema `federation` or `hosts`: names of other schemas cannot be aliases",
+        );
+        Some(mode)
+    }
+}
+
+/// Parses a host name or wildcard that must be in the zone.
+fn host_in_zone(text: &str, zone: &Name) -> Result<HostName, String> {
+    let host = HostName::parse(text).ok();
+    let name = host.as_ref().and_then(|host| Name::parse(host.as_str()).ok());
+    let (host, name) = host.zip(name).ok_or_else(|| format!("{} {HostNameError}", quoted(text)))?;
+    if name.is_at_or_below(zone) { Ok(host) } else { Err(format!("{name} is outside the zone {zone}")) }
+}
+
+/// Parses the domain to which the ACME challenges of `zone` are delegated. It often has a label such as `_acme`.
+fn acme_domain(text: &str, zone: &Name) -> Result<Name, String> {
+    let is_valid = |label: &[u8]| label.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
+    let domain = Name::parse(&text.to_ascii_lowercase()).ok();
+    match domain.filter(|domain| domain.label_count() > 0 && domain.labels().all(is_valid)) {
+        None => Err(is_not(text, "a domain name, as in acme.example.net")),
+        Some(domain) if domain == *zone => Err(format!(
+            "{domain} is this zone, which ACME clients cannot write to; use another zone, or a delegated subdomain"
+        )),
+        Some(domain) => Ok(domain),
+    }
+}

@@ -1,0 +1,70 @@
+//! Files, secrets and processor cores that the settings depend on.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+use std::sync::LazyLock;
+
+use signpost_core::model::{CookieSecret, CookieSecrets};
+use signpost_core::settings::document::{Machine, PathKind};
+
+/// Maximum size of the file with the cookie secrets in bytes. Two lines have 66.
+const MAX_SECRET_FILE_SIZE: u64 = 4096;
+
+/// Random cookie secret of this process. A reload must not change it, because that would make all cookies invalid.
+static RANDOM_SECRET: LazyLock<Result<CookieSecret, getrandom::Error>> = LazyLock::new(|| {
+    let mut secret = [0; 16];
+    getrandom::fill(&mut secret).map(|()| CookieSecret(secret))
+});
+
+/// Machine on which this process runs.
+pub(super) struct ThisMachine;
+
+impl Machine for ThisMachine {
+    fn check_path(&self, path: &Path, kind: PathKind) -> Result<(), String> {
+        let failed = |error: io::Error| format!(": {error}");
+        match (kind, fs::metadata(path)) {
+            (PathKind::OptionalDirectory, Err(error)) if error.kind() == ErrorKind::NotFound => Ok(()),
+            (_, Err(error)) => Err(failed(error)),
+            // Only regular files are opened: opening a named pipe would block until it has a writer.
+            (PathKind::ReadableFile, Ok(found)) if !found.is_file() => Err(" is not a regular file".to_owned()),
+            (PathKind::ReadableFile, Ok(_)) => File::open(path).map(drop).map_err(failed),
+            (_, Ok(found)) if !found.is_dir() => Err(" is not a directory".to_owned()),
+            (PathKind::ReadableDirectory, Ok(_)) => fs::read_dir(path).map(drop).map_err(failed),
+            (PathKind::OptionalDirectory, Ok(_)) => Ok(()),
+        }
+    }
+
+    /// Reads a file with one secret per line, as NSD and unbound use it. The first one is for new cookies, and a second
+    /// one is accepted during a rotation. The errors do not contain the secrets.
+    fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String> {
+        let Some(path) = file else {
+            let active =
+                RANDOM_SECRET.map_err(|error| format!("the operating system returned no random secret: {error}"))?;
+            return Ok(CookieSecrets { active, other: None });
+        };
+        let file = format!("the file with the cookie secrets {path:?}");
+        self.check_path(path, PathKind::ReadableFile).map_err(|error| format!("{file}{error}"))?;
+        let mut text = String::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text));
+        if read.map_err(|error| format!("{file}: {error}"))? as u64 > MAX_SECRET_FILE_SIZE {
+            return Err(format!("{file}: larger than the limit of {MAX_SECRET_FILE_SIZE} bytes"));
+        }
+        let (path, mut secrets) = (path.display(), Vec::new());
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            if !line.is_empty() && !line.starts_with('#') {
+                let secret = CookieSecret::parse(line);
+                secrets.push(secret.ok_or_else(|| format!("{path}:{number}: a secret has 32 hexadecimal digits"))?);
+            }
+        }
+        match secrets[..] {
+            [active] => Ok(CookieSecrets { active, other: None }),
+            [active, other] => Ok(CookieSecrets { active, other: Some(other) }),
+            _ => Err(format!("{path} contains {} secrets: 1 to 2 are needed, each on its own line", secrets.len())),
+        }
+    }
+
+    fn cores(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, |cores| cores.get())
+    }
+}
