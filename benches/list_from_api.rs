@@ -23,10 +23,10 @@ use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
-use signpost::source::kube::Timing;
-use signpost::source::kube::encoding::Encoding;
-use signpost::source::protobuf::{self, FieldSpan, Fields, ProtobufError};
+use prost::decode_length_delimiter;
+use signpost::source::kube::{collection, page_size};
 use signpost_core::index::ObjectKind;
+use signpost_kube::Timing;
 use signpost_testkit::bench::options;
 use signpost_testkit::bench::usage;
 use signpost_testkit::bulk;
@@ -128,7 +128,7 @@ fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
         let read = runtime.block_on(read_and_discard(&cluster))?;
         let client = start.elapsed();
         // The API server has one more Service of its own.
-        if read.pages != (options.services + 1).div_ceil(Timing::default().page_size_for(ObjectKind::Service)) {
+        if read.pages != (options.services + 1).div_ceil(page_size(&Timing::default(), ObjectKind::Service)) {
             return Err(format!("unexpected number of pages for {} Services: {}", options.services, read.pages).into());
         }
         let (startup, memory) = start_signpost(&cluster, options)?;
@@ -199,12 +199,12 @@ async fn read_and_discard(cluster: &Cluster) -> Result<Discarded, Box<dyn Error>
 async fn discard_pages(client: &Client, kind: ObjectKind, path: &str) -> Result<Discarded, Box<dyn Error>> {
     /// Bytes of a page that contain the list's metadata, which precede its objects.
     const HEAD: usize = 4096;
-    let limit = Timing::default().page_size_for(kind);
+    let limit = page_size(&Timing::default(), kind);
     let mut all = Discarded { bytes: 0, pages: 0 };
     let mut from = String::new();
     loop {
         let request = http::Request::get(format!("{path}&limit={limit}{from}"))
-            .header(http::header::ACCEPT, Encoding::accept_header(kind))
+            .header(http::header::ACCEPT, collection(kind).accept)
             .body(Body::empty())?;
         let response = client.send(request).await?;
         if response.status() != http::StatusCode::OK {
@@ -231,14 +231,21 @@ async fn discard_pages(client: &Client, kind: ObjectKind, path: &str) -> Result<
 /// Returns the continue token from the first bytes of a list in Protocol Buffers. The envelope contains the
 /// kind and then the list, and the list contains its metadata and then its objects.
 fn next_page(head: &[u8]) -> Result<Option<String>, Box<dyn Error>> {
-    let first = |bytes: &[u8]| FieldSpan::first(bytes)?.ok_or(ProtobufError::Truncated);
-    let envelope = head.strip_prefix(b"k8s\0").ok_or("the list is not encoded as Protocol Buffers")?;
-    let kind = first(envelope)?;
-    let list = &envelope[kind.offset + kind.length..];
-    let list = &list[first(list)?.offset..];
-    let metadata = first(list)?.value(list).ok_or("the metadata of the list are too long")?;
-    let token = Fields(metadata).find_map(|field| field.ok().filter(|(number, _)| *number == 3));
-    Ok(token.map(|(_, token)| protobuf::decode_text(token)).filter(|token| !token.is_empty()))
+    #[derive(prost::Message)]
+    struct ListMeta {
+        #[prost(string, tag = 3)]
+        continue_token: String,
+    }
+    // Each field starts with its key and its length.
+    let start_field =
+        |rest: &mut &[u8]| decode_length_delimiter(&mut *rest).and_then(|_| decode_length_delimiter(rest));
+    let mut rest = head.strip_prefix(b"k8s\0").ok_or("the list is not encoded as Protocol Buffers")?;
+    let kind = start_field(&mut rest)?;
+    rest = rest.get(kind..).ok_or("the kind of the list is too long")?;
+    start_field(&mut rest)?;
+    let length = start_field(&mut rest)?;
+    let metadata: ListMeta = prost::Message::decode(rest.get(..length).ok_or("the list's metadata are too long")?)?;
+    Ok(Some(metadata.continue_token).filter(|token| !token.is_empty()))
 }
 
 /// Starts Signpost. Returns the time to the first complete answer, and the memory afterwards.

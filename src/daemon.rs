@@ -21,6 +21,7 @@ mod start;
 mod stop;
 mod successor;
 mod tasks;
+mod vote_writer;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -54,8 +55,7 @@ use crate::net::{BindError, BoundListener, Resources};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::{InspectorClient, describe_view};
 use crate::source::places::DiscoveredPlaces;
-use crate::source::registrations::Registrations;
-use crate::source::{self};
+use crate::source::secrets::Registrations;
 use signpost_xdp::XdpService;
 
 /// Configuration key of the listeners, named in errors about their addresses.
@@ -81,7 +81,7 @@ pub enum DaemonError {
     #[error("{0}")]
     LocationFile(LocationFileError),
     #[error("{0}")]
-    Source(source::kube::SourceError),
+    Source(signpost_kube::AccessError),
     #[error("{0}")]
     Bind(BindError),
     #[error("cannot get random numbers from the operating system: {0}")]
@@ -127,7 +127,7 @@ pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
     });
     // The wait for blocking tasks has a time limit, because a credential plugin can hang.
     runtime.shutdown_timeout(STOP_TIMEOUT);
-    source::kube::kill_plugins();
+    signpost_kube::kill_plugins();
     result
 }
 

@@ -11,6 +11,7 @@ use signpost_core::model::Label;
 use signpost_core::settings::{ClusterSource, KubeconfigDigests, MAX_CLUSTERS, Registration};
 use signpost_federation::controller::Settings;
 use signpost_federation::runtime::{self, Member, Plan, ProcessSettings, RunError};
+use signpost_kube::{AccessError, ApiError, ClusterIdentity, Identities, connect, kill_plugins};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -18,11 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::config::{ConfigErrors, FederateConfig};
-use crate::source::kube::client::{ApiError, connect};
-use crate::source::kube::credentials::digest_kubeconfigs;
-use crate::source::kube::identity::ClusterIdentity;
-use crate::source::kube::{Identities, SourceError, kill_plugins, secrets};
-use crate::source::registrations::Registrations;
+use crate::source::access::{self, digest_kubeconfigs};
+use crate::source::secrets::{self, Registrations};
 
 /// Name of the federation API in messages about its credentials, after the word "cluster".
 const API_NAME: &str = "of the federation API";
@@ -35,7 +33,7 @@ pub enum FederateError {
     #[error("{0}")]
     Config(ConfigErrors),
     #[error("{0}")]
-    Source(SourceError),
+    Source(#[from] AccessError),
     #[error("cannot list the Secrets of clusterSecrets: {0}")]
     Secrets(ApiError),
     #[error("cannot start the runtime: {0}")]
@@ -50,8 +48,7 @@ pub enum FederateError {
 
 /// Runs the control plane until SIGTERM or SIGINT. SIGHUP reloads the list of clusters.
 pub fn run(path: &Path) -> Result<(), FederateError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(FederateError::Runtime)?;
-    let result = runtime.block_on(async {
+    block_on(async {
         // Installed first, so that no signal during the start is lost.
         let receive = |kind| signal(kind).map_err(FederateError::Signals);
         let (mut terminate, mut interrupt) = (receive(SignalKind::terminate())?, receive(SignalKind::interrupt())?);
@@ -83,19 +80,14 @@ pub fn run(path: &Path) -> Result<(), FederateError> {
                 Ok(())
             }
         }
-    });
-    // The wait for blocking tasks has a time limit, because a credential plugin can hang.
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    kill_plugins();
-    result
+    })
 }
 
 /// Returns the changes that the control plane would make now, without making them.
 pub fn plan(path: &Path) -> Result<Plan, FederateError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(FederateError::Runtime)?;
-    let result = runtime.block_on(async {
+    block_on(async {
         let config = FederateConfig::load(path).map_err(FederateError::Config)?;
-        let api = connect(API_NAME, &config.api, None).await.map_err(FederateError::Source)?;
+        let api = connect(API_NAME, access::locate(API_NAME, &config.api)?, None).await?;
         let mut registered = BTreeMap::new();
         if let Some(secrets) = &config.cluster_secrets {
             for (secret, result) in secrets::list_once(secrets).await.map_err(FederateError::Secrets)? {
@@ -105,9 +97,16 @@ pub fn plan(path: &Path) -> Result<Plan, FederateError> {
                 }
             }
         }
-        let members = Members::default().update(&config, registered).await.map_err(FederateError::Source)?;
+        let members = Members::default().update(&config, registered).await?;
         runtime::plan(&settings(&config), api, members).await.map_err(FederateError::ControlPlane)
-    });
+    })
+}
+
+/// Runs a command on a new runtime, and ends all of its tasks and credential plugins afterwards.
+fn block_on<T>(command: impl Future<Output = Result<T, FederateError>>) -> Result<T, FederateError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(FederateError::Runtime)?;
+    let result = runtime.block_on(command);
+    // The wait for blocking tasks has a time limit, because a credential plugin can hang.
     runtime.shutdown_timeout(Duration::from_secs(1));
     kill_plugins();
     result
@@ -147,12 +146,12 @@ struct Process {
 impl Process {
     async fn start(path: &Path, stop: &CancellationToken) -> Result<Process, FederateError> {
         let config = FederateConfig::load(path).map_err(FederateError::Config)?;
-        let api = connect(API_NAME, &config.api, None).await.map_err(FederateError::Source)?;
+        let api = connect(API_NAME, access::locate(API_NAME, &config.api)?, None).await?;
         let registrations = Arc::new(Registrations::new(Instant::now()));
         let mut secrets_watcher = None;
         if let Some(cluster_secrets) = &config.cluster_secrets {
             registrations.restore(BTreeMap::new());
-            let source = secrets::prepare(cluster_secrets).await.map_err(FederateError::Source)?;
+            let source = secrets::prepare(cluster_secrets).await?;
             secrets_watcher = Some(tokio::spawn(secrets::run(source, registrations.clone(), stop.clone())));
         }
         // With only a part of the clusters, the control plane would move replicas to them.
@@ -163,7 +162,7 @@ impl Process {
             }
         };
         let mut members = Members::default();
-        let list = members.update(&config, registered).await.map_err(FederateError::Source)?;
+        let list = members.update(&config, registered).await?;
         info!(federation = config.name, clusters = list.len(), "starting the control plane");
         let (member_list, receiver) = watch::channel(list);
         let settings = ProcessSettings {
@@ -226,7 +225,7 @@ impl Members {
         &mut self,
         config: &FederateConfig,
         registered: BTreeMap<Label, Registration>,
-    ) -> Result<Vec<Member>, SourceError> {
+    ) -> Result<Vec<Member>, AccessError> {
         let configured = config.clusters.iter().map(|cluster| (cluster.name.clone(), cluster));
         let mut wanted: BTreeMap<Label, (ClusterSource, BTreeMap<String, String>)> =
             configured.map(|(name, cluster)| (name, (cluster.source.clone(), cluster.labels.clone()))).collect();
@@ -249,8 +248,9 @@ impl Members {
                 None => {
                     let is_registered = matches!(source, ClusterSource::Registered(_));
                     let identity =
-                        ClusterIdentity::new(name.clone(), is_registered, Arc::clone(&self.identities), None);
-                    let client = connect(name.as_str(), &source, Some(identity)).await?;
+                        ClusterIdentity::new(name.as_str(), is_registered, Arc::clone(&self.identities), None);
+                    let client =
+                        connect(name.as_str(), access::locate(name.as_str(), &source)?, Some(identity)).await?;
                     self.generation += 1;
                     Member { name: name.as_str().into(), labels, client, client_version: self.generation }
                 }

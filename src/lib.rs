@@ -9,6 +9,7 @@
 //! | [`pacing`] | yields the processor core during long-running work |
 //! | [`config`] | parses and validates the configuration |
 //! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
+//! | [`diagnose`] | checks the connections to the clusters and the permissions in them |
 //! | [`snapshot`] | saves cluster data on disk, for a start while an API server is down |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
@@ -32,6 +33,7 @@ pub mod atomic_file;
 pub mod cli;
 pub mod config;
 pub mod daemon;
+pub mod diagnose;
 pub mod federate;
 pub mod metrics;
 pub mod net;

@@ -10,15 +10,17 @@ use std::time::{Duration, Instant};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
-use signpost::source::kube::encoding::{EncodedObject, Encoding, WatchDecoder};
 use signpost::source::protobuf;
-use signpost_core::index::ObjectKind;
+use signpost_kube::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ResponseBody, next_event};
 use signpost_testkit::cluster::Cluster;
 
 use crate::connect;
 
 /// Time without events after which the watch ends, once all changes are made.
 const IDLE_TIME: Duration = Duration::from_millis(300);
+
+/// Time limit for a watch, longer than any run of the benchmark.
+const WATCH_TIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Text before the resource version in a list.
 const VERSION_KEY: &str = r#""resourceVersion":""#;
@@ -42,27 +44,23 @@ pub fn watch(
         let mut body = start_watch(&client, path, &version).await?;
         // The receiver is only dropped after an error, which it reports.
         let _ = ready.send(());
-        let (mut event_times, mut events) = (HashMap::new(), WatchDecoder::new(Encoding::Protobuf));
+        let mut event_times = HashMap::new();
         loop {
-            let frame = match tokio::time::timeout(IDLE_TIME, body.frame()).await {
-                Err(_) if done.load(Ordering::Relaxed) => break,
-                Err(_) => continue,
-                // The API server ends a watch whose client reads too slowly.
-                Ok(None) => {
-                    events = WatchDecoder::new(Encoding::Protobuf);
-                    body = start_watch(&client, path, &version).await?;
-                    continue;
+            let Ok(event) = tokio::time::timeout(IDLE_TIME, next_event(&mut body)).await else {
+                if done.load(Ordering::Relaxed) {
+                    break;
                 }
-                Ok(Some(frame)) => frame.map_err(|error| error.to_string())?,
+                continue;
             };
-            let Ok(data) = frame.into_data() else { continue };
             let now = Instant::now();
-            events.push(&data);
-            while let Some((_, object)) = events.next_event().map_err(|error| error.to_string())? {
-                version = object.resource_version().unwrap_or(version);
-                if let Some(change) = change_in(object, path) {
-                    event_times.entry(change).and_modify(|at| *at = None).or_insert(Some(now));
-                }
+            let Some((_, object)) = event.map_err(|error| error.to_string())? else {
+                // The API server ends a watch whose client reads too slowly.
+                body = start_watch(&client, path, &version).await?;
+                continue;
+            };
+            version = object.resource_version().unwrap_or(version);
+            if let Some(change) = change_in(&object, path) {
+                event_times.entry(change).and_modify(|at| *at = None).or_insert(Some(now));
             }
         }
         Ok(event_times.into_iter().filter_map(|(change, at)| Some((change, at?))).collect())
@@ -71,8 +69,9 @@ pub fn watch(
 
 /// Returns the current resource version of a list.
 async fn current_version(client: &Client, path: &str) -> Result<String, String> {
-    let list = get(client, format!("{path}?limit=1"), Encoding::JSON)
+    let list = get(client, format!("{path}?limit=1"), ACCEPT_JSON)
         .await?
+        .into_body()
         .collect()
         .await
         .map_err(|error| error.to_string())?;
@@ -82,24 +81,24 @@ async fn current_version(client: &Client, path: &str) -> Result<String, String> 
         .ok_or_else(|| format!("expected a list with a resource version, received {list}"))
 }
 
-async fn start_watch(client: &Client, path: &str, version: &str) -> Result<Body, String> {
-    let accept = Encoding::accept_header(ObjectKind::Service);
-    get(client, format!("{path}?watch=true&resourceVersion={version}"), accept).await
+async fn start_watch(client: &Client, path: &str, version: &str) -> Result<ResponseBody, String> {
+    let response = get(client, format!("{path}?watch=true&resourceVersion={version}"), ACCEPT_PROTOBUF).await?;
+    Ok(ResponseBody::new(response, "a watch", WATCH_TIME))
 }
 
-async fn get(client: &Client, target: String, accept: &str) -> Result<Body, String> {
+async fn get(client: &Client, target: String, accept: &str) -> Result<http::Response<Body>, String> {
     let request = http::Request::get(&target).header(http::header::ACCEPT, accept).body(Body::empty());
     let request = request.map_err(|error| error.to_string())?;
     let response = client.send(request).await.map_err(|error| error.to_string())?;
     if response.status() == http::StatusCode::OK {
-        Ok(response.into_body())
+        Ok(response)
     } else {
         Err(format!("{target}: {}", response.status()))
     }
 }
 
 /// Returns the change that a watch event contains.
-fn change_in(object: EncodedObject<'_>, path: &str) -> Option<Change> {
+fn change_in(object: &EncodedObject, path: &str) -> Option<Change> {
     let EncodedObject::Protobuf(object) = object else { return None };
     let number = |name: &str| name.strip_prefix("svc-")?.get(..6)?.parse().ok();
     if path.ends_with("endpointslices") {

@@ -98,7 +98,7 @@ fn read_sources(
         }
     }
     if let Some(secrets) = &config.cluster_secrets {
-        match check_credentials(source::kube::secrets::prepare(secrets)) {
+        match check_credentials(source::secrets::prepare(secrets)) {
             Ok(()) => writeln!(out, "clusterSecrets: registered clusters unknown, API servers are not queried")?,
             Err(problem) => {
                 writeln!(out, "problem: {problem}")?;
@@ -133,7 +133,7 @@ fn load_zones(config: &Config, problems: &mut usize, out: &mut impl Write) -> io
 }
 
 /// Reads the credentials for an API server without connecting to it.
-fn check_credentials<T>(loading: impl Future<Output = Result<T, source::kube::SourceError>>) -> Result<(), String> {
+fn check_credentials<T>(loading: impl Future<Output = Result<T, signpost_kube::AccessError>>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     let loaded = runtime.block_on(loading);
     runtime.shutdown_background();

@@ -24,12 +24,11 @@ use super::server::Server;
 use super::{EXIT_FAILURE, runtime};
 use crate::atomic_file::{self, FileReplacement};
 use crate::daemon::LoadedConfig;
+use crate::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::report::directives::ClusterDirectives;
 use crate::report::status::{HealthSummary, ServerStatus, SyncState};
 use crate::source::dispatch;
-use crate::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
-use crate::source::kube::secrets::list_once as list_secrets;
-use crate::source::registration::{LABEL, SecretError};
+use crate::source::secrets::{LABEL, SecretError, list_once as list_secrets};
 
 /// Time limit for one query over one transport.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use std::thread;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::source::kube::kill_plugins;
+use signpost_kube::kill_plugins;
 
 /// Kills the credential plugins when SIGINT, SIGTERM or SIGHUP ends the program. A plugin has its own process group, so
 /// Ctrl-C in a terminal does not reach it.

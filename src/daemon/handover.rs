@@ -30,7 +30,7 @@ use super::{Daemon, DaemonError, Driver};
 use crate::report::InspectorClient;
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 use crate::source::places::DiscoveredPlaces;
-use crate::source::registrations::Registrations;
+use crate::source::secrets::Registrations;
 use crate::source::status::SyncPoint;
 
 /// Maximum time without progress while the state is sent. Restoring a cluster with 200,000 Services takes 5 s.
@@ -269,26 +269,14 @@ fn read_line<T: DeserializeOwned>(stream: &mut impl BufRead) -> io::Result<T> {
 mod tests {
     use std::time::Instant;
 
-    use signpost_core::settings::{ClusterSecrets, ClusterSource, ExportRule, IngressRanges, Namespaces};
+    use signpost_core::settings::{ClusterSecrets, ClusterSource, Namespaces};
 
     use super::*;
 
     #[test]
     fn registered_clusters_are_known_with_their_credentials_before_the_secrets_are_listed() {
         let mut config = Config::with_clusters(Vec::new());
-        config.cluster_secrets = Some(ClusterSecrets {
-            source: ClusterSource::InCluster,
-            namespace: Label::parse("clusters").unwrap(),
-            local_servers: false,
-            export: ExportRule::All,
-            namespaces: Namespaces::All,
-            ingress: IngressRanges::default(),
-            weight: 1,
-            directive_namespace: None,
-            mcs: false,
-            hosts: false,
-            listed: false,
-        });
+        config.cluster_secrets = Some(ClusterSecrets::in_namespace("clusters"));
         let line =
             r#"{"registrations": {"oslo": {"kubeconfig": "text", "region": "north", "labels": {}}}, "future": 1}"#;
         let offer: Offer = read_line(&mut line.as_bytes()).unwrap();

@@ -9,7 +9,7 @@ use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
 use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};
-use crate::source::kube::credentials::digest_kubeconfigs;
+use crate::source::access::digest_kubeconfigs;
 
 /// Configuration with the content of all files that it names.
 pub struct LoadedConfig {

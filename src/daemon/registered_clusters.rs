@@ -12,7 +12,7 @@ use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
 use crate::atomic_file::{self, FileReplacement};
-use crate::source::registrations::Registrations;
+use crate::source::secrets::Registrations;
 use crate::source::status::ErrorReason;
 
 /// Name of the file in the state directory. Snapshots of clusters have another suffix, so no cluster can have

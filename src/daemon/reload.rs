@@ -20,10 +20,10 @@ use crate::config::ActiveConfig;
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
 use crate::source::dispatch::PreparedSource;
-use crate::source::kube::secrets;
 use crate::source::places::DiscoveredPlaces;
-use crate::source::registration::SecretError;
-use crate::source::registrations::Registrations;
+use crate::source::secrets;
+use crate::source::secrets::Registrations;
+use crate::source::secrets::SecretError;
 
 /// Time until the next attempt after a discovered change could not be applied.
 const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(60);

@@ -37,7 +37,7 @@ use crate::query_log::QueryLog;
 use crate::report::ReportSources;
 use crate::report::rate_limit::LimitReports;
 use crate::source::places::DiscoveredPlaces;
-use crate::source::registrations::Registrations;
+use crate::source::secrets::Registrations;
 use signpost_xdp::XdpService;
 
 impl Daemon {

@@ -20,22 +20,22 @@ use futures::future::BoxFuture;
 use signpost_core::index::{Object, ObjectKind};
 use signpost_core::model::Label;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Limits};
+use signpost_kube::{AccessError, ApiClient, Identities};
 
 use super::conditions::Conditions;
-use super::kube::{self, SourceError};
-use super::{Feed, manifests};
+use super::{Feed, kube, manifests};
 
 /// Source that is ready to start. A reload prepares all new sources before it stops an old one.
 pub enum PreparedSource {
     Manifests(PathBuf),
-    Kube(Box<kube::KubeSource>),
+    Kube(Box<ApiClient>),
     /// Registered cluster whose Secret has not been read yet.
     Pending,
 }
 
 impl PreparedSource {
     /// Loads and checks everything that the cluster's source needs, such as credentials. No request is sent.
-    pub async fn new(cluster: &ClusterConfig) -> Result<PreparedSource, SourceError> {
+    pub async fn new(cluster: &ClusterConfig) -> Result<PreparedSource, AccessError> {
         Ok(match &cluster.source {
             ClusterSource::Manifests { directory } => PreparedSource::Manifests(directory.clone()),
             ClusterSource::Registered(None) => PreparedSource::Pending,
@@ -69,7 +69,7 @@ impl PreparedSource {
 /// State that outlives the sources when a reload restarts them.
 #[derive(Default)]
 pub struct RetainedState {
-    identities: Arc<kube::Identities>,
+    identities: Arc<Identities>,
     /// Last valid objects of manifests, by the name and the source of their cluster.
     last_good_objects: HashMap<(Label, ClusterSource), manifests::LastGoodObjects>,
 }

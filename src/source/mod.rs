@@ -9,13 +9,14 @@
 //! | [`problem`] | faults of the values in objects, with their messages |
 //! | [`conditions`] | current problems of a source and its objects |
 //! | [`manifests`] | source that reads a directory and follows its changes |
+//! | [`access`] | clients for the API servers that the configuration names |
+//! | `reflector` | list and watch loop of one kind, with its error handling |
 //! | [`kube`] | source that lists and watches an API server |
 //! | [`places`] | regions and zones of clusters, found on their nodes |
 //! | [`report`] | format of vote reports |
 //! | [`report_flow`] | limits for vote reports on their way to the votes' counter |
 //! | [`directive`] | format of operators' directives |
-//! | [`registration`] | validation of Secrets that register clusters |
-//! | [`registrations`] | currently registered clusters |
+//! | [`secrets`] | clusters that are registered by Secrets |
 //! | [`status`] | status of a source, for metrics and snapshots |
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use signpost_core::settings;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
+pub mod access;
 pub mod conditions;
 pub mod convert;
 pub mod directive;
@@ -37,10 +39,10 @@ pub mod places;
 pub mod problem;
 pub mod protobuf;
 pub mod raw;
-pub mod registration;
-pub mod registrations;
+mod reflector;
 pub mod report;
 pub mod report_flow;
+pub mod secrets;
 mod stamp;
 pub mod status;
 

@@ -21,6 +21,8 @@ use super::problem::Fault;
 
 /// Key of the vote report in a ConfigMap's `data`.
 pub const KEY: &str = "report.json";
+/// Annotation of an instance's Lease with the name of the cluster that it votes for. `signpost diagnose` reads it.
+pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
 /// Version that is written, and the only one that is accepted.
 pub(super) const VERSION: u32 = 1;
 /// Maximum size of a report in bytes.

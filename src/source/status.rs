@@ -10,6 +10,7 @@ use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::model::directive::DirectiveNamespace;
 use signpost_core::model::{Category, Label, Moment, Reason};
 use signpost_core::settings::{ClusterConfig, ExportRule};
+pub use signpost_kube::ErrorReason;
 use strum::VariantArray;
 
 use super::conditions::Conditions;
@@ -44,68 +45,6 @@ pub struct SyncPoint {
     pub cluster_uid: Option<String>,
     /// Latest resourceVersion of each kind and watched namespace.
     pub resource_versions: BTreeMap<(ObjectKind, Option<Label>), String>,
-}
-
-/// Defines an enum whose variants are the values of a metric's label.
-macro_rules! labels {
-    ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident => $label:literal,)* }) => {
-        $(#[$meta])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $name { $($(#[$doc])* $variant,)* }
-
-        impl $name {
-            pub const ALL: &'static [$name] = &[$($name::$variant,)*];
-
-            /// Returns the value of the metric's label.
-            pub fn label(self) -> &'static str {
-                match self { $($name::$variant => $label,)* }
-            }
-
-            fn index(self) -> usize {
-                self as usize
-            }
-        }
-    };
-}
-
-labels! {
-    /// Reason why a source could not read its objects. The cluster's last known objects stay in use.
-    ErrorReason {
-        /// The directory does not exist or is not readable.
-        Directory => "directory",
-        /// The connection failed: refused, reset, no route or unknown host.
-        Connect => "connect",
-        /// The TLS handshake failed, for example because a certificate has expired.
-        Tls => "tls",
-        Timeout => "timeout",
-        /// HTTP status 401.
-        Unauthorized => "unauthorized",
-        /// HTTP status 403.
-        Forbidden => "forbidden",
-        /// HTTP status 404 for a resource that existed before.
-        NotFound => "not_found",
-        /// HTTP status 410: the requested resourceVersion is no longer available.
-        Gone => "gone",
-        /// HTTP status 429.
-        Throttled => "throttled",
-        /// HTTP status 5xx.
-        Server => "server",
-        /// HTTP status without its own reason.
-        Status => "status",
-        /// The response violates the Kubernetes API.
-        Protocol => "protocol",
-        /// A watch ended without an event or bookmark.
-        Silent => "silent",
-        /// A list is older than data received before.
-        TimeTravel => "time_travel",
-        /// The API server belongs to another cluster than before, or two configured names refer to the same
-        /// cluster.
-        Identity => "identity",
-        /// The cluster has more objects than the limit.
-        Limit => "limit",
-        /// Credentials could not be read or obtained.
-        Credentials => "credentials",
-    }
 }
 
 impl SourceStatus {
@@ -231,7 +170,7 @@ impl SourceStatus {
     }
 
     pub fn count_error(&self, reason: ErrorReason) {
-        self.errors[reason.index()].fetch_add(1, Ordering::Relaxed);
+        self.errors[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn count_skipped(&self, category: Category) {
@@ -294,7 +233,7 @@ impl SourceStatus {
     }
 
     pub fn errors(&self, reason: ErrorReason) -> u64 {
-        self.errors[reason.index()].load(Ordering::Relaxed)
+        self.errors[reason as usize].load(Ordering::Relaxed)
     }
 
     pub fn skipped(&self, category: Category) -> u64 {

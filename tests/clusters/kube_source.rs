@@ -323,7 +323,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     }
 }
 
-/// Tests an assumption of `source/kube/idle_watch.rs`: after a small list, a watch of an idle kind receives a
+/// Tests an assumption of `source/reflector.rs`: after a small list, a watch of an idle kind receives a
 /// bookmark with the API server's current resourceVersion.
 #[test]
 fn a_list_triggers_bookmarks_for_idle_watches() {

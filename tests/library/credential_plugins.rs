@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use rustix::thread::{CapabilitySet, capabilities, configure_capability_in_ambient_set, set_capabilities};
-use signpost::source::kube::{self, Identities, Timing};
+use signpost::source::kube;
 use signpost::source::status::ErrorReason;
+use signpost_kube::{Identities, Timing};
 use signpost_testkit::process::{Process, ProcessOptions};
 use signpost_testkit::scripted_api::{ApiRequest, ScriptedApi};
 use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost, program};

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use signpost::source::kube::{Identities, Timing};
 use signpost::source::status::ErrorReason;
 use signpost_core::model::{Category, Label};
 use signpost_core::settings::{self, Namespaces};
+use signpost_kube::{Identities, Timing};
 use signpost_testkit::scripted_api::{ApiRequest, Bookmarks, ScriptedApi, ScriptedFault, WATCH_DURATION, status_body};
 
 use crate::test_source::*;

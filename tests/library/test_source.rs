@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use signpost::source::convert::{self, Converted};
-use signpost::source::kube::{self, Identities, Timing};
+use signpost::source::kube;
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
 use signpost::source::{Feed, SharedClusterId, SourceMessage, raw};
 use signpost_core::index::{Object, ObjectKey, Update};
 use signpost_core::model::{ClusterId, Label};
 use signpost_core::settings::{self, ClusterSource, ExportRule, IngressRanges, Namespaces};
+use signpost_kube::{Identities, Timing};
 use signpost_testkit::scripted_api::{ObjectKind, ScriptedApi};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
@@ -159,7 +160,7 @@ impl TestSource {
         let mut config = cluster(name, &file);
         change(&mut config);
         let config = Arc::new(config);
-        let prepared = kube::prepare_with(&config, timing).await.unwrap();
+        let prepared = signpost::source::access::client(config.name.as_str(), &config.source, timing).await.unwrap();
         // A short queue, so that the source sometimes waits for the publisher.
         let (sender, updates) = mpsc::channel(2);
         let (status, relist, stop) =

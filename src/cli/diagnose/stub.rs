@@ -7,7 +7,7 @@ use hickory_proto::rr::RecordType;
 use signpost_core::zonefile::ZoneData;
 
 use super::{DNS_PORT, query_udp, serial};
-use crate::source::kube::diagnose::Finding;
+use crate::diagnose::Finding;
 
 /// Parses `ADDRESS` or `ADDRESS:PORT`. An IPv6 address with a port needs brackets.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {

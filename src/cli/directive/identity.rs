@@ -6,11 +6,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
+use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
 use crate::cli::known_uids::{KnownUid, KnownUids};
-use crate::source::kube::client::{ApiClient, ApiError};
-use crate::source::kube::context::KubeContext;
-use crate::source::status::ErrorReason;
+use crate::source::access::{KubeContext, open};
 
 // Options that select the API server of the cluster. clap would show a documentation comment in the help.
 #[derive(Debug, Args)]
@@ -56,8 +55,7 @@ pub async fn verify(
 ) -> Result<ApiClient, String> {
     let name = &cluster.name;
     let source = access.source(cluster)?;
-    let api = ApiClient::open(&ClusterConfig { source: source.clone(), ..cluster.clone() }).await;
-    let api = api.map_err(|error| error.to_string())?;
+    let api = open(name.as_str(), &source, Timing::default()).await.map_err(|error| error.to_string())?;
     let context = KubeContext::read(&source);
     let subject =
         context.as_ref().map_or("the configured API server".to_owned(), |c| format!("the context {:?}", c.name));
@@ -88,7 +86,7 @@ pub async fn verify(
 
 /// Reads the cluster's UID with the credentials in the configuration.
 async fn configured_uid(cluster: &ClusterConfig) -> Result<String, ApiError> {
-    ApiClient::open(cluster).await?.cluster_uid().await
+    open(cluster.name.as_str(), &cluster.source, Timing::default()).await?.cluster_uid().await
 }
 
 /// Describes that the expected UID is unknown, with the remedy. `reason` says why the configuration does not help.

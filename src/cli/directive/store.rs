@@ -5,16 +5,18 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use serde_json::{Value, json};
+use signpost_core::index::ObjectKind;
 use signpost_core::model::{Label, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config};
+use signpost_kube::{ApiClient, ApiError, Collection};
 use tokio::runtime::Runtime;
 
 use super::identity::{ClusterAccess, verify};
 use crate::atomic_file::FileReplacement;
 use crate::cli::known_uids::KnownUids;
 use crate::source::directive::{self, DirectiveData};
-use crate::source::kube::client::{ApiClient, ApiError};
-use crate::source::kube::directive::{delete_directive, has_service, write_directive};
+use crate::source::kube::collection;
 
 /// Directives of one cluster.
 pub enum DirectiveStore {
@@ -80,7 +82,8 @@ impl DirectiveStore {
         match self {
             DirectiveStore::Manifests(_) => false,
             DirectiveStore::ApiServer { runtime, api, .. } => {
-                runtime.block_on(has_service(api, service)).unwrap_or_default()
+                let services = collection(ObjectKind::Service).in_namespace(service.namespace.as_str());
+                matches!(runtime.block_on(api.find(services, service.name.as_str())), Ok(Some(_)))
             }
         }
     }
@@ -105,15 +108,45 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
     replacement.finish()
 }
 
+/// Creates or replaces a directive in an API server.
+async fn write_directive(api: &ApiClient, namespace: &Label, name: &str, data: &DirectiveData) -> Result<(), ApiError> {
+    let new = directive::config_map(Some(namespace), name, data);
+    // A merge patch does not remove missing fields, so the fields of an earlier directive are removed
+    // explicitly.
+    let mut merge = new.clone();
+    for key in directive::KEYS.iter().filter(|key| !data.contains_key(**key)) {
+        merge["data"][*key] = Value::Null;
+    }
+    api.create_or_patch(config_maps(namespace), name, &merge, &new).await
+}
+
+/// Revokes a directive and deletes it. Returns false if it did not exist. An account that may only change ConfigMaps
+/// leaves the revoked directive behind, which has no effect.
+///
+/// The instances ignore the directive as soon as it is revoked. They would take longer to find out whether a
+/// deletion is intended, or a consequence of the deletion of the whole namespace.
+async fn delete_directive(api: &ApiClient, namespace: &Label, name: &str) -> Result<bool, ApiError> {
+    let mut merge = json!({"data": directive::revoked(DirectiveData::new())});
+    merge["data"]["over"] = Value::Null;
+    match api.patch(config_maps(namespace), name, &merge).await {
+        Err(error) if error.code() == Some(404) => return Ok(false),
+        result => result?,
+    }
+    match api.delete(config_maps(namespace), name).await {
+        Err(error) if !matches!(error.code(), Some(403 | 404)) => Err(error),
+        _ => Ok(true),
+    }
+}
+
+fn config_maps(namespace: &Label) -> Collection<'_> {
+    collection(ObjectKind::Directive).in_namespace(namespace.as_str())
+}
+
 /// Describes a failed write, with the remedy.
 fn describe_failure(failure: ApiError) -> String {
-    let hint = match &failure {
-        ApiError::Status(status) if status.code == 403 => {
-            "; use --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml"
-        }
-        ApiError::Status(status) if status.code == 404 => {
-            "; create the namespace first, for example with config/rbac/rbac.yaml"
-        }
+    let hint = match failure.code() {
+        Some(403) => "; use --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml",
+        Some(404) => "; create the namespace first, for example with config/rbac/rbac.yaml",
         _ => "",
     };
     format!("{failure}{hint}")

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::daemon::prober::{self, ProbeCounters, Prober};
-use crate::source::kube::{ReporterConfig, WriteCounters, write_reports};
+use crate::daemon::vote_writer::{ReporterConfig, WriteCounters, write_reports};
 use crate::source::status::SourceStatus;
 
 /// Handles of both tasks. A task only ends if its handle is dropped, or if it panics.

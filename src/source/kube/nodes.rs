@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::TryFutureExt;
 use serde::Deserialize;
 use signpost_core::model::{AvailabilityZone, ClusterPlace, Region};
 use signpost_core::settings::MAX_AVAILABILITY_ZONES;
+use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject};
 use tokio::time::{Instant, sleep};
 
-use super::client::{ApiClient, ApiError, encode_query};
-use super::list::JsonListDecoder;
+use super::cluster::ClusterContext;
 use crate::config::is_topology;
 
 /// Number of nodes per page. The metadata of a node takes a few kB.
@@ -35,15 +36,14 @@ struct NodeObject {
 
 #[derive(Deserialize)]
 struct NodeMeta {
-    #[serde(default)]
     labels: Option<TopologyLabels>,
 }
 
 #[derive(Deserialize)]
 struct TopologyLabels {
-    #[serde(rename = "topology.kubernetes.io/region", default)]
+    #[serde(rename = "topology.kubernetes.io/region")]
     region: Option<String>,
-    #[serde(rename = "topology.kubernetes.io/zone", default)]
+    #[serde(rename = "topology.kubernetes.io/zone")]
     zone: Option<String>,
 }
 
@@ -72,32 +72,56 @@ impl TopologyCounts {
     }
 }
 
-/// Lists the nodes and returns the cluster's location.
-pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
-    let timing = api.timing();
-    let deadline = Instant::now() + timing.list_timeout;
-    let mut topology = TopologyCounts::default();
-    let mut token: Option<String> = None;
-    for _ in 0..MAX_PAGES {
-        let parameter = token.as_deref().map(|token| format!("&continue={}", encode_query(token))).unwrap_or_default();
-        let target = format!("/api/v1/nodes?limit={PAGE_SIZE}{parameter}");
-        let mut body = api.get_accepting(&target, ACCEPT, "a list of nodes", timing.read_timeout).await?;
-        let mut decoder = JsonListDecoder::default();
-        while let Some(chunk) = body.next_chunk(deadline.min(Instant::now() + timing.read_timeout)).await? {
-            decoder.feed(&chunk, &mut |raw| {
-                topology.add_node(raw);
-                Ok(())
-            })?;
+/// Reads the cluster's location from its nodes at regular intervals, if the configuration states none. An error is
+/// logged once. The location only affects the order of addresses in answers.
+pub async fn follow_place(context: &ClusterContext) {
+    let (api, cluster) = (&context.connection.api, &context.feed.config.name);
+    if !context.feed.config.location_from_nodes {
+        return;
+    }
+    let mut has_failed = false;
+    loop {
+        context.connection.wait_while_throttled().await;
+        // Another cluster behind the same name has other nodes.
+        let result = context.confirm_identity().and_then(|()| fetch_place(api)).await;
+        let had_failed = std::mem::replace(&mut has_failed, result.is_err());
+        match result {
+            Ok(place) => {
+                let region = place.region.as_ref().map_or("unknown".to_owned(), |region| region.0.to_string());
+                let zones = place.availability_zones.iter().map(|zone| &*zone.0).collect::<Vec<_>>().join(", ");
+                if context.feed.discovered.set(cluster, place) {
+                    tracing::info!(%cluster, %region, zones, "location read from nodes");
+                }
+            }
+            Err(_) if had_failed => {}
+            Err(error) => {
+                let error = error.to_string();
+                tracing::warn!(%cluster, error, "cannot read region and availability zones from nodes, retrying");
+            }
         }
-        let head = decoder.finish()?;
+        sleep(if has_failed { api.timing().missing_kind_interval } else { api.timing().node_list_interval }).await;
+    }
+}
+
+/// Lists the nodes and returns the cluster's location.
+async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
+    let nodes = Collection { is_namespaced: false, accept: ACCEPT, ..Collection::new("v1", "Node", "nodes") };
+    let deadline = Instant::now() + api.timing().list_timeout;
+    let (mut topology, mut token) = (TopologyCounts::default(), None);
+    for _ in 0..MAX_PAGES {
+        let add = |node: EncodedObject| {
+            topology.add_node(node.bytes());
+            Ok(())
+        };
+        let head = api.list_page(nodes, Some(PAGE_SIZE), token, deadline, add).await?;
         if !matches!(head.kind.as_str(), "PartialObjectMetadataList" | "NodeList") {
-            return Err(ApiError::Unexpected { expected: "a list of nodes", got: head.kind });
+            return Err(ApiError::unexpected("a list of nodes", &head.kind));
         }
         token = head.continue_token;
         if token.is_none() {
             break;
         }
-        sleep(timing.min_watch_interval).await;
+        sleep(api.timing().min_watch_interval).await;
     }
     Ok(topology.into_place())
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use signpost::source::kube::Timing;
 use signpost::source::status::ErrorReason;
+use signpost_kube::Timing;
 use signpost_testkit::scripted_api::{ApiRequest, ScriptedApi, ScriptedFault, status_body};
 
 use crate::test_source::*;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use signpost::source::kube::diagnose::{Finding, FindingLevel, diagnose_cluster};
+use signpost::diagnose::{Finding, FindingLevel, diagnose_cluster};
 use signpost::source::status::ErrorReason;
 use signpost_core::index::Requirement;
 use signpost_core::settings::ClusterConfig;

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use serde_json::json;
-use signpost::source::kube::Timing;
 use signpost::source::status::ErrorReason;
+use signpost_kube::Timing;
 use signpost_testkit::scripted_api::{ApiRequest, ScriptedFault, bookmark_line, event_line, status_body};
 
 use crate::test_source::*;

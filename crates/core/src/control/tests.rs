@@ -14,8 +14,8 @@ use crate::index::{Object, ObjectKey, Update};
 use crate::metrics::Scrape;
 use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, ServiceExport, View, ViewRule};
 use crate::model::{Port, Protocol, Service};
-use crate::settings::{AnswerMode, ClusterSecrets, IngressRanges, Listener, Namespaces, Schema, ZoneConfig};
-use crate::settings::{ClusterConfig, ClusterSource, ExportRule};
+use crate::settings::{AnswerMode, ClusterSecrets, Listener, Schema, ZoneConfig};
+use crate::settings::{ClusterConfig, ClusterSource};
 use crate::table::GeoMap;
 use crate::table::TableReader;
 use crate::zonefile::ZoneData;
@@ -288,19 +288,7 @@ fn the_wait_for_registration_secrets_is_limited() {
     let mut config = (**control.publisher.config()).clone();
     config.clusters.clear();
     config.listeners.clear();
-    config.cluster_secrets = Some(ClusterSecrets {
-        source: ClusterSource::InCluster,
-        namespace: Label::parse("clusters").unwrap(),
-        local_servers: false,
-        export: ExportRule::Annotated,
-        namespaces: Namespaces::All,
-        ingress: IngressRanges::default(),
-        weight: 1,
-        directive_namespace: None,
-        mcs: false,
-        hosts: false,
-        listed: false,
-    });
+    config.cluster_secrets = Some(ClusterSecrets::in_namespace("clusters"));
     control.reload(Arc::new(config));
     let rcode = |name| query(&reader, View::External, name).0;
     control.wait(0);

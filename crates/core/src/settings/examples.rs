@@ -52,6 +52,25 @@ impl Config {
     }
 }
 
+impl ClusterSecrets {
+    /// Returns Secrets in the own cluster that were not listed yet. Their clusters export all Services.
+    pub fn in_namespace(namespace: &str) -> ClusterSecrets {
+        ClusterSecrets {
+            source: ClusterSource::InCluster,
+            namespace: Label::parse(namespace).unwrap(),
+            local_servers: false,
+            export: ExportRule::All,
+            namespaces: Namespaces::All,
+            ingress: IngressRanges::default(),
+            weight: 1,
+            directive_namespace: None,
+            mcs: false,
+            hosts: false,
+            listed: false,
+        }
+    }
+}
+
 impl ZoneConfig {
     /// Returns a zone whose answers contain all addresses of a service.
     pub fn named(name: &str) -> ZoneConfig {

@@ -37,7 +37,7 @@ pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
-pub use self::source::{ApiAccess, ClusterSource};
+pub use self::source::ClusterSource;
 use self::values::{cidr, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};

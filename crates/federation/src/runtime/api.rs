@@ -229,11 +229,8 @@ fn objects(key: &ObjectKey) -> kube::core::Request {
 
 /// Returns a builder for requests to a resource. `namespace` is empty for resources without namespaces.
 fn resource(api_version: &str, namespace: &str, plural: &str) -> kube::core::Request {
-    let group = if api_version.contains('/') { "apis" } else { "api" };
-    kube::core::Request::new(match namespace {
-        "" => format!("/{group}/{api_version}/{plural}"),
-        _ => format!("/{group}/{api_version}/namespaces/{namespace}/{plural}"),
-    })
+    let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
+    kube::core::Request::new(signpost_kube::collection_path(api_version, namespace, plural))
 }
 
 fn merge_parameters() -> PatchParams {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use kube::api::Api;
 use kube::{Client, Error};
+use signpost_kube::{KnownVersion, root_cause};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::root_cause;
 use super::shared::SharedController;
 use super::watches::{read_revision, resource};
 use crate::controller::Event;
@@ -72,20 +72,19 @@ struct Finding {
 struct History {
     is_reachable: Option<bool>,
     last_success: Instant,
-    revision: Revision,
+    version: KnownVersion,
 }
 
 impl History {
     fn new(now: Instant) -> History {
-        History { is_reachable: None, last_success: now, revision: 0 }
+        History { is_reachable: None, last_success: now, version: KnownVersion::default() }
     }
 
     /// Processes the result of a probe.
     ///
-    /// An API server accepts a watch that continues at a `resourceVersion` of the time before it was restored, and
-    /// reports no changes until it reaches this version again. Therefore, a lower version requires new lists. They are
-    /// also required after the API server was unreachable, because old connections may be dead, and because a restored
-    /// API server can exceed the old version within seconds.
+    /// A lower `resourceVersion` than before means a restored etcd, and requires new lists. They are also required after
+    /// the API server was unreachable, because old connections may be dead, and because a restored API server can exceed
+    /// the old version within seconds.
     fn add(&mut self, now: Instant, probe: Probe) -> Finding {
         let mut finding = Finding::default();
         let is_reachable = match probe {
@@ -96,9 +95,11 @@ impl History {
                 false
             }
             Probe::Succeeded(revision) => {
-                let is_restored = revision.is_some_and(|revision| revision < self.revision);
-                finding.is_restart = is_restored || self.is_reachable == Some(false);
-                self.revision = revision.unwrap_or(self.revision);
+                finding.is_restart = self.is_reachable == Some(false);
+                if let Some(version) = revision.map(|revision| revision.to_string()) {
+                    finding.is_restart |= self.version.check(&version).is_err();
+                    self.version = KnownVersion::new(version);
+                }
                 self.last_success = now;
                 true
             }

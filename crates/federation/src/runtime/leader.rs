@@ -13,11 +13,12 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Client;
 use kube::api::{Api, PostParams};
+use signpost_kube::root_cause;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::root_cause;
 use super::shared::SharedController;
+use super::within;
 
 /// Name of the Lease of the leader.
 pub const LEASE: &str = "signpost-federate";
@@ -153,13 +154,10 @@ pub async fn run(
         }
         was_leader = is_leader;
         let pause = if result.is_ok() { RENEW_INTERVAL } else { RETRY_INTERVAL };
-        tokio::select! {
-            () = sleep(pause) => {}
-            () = stop.cancelled() => {}
-        }
+        stop.run_until_cancelled(sleep(pause)).await;
     }
     controller.set_leader_until(None);
-    if was_leader && !matches!(timeout(ATTEMPT_TIMEOUT, release(&leases, &election)).await, Ok(Ok(()))) {
+    if was_leader && within(ATTEMPT_TIMEOUT, release(&leases, &election)).await.is_err() {
         tracing::warn!(identity, "cannot release the Lease; the next leader starts after {LEASE_DURATION:?}");
     }
 }

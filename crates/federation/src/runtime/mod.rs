@@ -259,12 +259,13 @@ async fn wait_for(tasks: &mut JoinSet<()>) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Returns the innermost error, such as "Connection refused". The others only name the layers of the client.
-fn root_cause(mut error: &(dyn Error + 'static)) -> String {
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
+/// Waits for a request for at most `time_limit`. The error is the cause of the failure, for a message.
+async fn within<T, E: Error + 'static>(
+    time_limit: Duration,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, String> {
+    let result = timeout(time_limit, request).await.map_err(|_| format!("no response within {time_limit:?}"))?;
+    result.map_err(|error| signpost_kube::root_cause(&error))
 }
 
 /// Returns the name of an API server in logs and metrics. No cluster has a name with a space.

@@ -7,11 +7,10 @@ use kube::Client;
 use kube::runtime::watcher::Error as ListError;
 use serde::Serialize;
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::observe::{federated_event, member_event, read_confirmation};
 use super::watches::{Change, Source, is_forbidden};
-use super::{Member, RunError, root_cause};
+use super::{Member, RunError, within};
 use crate::controller::{Controller, Event, PlannedChange, Settings};
 use crate::model::{ClusterName, Json, Kind};
 use crate::template::{read_federated, read_member};
@@ -40,7 +39,7 @@ pub async fn plan(settings: &Settings, federation: Client, members: Vec<Member>)
     let mut controller = Controller::new(settings.clone());
     controller.set_clusters(now, members.iter().map(|member| (member.name.clone(), member.labels.clone())).collect());
     let read_members = join_all(members.iter().map(|member| read_events(member, settings)));
-    let read_federation = read_in_time(read_federation(&federation, settings));
+    let read_federation = within(READ_TIMEOUT, read_federation(&federation, settings));
     let (federated, members) = join(read_federation, read_members).await;
     for event in federated.map_err(RunError::Unreadable)? {
         controller.handle(now, event);
@@ -82,12 +81,5 @@ async fn read_events(member: &Member, settings: &Settings) -> (ClusterName, Resu
         };
         Ok(member_event(member.name.clone(), kind, change))
     };
-    (member.name.clone(), read_in_time(try_join_all(Kind::ALL.map(read))).await)
-}
-
-async fn read_in_time(read: impl Future<Output = Result<Vec<Event>, ListError>>) -> Result<Vec<Event>, String> {
-    match timeout(READ_TIMEOUT, read).await {
-        Ok(result) => result.map_err(|error| root_cause(&error)),
-        Err(_) => Err(format!("no complete response within {READ_TIMEOUT:?}")),
-    }
+    (member.name.clone(), within(READ_TIMEOUT, try_join_all(Kind::ALL.map(read))).await)
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use kube::api::{Api, ListParams};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::votes::lease_name;
-use super::{RunError, root_cause};
+use super::{RunError, within};
 use crate::controller::Settings;
 
 /// Time between two attempts to reach the federation API at the start.
@@ -69,20 +69,15 @@ pub async fn check_federation(client: &Client) -> Result<(), RunError> {
     let nodes: Api<Node> = Api::all(client.clone());
     let mut is_logged = false;
     loop {
-        let error = match timeout(REQUEST_TIMEOUT, nodes.list_metadata(&ListParams::default().limit(1))).await {
-            Ok(Ok(list)) => {
-                return match list.items.into_iter().next() {
-                    Some(node) => Err(RunError::HasNodes(node.metadata.name.unwrap_or_default())),
-                    None => Ok(()),
-                };
+        match within(REQUEST_TIMEOUT, nodes.list_metadata(&ListParams::default().limit(1))).await {
+            Ok(list) => {
+                let Some(node) = list.items.into_iter().next() else { return Ok(()) };
+                return Err(RunError::HasNodes(node.metadata.name.unwrap_or_default()));
             }
-            Ok(Err(error)) => root_cause(&error),
-            Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
-        };
-        if !is_logged {
-            tracing::warn!(error, "cannot list the Nodes of the federation API, retrying");
-            is_logged = true;
+            Err(_) if is_logged => {}
+            Err(error) => tracing::warn!(error, "cannot list the Nodes of the federation API, retrying"),
         }
+        is_logged = true;
         sleep(RETRY_INTERVAL).await;
     }
 }

@@ -9,10 +9,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::Client;
 use kube::api::{Api, PostParams};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use super::metrics::{EventResult, Metrics};
-use super::root_cause;
+use super::within;
 use crate::model::FIELD_MANAGER;
 use crate::request::UserEvent;
 
@@ -38,11 +37,7 @@ pub async fn run(client: Client, identity: &str, mut events: mpsc::Receiver<User
         let namespace = if key.namespace.is_empty() { "default" } else { &key.namespace };
         let api = Api::<Event>::namespaced(client.clone(), namespace);
         let event = to_api(&event, namespace, identity, Timestamp::now());
-        let error = match timeout(WRITE_TIMEOUT, api.create(&PostParams::default(), &event)).await {
-            Ok(Ok(_)) => None,
-            Ok(Err(error)) => Some(root_cause(&error)),
-            Err(_) => Some(format!("no response within {WRITE_TIMEOUT:?}")),
-        };
+        let error = within(WRITE_TIMEOUT, api.create(&PostParams::default(), &event)).await.err();
         metrics.count_event(if error.is_none() { EventResult::Written } else { EventResult::Failed });
         if let Some(error) = &error
             && !is_failing

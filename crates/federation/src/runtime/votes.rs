@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::contact::Contacts;
 use super::leader::LEASE;
-use super::root_cause;
 use super::shared::SharedController;
+use super::within;
 use crate::controller::{Event, Settings};
 use crate::model::FIELD_MANAGER;
 
@@ -118,16 +118,14 @@ pub async fn run(
     while !stop.is_cancelled() {
         let mut own = contacts.ages();
         own.retain(|_, seconds| *seconds >= PUBLISHED_AFTER.as_secs());
-        let exchange = timeout(REQUEST_TIMEOUT, exchange_votes(&leases, &own_name, identity, &own));
-        match exchange.await {
-            Ok(Ok(others)) => {
+        match within(REQUEST_TIMEOUT, exchange_votes(&leases, &own_name, identity, &own)).await {
+            Ok(others) => {
                 instances.update(Instant::now(), others.into_iter());
                 if controller.is_leader() {
                     delete_old(&leases, &instances).await;
                 }
             }
-            Ok(Err(error)) => tracing::debug!(error = root_cause(&error), "cannot exchange votes on dead clusters"),
-            Err(_) => tracing::debug!("cannot exchange votes on dead clusters: no response"),
+            Err(error) => tracing::debug!(error, "cannot exchange votes on dead clusters"),
         }
         let now_dead = dead_clusters(settings.dead_after, &own, &instances.votes(Instant::now()), &dead);
         for cluster in now_dead.symmetric_difference(&dead) {
@@ -139,10 +137,7 @@ pub async fn run(
             controller.handle(Event::MemberDead { cluster: cluster.as_str().into(), is_dead });
         }
         dead = now_dead;
-        tokio::select! {
-            () = sleep(PUBLISH_INTERVAL) => {}
-            () = stop.cancelled() => {}
-        }
+        stop.run_until_cancelled(sleep(PUBLISH_INTERVAL)).await;
     }
     // An instance that ends without this counts for the majority for another hour.
     _ = timeout(REQUEST_TIMEOUT, leases.delete(&own_name, &DeleteParams::default())).await;

@@ -9,11 +9,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, ApiResource, ListParams};
 use kube::runtime::watcher::{self, DefaultBackoff, watcher};
 use kube::{Client, Resource, core::Status};
+use signpost_kube::{is_future_version, root_cause};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::json_object::JsonObject;
-use super::root_cause;
 use crate::model::{FEDERATION_LABEL, Json, Kind, ObjectKey, RECORD_LABEL, Revision};
 
 /// Time between two objects of a list.
@@ -148,7 +148,8 @@ impl Source {
                         emit(Change::Forbidden);
                     }
                     problems.wait_after(&error).await;
-                    if is_future_revision(&error) {
+                    // The API server was restored from a backup, so the watch cannot continue.
+                    if status(&error).is_some_and(is_future_version) {
                         return;
                     }
                 }
@@ -250,12 +251,6 @@ pub fn is_forbidden(error: &watcher::Error) -> bool {
     status(error).is_some_and(|status| status.code == 403)
 }
 
-/// Reports whether the API server does not know the `resourceVersion` yet, because it was restored from a backup.
-fn is_future_revision(error: &watcher::Error) -> bool {
-    let causes = |status: &Status| status.details.as_ref().map(|details| details.causes.clone()).unwrap_or_default();
-    status(error).is_some_and(|status| causes(status).iter().any(|cause| cause.reason == "ResourceVersionTooLarge"))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -271,23 +266,6 @@ mod tests {
         let error = |code: u16| watch_error(json!({"status": "Failure", "message": "", "reason": "", "code": code}));
         let refused: Vec<u16> = [401, 403, 410, 429, 500, 504].into_iter().filter(|&c| is_refused(&error(c))).collect();
         assert_eq!(refused, [401, 403]);
-    }
-
-    #[test]
-    fn a_version_from_the_future_invalidates_a_watch() {
-        let future = watch_error(json!({
-            "status": "Failure",
-            "message": "Timeout: Too large resource version: 514, current: 217",
-            "reason": "Timeout",
-            "details": {
-                "causes": [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}],
-                "retryAfterSeconds": 1
-            },
-            "code": 504
-        }));
-        assert!(is_future_revision(&future));
-        let timeout = watch_error(json!({"status": "Failure", "message": "", "reason": "Timeout", "code": 504}));
-        assert!(!is_future_revision(&timeout));
     }
 
     #[test]

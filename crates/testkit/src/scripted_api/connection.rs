@@ -315,7 +315,7 @@ fn parse_target(target: &str) -> (ApiRequest, Option<String>) {
             ObjectKind::Directive
         }
         // This ConfigMap does not exist here, as in a cluster without controllers.
-        "configmaps" if target.ends_with("?fieldSelector=metadata.name%3Dkube-root-ca.crt") => {
+        "configmaps" if target.ends_with("fieldSelector=metadata.name%3Dkube-root-ca.crt") => {
             return (ApiRequest::Version(ObjectKind::Directive), None);
         }
         "configmaps" => ObjectKind::HealthReport,
@@ -330,7 +330,7 @@ fn parse_target(target: &str) -> (ApiRequest, Option<String>) {
     if kind.is_vote() {
         assert_eq!(parameter(target, "labelSelector").as_deref(), Some("signpost.dev%2Fhealth"));
     }
-    let is_version_request = target.ends_with("?fieldSelector=metadata.name%3Dno-such-object");
+    let is_version_request = target.ends_with("fieldSelector=metadata.name%3Dno-such-object");
     if kind == ObjectKind::EndpointSlice && !is_version_request {
         assert_eq!(parameter(target, "labelSelector").as_deref(), Some("kubernetes.io%2Fservice-name"));
     }

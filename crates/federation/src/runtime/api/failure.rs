@@ -1,9 +1,8 @@
 //! Meaning of failed requests.
 
-use std::error::Error;
-
 use kube::core::Status;
 use kube::core::response::reason;
+use signpost_kube::root_cause;
 
 use crate::request::{Failure, FailureReason};
 
@@ -93,15 +92,6 @@ fn classify_status(status: &Status, operation: Operation) -> Failure {
         (400..=499, _) => reject(FailureReason::Invalid),
         _ => Failure::Unreachable(shorten(&status.message)),
     }
-}
-
-/// Returns the innermost error, such as "Connection refused". The others only name the layers of the client.
-fn root_cause(error: &kube::Error) -> String {
-    let mut cause: &dyn Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 fn shorten(message: &str) -> String {

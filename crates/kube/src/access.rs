@@ -1,0 +1,144 @@
+//! Address and credentials of an API server, from a kubeconfig, a Secret or the service account of the pod.
+
+use std::path::{Path, PathBuf};
+
+use kube::config::{Config, KubeConfigOptions, Kubeconfig, KubeconfigError};
+
+use crate::text::shorten;
+
+/// Location of the address and the credentials of an API server. It has no `Debug`, because it may contain a token.
+pub enum Access {
+    /// Kubeconfig file. Without `context`, the file's current context is used.
+    Kubeconfig { file: PathBuf, context: Option<String> },
+    /// Service account of the pod that this process runs in.
+    InCluster,
+    /// Text of the kubeconfig in a Secret. The caller must have removed references to files, plugins and proxies.
+    Registered(String),
+}
+
+/// Error in a cluster's credentials that requires action by the operator. Each message is one sentence that
+/// says where to look.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AccessError {
+    #[error("cluster {cluster}: kubeconfig {}: {problem}", file.display())]
+    Kubeconfig { cluster: String, file: PathBuf, problem: String },
+    #[error("cluster {cluster}: kubeconfig {} has no context {context:?} (available: {available})", file.display())]
+    NoContext { cluster: String, file: PathBuf, context: String, available: String },
+    #[error(
+        "cluster {cluster}: kubeconfig {} has no current-context: set `context` in the cluster's entry",
+        file.display()
+    )]
+    NoCurrentContext { cluster: String, file: PathBuf },
+    #[error("cluster {cluster}: kubeconfig {}, context {context:?}: {problem}", file.display())]
+    Context { cluster: String, file: PathBuf, context: String, problem: String },
+    #[error("cluster {cluster}: not in a pod with a service account: {problem}")]
+    InCluster { cluster: String, problem: String },
+    /// Invalid kubeconfig in a Secret. The message contains no details, because they could reveal the
+    /// Secret's content.
+    #[error("cluster {cluster}: the kubeconfig in its Secret is invalid")]
+    RegisteredKubeconfig { cluster: String },
+    #[error("cluster {cluster}: its Secret has not been read yet")]
+    SecretNotRead { cluster: String },
+    #[error("cluster {cluster} has no API server")]
+    NoApi { cluster: String },
+}
+
+/// Configuration for an HTTP client.
+pub(crate) struct LoadedAccess {
+    pub config: Config,
+    /// Function that adds the origin of the configuration to a problem that is found later.
+    pub to_error: Box<dyn Fn(String) -> AccessError + Send>,
+}
+
+impl Access {
+    /// Reads the address and the credentials. `cluster` names the API server in errors.
+    pub(crate) async fn load(&self, cluster: &str) -> Result<LoadedAccess, AccessError> {
+        match self {
+            Access::Kubeconfig { file, context } => load_kubeconfig(cluster, file, context.as_deref()).await,
+            Access::InCluster => load_in_cluster(cluster),
+            Access::Registered(kubeconfig) => load_registered(cluster, kubeconfig).await,
+        }
+    }
+}
+
+impl LoadedAccess {
+    /// Reports whether a program must run to obtain the credential.
+    pub fn has_plugin(&self) -> bool {
+        self.config.auth_info.exec.is_some() || self.config.auth_info.auth_provider.is_some()
+    }
+}
+
+async fn load_kubeconfig(cluster: &str, file: &Path, context: Option<&str>) -> Result<LoadedAccess, AccessError> {
+    let (cluster, file) = (cluster.to_owned(), file.to_owned());
+    let kubeconfig = Kubeconfig::read_from(&file).map_err(|error| {
+        let problem = match &error {
+            KubeconfigError::ReadConfig(io, _) => format!("cannot be read ({io}): check the path"),
+            // The parser's message quotes the surrounding lines, which may contain tokens.
+            KubeconfigError::Parse(yaml) => match yaml.location() {
+                Some(at) => format!("not a valid kubeconfig: error at line {}, column {}", at.line(), at.column()),
+                None => "not a valid kubeconfig".to_owned(),
+            },
+            other => shorten(&other.to_string()),
+        };
+        AccessError::Kubeconfig { cluster: cluster.clone(), file: file.clone(), problem }
+    })?;
+    let Some(context) = context.map(str::to_owned).or_else(|| kubeconfig.current_context.clone()) else {
+        return Err(AccessError::NoCurrentContext { cluster, file });
+    };
+    let Some(selected) = kubeconfig.contexts.iter().find(|named| named.name == context) else {
+        let contexts: Vec<&str> = kubeconfig.contexts.iter().map(|named| named.name.as_str()).collect();
+        let available = if contexts.is_empty() { "none".to_owned() } else { shorten(&contexts.join(", ")) };
+        return Err(AccessError::NoContext { cluster, file, context, available });
+    };
+    let selected = selected.context.clone().unwrap_or_default();
+    let to_error = {
+        let context = context.clone();
+        move |problem: String| AccessError::Context {
+            cluster: cluster.clone(),
+            file: file.clone(),
+            context: context.clone(),
+            problem,
+        }
+    };
+    // The kube crate would continue without credentials, and the server's 401 would not name the cause.
+    if let Some(user) = selected.user.filter(|user| !user.is_empty())
+        && !kubeconfig.auth_infos.iter().any(|named| named.name == user)
+    {
+        return Err(to_error(format!("its user {user:?} does not exist")));
+    }
+    let proxy = kubeconfig
+        .clusters
+        .iter()
+        .find(|named| named.name == selected.cluster)
+        .and_then(|named| named.cluster.as_ref()?.proxy_url.clone())
+        .filter(|url| !url.is_empty());
+    let options = KubeConfigOptions { context: Some(context), ..KubeConfigOptions::default() };
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &options)
+        .await
+        .map_err(|error| to_error(shorten(&error.to_string())))?;
+    // Only the proxy in the kubeconfig is used. The kube crate compares NO_PROXY with the proxy's name
+    // instead of the server's, so HTTPS_PROXY from the environment would also apply to excluded clusters.
+    config.proxy_url = match proxy {
+        None => None,
+        // The message omits the URL, because it may contain a password.
+        Some(url) => Some(url.parse().map_err(|_| to_error("proxy-url is not a URL".to_owned()))?),
+    };
+    Ok(LoadedAccess { config, to_error: Box::new(to_error) })
+}
+
+async fn load_registered(cluster: &str, kubeconfig: &str) -> Result<LoadedAccess, AccessError> {
+    let error = AccessError::RegisteredKubeconfig { cluster: cluster.to_owned() };
+    let kubeconfig = Kubeconfig::from_yaml(kubeconfig).map_err(|_| error.clone())?;
+    let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
+    let mut config = config.map_err(|_| error.clone())?;
+    // The environment's proxy is not used, as in `load_kubeconfig`.
+    config.proxy_url = None;
+    Ok(LoadedAccess { config, to_error: Box::new(move |_| error.clone()) })
+}
+
+fn load_in_cluster(cluster: &str) -> Result<LoadedAccess, AccessError> {
+    let cluster = cluster.to_owned();
+    let to_error = move |problem| AccessError::InCluster { cluster: cluster.clone(), problem };
+    let config = Config::incluster().map_err(|error| to_error(shorten(&error.to_string())))?;
+    Ok(LoadedAccess { config, to_error: Box::new(to_error) })
+}

@@ -1,0 +1,140 @@
+//! `kube::Client` that sends its requests through an [`ApiClient`], for crates that need the type.
+//!
+//! By itself, the kube crate runs credential plugins on the threads of the runtime and without a time limit, so that
+//! one hanging plugin could stop all clusters.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use kube::client::Body;
+
+use crate::access::{Access, AccessError};
+use crate::client::ApiClient;
+use crate::error::{ApiError, StatusError};
+use crate::identity::ClusterIdentity;
+use crate::timing::Timing;
+
+/// Maximum time without data from the API server, which sends a bookmark each minute in idle watches.
+const READ_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time after which the identity of an API server is checked again. A check before each request would double their number.
+const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns a client for an API server. `name` identifies the API server in messages. No request is sent, and the
+/// credentials are renewed when they expire or are rejected. With `identity`, requests fail while the API server belongs
+/// to another cluster.
+pub async fn connect(
+    name: &str,
+    access: Access,
+    identity: Option<ClusterIdentity>,
+) -> Result<kube::Client, AccessError> {
+    let api = ApiClient::new(name, access, Timing { read_timeout: READ_TIMEOUT, ..Timing::default() }).await?;
+    let forwarder = Arc::new(Forwarder { api, identity, confirmed: Mutex::default() });
+    let service = tower::service_fn(move |request| {
+        let forwarder = Arc::clone(&forwarder);
+        async move { forwarder.send(request).await }
+    });
+    Ok(kube::Client::new(service, "default"))
+}
+
+struct Forwarder {
+    api: ApiClient,
+    identity: Option<ClusterIdentity>,
+    /// Generation of the session that passed the last check of the identity, and the time of this check.
+    confirmed: Mutex<Option<(u64, Instant)>>,
+}
+
+impl Forwarder {
+    /// Sends any request. After a failure that new credentials or connections may solve, they are renewed for the
+    /// next request.
+    async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, tower::BoxError> {
+        let mut session = self.api.valid_session().await;
+        if let Err(error) = &session.client {
+            // The credential plugin has failed or not run yet.
+            self.api.renew(session.generation, error).await;
+            session = self.api.session().clone();
+        }
+        let (generation, client) = (session.generation, session.client?);
+        if let Err(error) = self.confirm_identity(generation).await
+            // A read gets its own status, such as 401, so that the caller does not take the API server for dead.
+            && !(error.code().is_some() && request.method() == http::Method::GET)
+        {
+            self.api.renew(generation, &error).await;
+            return Err(error.into());
+        }
+        let result = client.send(request).await;
+        let problem = match &result {
+            Ok(response) if response.status() != http::StatusCode::UNAUTHORIZED => return Ok(result?),
+            Ok(_) => ApiError::Status(StatusError { code: 401, ..StatusError::default() }),
+            Err(error) => ApiError::from_transport(error, "a response"),
+        };
+        self.api.renew(generation, &problem).await;
+        Ok(result?)
+    }
+
+    /// Checks that the API server belongs to the same cluster, unless the session `generation` has just passed this
+    /// check. A new session may use a changed kubeconfig.
+    async fn confirm_identity(&self, generation: u64) -> Result<(), ApiError> {
+        let Some(identity) = &self.identity else { return Ok(()) };
+        let confirmed = *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        if confirmed.is_some_and(|(checked, at)| checked == generation && at.elapsed() < IDENTITY_INTERVAL) {
+            return Ok(());
+        }
+        match self.api.cluster_uid().await {
+            Ok(uid) => identity.confirm(&uid)?,
+            // The permission is optional, as for the sources of the DNS server.
+            Err(error) if error.code() == Some(403) => {}
+            Err(error) => return Err(error),
+        }
+        *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = Some((generation, Instant::now()));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Answers each request with status 200 if it has the token `new`, else with 401.
+    async fn serve(listener: TcpListener) {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            let is_authorized = String::from_utf8(request).unwrap().contains("Bearer new\r\n");
+            let status = if is_authorized { "200 OK" } else { "401 Unauthorized" };
+            let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rejected_credential_is_read_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("http://{}", listener.local_addr().unwrap());
+        let server_task = tokio::spawn(serve(listener));
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("kubeconfig");
+        let write = |token: &str| {
+            let text = format!(
+                "{{current-context: x, contexts: [{{name: x, context: {{cluster: c, user: u}}}}], clusters: [{{name: c, \
+                 cluster: {{server: '{server}'}}}}], users: [{{name: u, user: {{token: {token}}}}}]}}"
+            );
+            std::fs::write(&file, text).unwrap();
+        };
+        write("old");
+        let client = connect("c", Access::Kubeconfig { file: file.clone(), context: None }, None).await.unwrap();
+        let status = async || {
+            let request = http::Request::get("/api").body(Body::empty()).unwrap();
+            client.send(request).await.unwrap().status().as_u16()
+        };
+        assert_eq!(status().await, 401);
+        write("new");
+        assert_eq!((status().await, status().await), (401, 200));
+        server_task.abort();
+    }
+}

@@ -1,0 +1,271 @@
+//! Connectivity and permission checks of one cluster for `signpost diagnose`, and a check of the voters.
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+use signpost_core::health::{Voters, WitnessAdvice, WitnessBenefit};
+use signpost_core::index::{ObjectKind, Requirement};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, QuorumConfig};
+use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject, ErrorReason, Timing};
+use tokio::time::Instant;
+
+use crate::source::access::{self, KubeContext};
+use crate::source::kube::collection;
+use crate::source::report::CLUSTER_ANNOTATION;
+
+/// Clock difference in seconds that causes a warning. Larger differences affect certificates and the times of
+/// directives.
+const MAX_CLOCK_DIFFERENCE: f64 = 5.0;
+/// Number of voters' Leases that are examined in a cluster.
+const MAX_LEASES: u32 = 50;
+/// Age above which a Lease is ignored. Leases of stopped or corrected instances stay in the cluster.
+const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
+
+/// Outcome of a connectivity or permission check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FindingLevel {
+    Passed,
+    Warned,
+    Failed,
+}
+
+/// Result of a check with an explanation, and the remedy if it did not pass.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub level: FindingLevel,
+    pub text: String,
+}
+
+impl Finding {
+    pub fn passed(text: impl Into<String>) -> Finding {
+        Finding { level: FindingLevel::Passed, text: text.into() }
+    }
+
+    pub fn warned(text: impl Into<String>) -> Finding {
+        Finding { level: FindingLevel::Warned, text: text.into() }
+    }
+
+    pub fn failed(text: impl Into<String>) -> Finding {
+        Finding { level: FindingLevel::Failed, text: text.into() }
+    }
+}
+
+/// Checks the API server of `cluster`, which is one of `clusters`. `check_uid` judges the UID of its namespace
+/// kube-system. If the server cannot be reached, no further checks follow.
+pub async fn diagnose_cluster(
+    cluster: &ClusterConfig,
+    clusters: &[ClusterConfig],
+    check_uid: impl FnOnce(String) -> Finding,
+) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(check_context_name(cluster, clusters));
+    let timing = Timing { read_timeout: Timing::default().request_timeout, ..Timing::default() };
+    let api = match access::open(cluster.name.as_str(), &cluster.source, timing).await {
+        Ok(api) => api,
+        Err(error) => {
+            findings.push(Finding::failed(describe_failure(&error)));
+            return findings;
+        }
+    };
+    match api.server_time().await {
+        Ok(date) => {
+            findings.push(Finding::passed("its API server answers"));
+            let difference = date.map(|date| Timestamp::now().duration_since(date).as_secs_f64());
+            findings.extend(difference.filter(|seconds| seconds.abs() > MAX_CLOCK_DIFFERENCE).map(|seconds| {
+                Finding::warned(format!(
+                    "its clock and the local clock differ by {:.0} s: synchronise both, certificates and directives depend on them",
+                    seconds.abs()
+                ))
+            }));
+        }
+        Err(error) => {
+            findings.push(Finding::failed(describe_failure(&error)));
+            return findings;
+        }
+    }
+    findings.push(match api.cluster_uid().await {
+        Ok(uid) => check_uid(uid),
+        Err(error) => Finding::warned(format!(
+            "the namespace kube-system may not be read ({error}): another cluster behind this name would not be detected; \
+             apply config/rbac"
+        )),
+    });
+    findings.extend(check_leases(&api, cluster).await);
+    for kind in cluster.kinds() {
+        findings.push(check_list_permission(&api, cluster, kind).await);
+    }
+    findings
+}
+
+/// Warns if the context of the cluster's kubeconfig is named after another one of `clusters`.
+fn check_context_name(cluster: &ClusterConfig, clusters: &[ClusterConfig]) -> Option<Finding> {
+    let context = KubeContext::read(&cluster.source)?;
+    let other = context.other_namesake(&cluster.name, clusters)?;
+    Some(Finding::warned(format!(
+        "the context {:?} of its kubeconfig is named after the cluster {other}: check whether the kubeconfigs are swapped",
+        context.name
+    )))
+}
+
+/// Warns if a running instance knows this API server under the name of another cluster. A failed list is reported by
+/// the check of the permissions.
+async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Finding> {
+    let leases = collection(ObjectKind::Lease).in_namespace(cluster.vote_namespace.as_ref()?.as_str());
+    list_first(api, leases, MAX_LEASES).await.ok()?.iter().find_map(|lease| {
+        let lease: Value = serde_json::from_slice(lease.bytes()).ok()?;
+        let (metadata, renewed) = (&lease["metadata"], lease["spec"]["renewTime"].as_str()?.parse().ok()?);
+        let (replica, other) = (metadata["name"].as_str()?, metadata["annotations"][CLUSTER_ANNOTATION].as_str()?);
+        let is_current = Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE;
+        (is_current && other != cluster.name.as_str()).then(|| {
+            Finding::warned(format!(
+                "the instance {replica:?} writes its votes for the cluster {other:?} to this API server: check whether \
+                 the kubeconfigs are swapped, here or at that instance"
+            ))
+        })
+    })
+}
+
+/// Returns the first `limit` objects of a collection.
+async fn list_first(api: &ApiClient, collection: Collection<'_>, limit: u32) -> Result<Vec<EncodedObject>, ApiError> {
+    let mut objects = Vec::new();
+    let keep = |object| {
+        objects.extend((objects.len() < limit as usize).then_some(object));
+        Ok(())
+    };
+    api.list_page(collection, Some(limit), None, Instant::now() + api.timing().request_timeout, keep).await?;
+    Ok(objects)
+}
+
+/// Checks whether the voting clusters can remove an address that is down. Returns `None` if each instance
+/// decides alone, or if no cluster has addresses.
+pub fn diagnose_voters(config: &Config) -> Option<Finding> {
+    let QuorumConfig::Majority(majority) = &config.health.as_ref()?.quorum else { return None };
+    let has_services = |cluster: &&ClusterConfig| cluster.export != ExportRule::Nothing;
+    config.clusters.iter().find(has_services)?;
+    let voters = Voters {
+        count: config.voters().len(),
+        have_services: config.clusters.iter().filter(has_services).any(|cluster| cluster.vote_namespace.is_some()),
+        allow_single_voter: majority.allow_single_voter,
+    };
+    let count = format!("{} voting cluster{}", voters.count, if voters.count == 1 { "" } else { "s" });
+    let Some(WitnessAdvice { witnesses, benefit }) = voters.advice() else {
+        return Some(Finding::passed(format!("{count} can remove an address that is down, even while one is missing")));
+    };
+    let problem = match benefit {
+        WitnessBenefit::Removal => "cannot remove the addresses of a cluster that has disappeared",
+        WitnessBenefit::RemovalWithoutOneVoter => "cannot remove the addresses of the others while one is missing",
+    };
+    let witnesses = if witnesses == 1 { "a witness".to_owned() } else { format!("{witnesses} witnesses") };
+    Some(Finding::warned(format!("{count} {problem}: add {witnesses} (a voting cluster with `export: none`)")))
+}
+
+/// Describes why no request to the API server succeeds, with the remedy.
+fn describe_failure(error: &ApiError) -> String {
+    match error.reason() {
+        // The error names the file, or the command of the credential plugin.
+        ErrorReason::Credentials => error.to_string(),
+        ErrorReason::Unauthorized => {
+            "its API server rejects the credentials (status 401): renew the token or the certificate".to_owned()
+        }
+        ErrorReason::Tls => {
+            format!("{error}: check the certificate authority in the kubeconfig, and the certificate of the API server")
+        }
+        _ => {
+            format!("its API server does not answer ({error}): check the address in the kubeconfig, and the network")
+        }
+    }
+}
+
+/// Checks the permission to list a kind. Only the first configured namespace is checked, because permissions
+/// are usually the same in all of them.
+async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: ObjectKind) -> Finding {
+    let spec = kind.spec();
+    let plural = spec.resource;
+    let namespace = kind.namespaces(cluster).first().map(|namespace| namespace.as_str());
+    let scope = namespace.map_or(String::new(), |namespace| format!(" in {namespace}"));
+    let mut last_error = None;
+    for api_version in spec.group.versions {
+        match list_first(api, Collection { api_version, namespace, ..collection(kind) }, 1).await {
+            Ok(_) => return Finding::passed(format!("{plural} may be listed{scope}")),
+            // Only a version that the API server lacks is a reason to try the next one.
+            Err(error) if error.reason() == ErrorReason::NotFound => last_error = Some(error),
+            Err(error) => {
+                last_error = Some(error);
+                break;
+            }
+        }
+    }
+    let code = last_error.as_ref().and_then(ApiError::code).unwrap_or_default();
+    let reason = last_error.map(|error| error.to_string()).unwrap_or_default();
+    match (spec.requirement, code) {
+        (Requirement::Optional, 403 | 404) => Finding::passed(format!("{plural} are not available, which is optional")),
+        (Requirement::Hosts, 404) => {
+            Finding::passed(format!("{plural} are not installed, which is optional: they provide no host names"))
+        }
+        (Requirement::Hosts, 403) => Finding::warned(format!(
+            "{plural}{scope} may not be listed ({reason}): their host names are missing; apply config/rbac"
+        )),
+        (Requirement::Configured { api }, 404) => Finding::warned(format!(
+            "{plural} are not installed ({reason}), but the configuration needs them: install {api}"
+        )),
+        (Requirement::Directives, 403 | 404) => Finding::warned(format!(
+            "{plural}{scope} may not be listed ({reason}): directives in this cluster have no effect; apply config/rbac"
+        )),
+        (Requirement::Votes, 403 | 404) => Finding::warned(format!(
+            "{plural}{scope} may not be listed ({reason}): the cluster abstains from votes; apply config/rbac"
+        )),
+        (_, 403) => Finding::failed(format!(
+            "{plural}{scope} may not be listed ({reason}): apply config/rbac and bind the account"
+        )),
+        _ => Finding::failed(format!("{plural}{scope} cannot be listed: {reason}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU8;
+
+    use signpost_core::health::ProbeThresholds;
+    use signpost_core::model::Label;
+    use signpost_core::settings::{HealthConfig, MajorityConfig};
+
+    use super::*;
+
+    #[test]
+    fn a_witness_is_recommended_if_it_helps() {
+        let namespace = || Label::parse("signpost").unwrap();
+        let text = |quorum: QuorumConfig, exports: &[ExportRule]| {
+            let cluster = |(n, export): (usize, &ExportRule)| ClusterConfig {
+                vote_namespace: Some(namespace()),
+                export: *export,
+                ..ClusterConfig::named(&format!("c{n}"))
+            };
+            let mut config = Config::with_clusters(exports.iter().enumerate().map(cluster).collect());
+            let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
+            config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum });
+            diagnose_voters(&config).map(|finding| finding.text)
+        };
+        let majority = || {
+            let majority =
+                MajorityConfig { own_cluster: None, namespace: namespace(), replica: None, allow_single_voter: false };
+            QuorumConfig::Majority(majority)
+        };
+        let (all, none) = (ExportRule::All, ExportRule::Nothing);
+        for (exports, part) in [
+            (
+                &[all, all][..],
+                "2 voting clusters cannot remove the addresses of a cluster that has disappeared: add a witness (a voting",
+            ),
+            (&[all, all, all], "the others while one is missing: add 2 witnesses"),
+            (&[all, all, none], "the others while one is missing: add 2 witnesses"),
+            (&[all, all, all, none], "the others while one is missing: add a witness"),
+            (
+                &[all, all, all, none, none],
+                "5 voting clusters can remove an address that is down, even while one is missing",
+            ),
+        ] {
+            let text = text(majority(), exports).expect("a majority decides");
+            assert!(text.contains(part), "{exports:?}: {text}");
+        }
+        assert_eq!(text(majority(), &[none, none]), None, "there are no addresses");
+        assert_eq!(text(QuorumConfig::Local, &[all, all]), None, "each instance decides alone");
+    }
+}

@@ -1,0 +1,67 @@
+//! State that all tasks of one cluster's source share: the connection, the identity and the queue of updates.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use signpost_core::index::Update;
+use signpost_kube::{ApiClient, ApiError, ClusterIdentity, ErrorReason, Identities};
+
+use crate::source::Feed;
+use crate::source::reflector::Connection;
+
+pub struct ClusterContext {
+    pub connection: Connection,
+    pub feed: Feed,
+    identity: ClusterIdentity,
+    /// True after the missing permission to read the cluster's identity was logged.
+    identity_warning_logged: AtomicBool,
+}
+
+impl ClusterContext {
+    /// Creates the state. `known_uid` is the identity of the cluster in the snapshot of an earlier process.
+    pub fn new(api: ApiClient, feed: Feed, identities: Arc<Identities>, known_uid: Option<String>) -> ClusterContext {
+        ClusterContext {
+            identity: ClusterIdentity::new(api.name(), feed.config.is_registered(), identities, known_uid),
+            connection: Connection::new(api, Arc::clone(&feed.status)),
+            identity_warning_logged: AtomicBool::new(false),
+            feed,
+        }
+    }
+
+    /// Checks that the API server still belongs to the same cluster. No data is used without this check,
+    /// because the server's name can resolve to another cluster at any time.
+    pub async fn confirm_identity(&self) -> Result<(), ApiError> {
+        const SUBJECT: &str = "the namespace kube-system";
+        match self.connection.api.cluster_uid().await {
+            Ok(uid) => {
+                self.feed.status.conditions().set_error(SUBJECT, None);
+                self.identity.confirm(&uid)?;
+                self.feed.status.set_cluster_uid(&uid);
+                Ok(())
+            }
+            Err(ApiError::Status(status)) if status.code == 403 => {
+                self.feed.status.count_error(ErrorReason::Forbidden);
+                self.feed.status.conditions().set_error(SUBJECT, Some(status.to_string()));
+                if !self.identity_warning_logged.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(
+                        cluster = %self.feed.config.name,
+                        error = status.to_string(),
+                        "no permission to read namespace kube-system, cannot notice if this address leads to another cluster"
+                    );
+                }
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends an update to the publisher, the task that changes the answers. Waits while the publisher's queue
+    /// is full. If the publisher is gone, the process is ending, so this waits for the end of the source.
+    pub async fn send(&self, update: Update) {
+        let space = self.feed.status.reports().reserve(&update).await;
+        if self.feed.updates.send((self.feed.cluster.clone(), update)).await.is_err() {
+            self.feed.stop.cancelled().await;
+        }
+        space.forget();
+    }
+}

@@ -1,0 +1,306 @@
+//! Receiver of the objects of one kind. It converts them, sends them to the publisher, and reports problems once.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
+use signpost_core::model::directive::DirectiveNamespace;
+use signpost_core::model::{Label, Reason};
+use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, shorten};
+use tokio::sync::Notify;
+use tracing::{debug, info, warn};
+
+use super::cluster::ClusterContext;
+use super::vote_list::{self, VoteList};
+use crate::source::conditions::Conditions;
+use crate::source::convert::{self, Converted};
+use crate::source::raw::JsonObject;
+use crate::source::reflector::Store;
+use crate::source::status::SourceStatus;
+
+/// ConfigMap that Kubernetes creates in each namespace. Its UID changes if the namespace, or everything in it,
+/// is deleted and created again.
+const ROOT_CERTIFICATES: &str = "kube-root-ca.crt";
+/// Time from the deletion of a directive to the list that shows whether the namespace still exists. The objects
+/// of a deleted namespace disappear one after the other.
+const DELETION_CHECK_DELAY: Duration = Duration::from_secs(3);
+/// Number of object problems that are remembered per kind, so that they are not logged again after each list.
+const MAX_LOGGED_PROBLEMS: usize = 1_000;
+
+pub struct KindStore<'a> {
+    pub kind: ObjectKind,
+    cluster: &'a ClusterContext,
+    status: &'a SourceStatus,
+    /// True after the first list. If the kind is missing later, the API server is faulty, and the objects stay in use.
+    was_listed: AtomicBool,
+    logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
+    directive_deleted: Notify,
+}
+
+/// Objects of one kind from all watched namespaces, collected during a list.
+#[derive(Default)]
+pub struct KindList {
+    objects: Vec<Object>,
+    /// Invalid objects, whose last valid versions stay in use.
+    keep: Vec<ObjectKey>,
+    conditions: Conditions,
+    votes: VoteList,
+}
+
+impl<'a> KindStore<'a> {
+    pub fn new(cluster: &'a ClusterContext, kind: ObjectKind) -> KindStore<'a> {
+        KindStore {
+            kind,
+            cluster,
+            status: &cluster.feed.status,
+            was_listed: AtomicBool::new(false),
+            logged_problems: Mutex::default(),
+            directive_deleted: Notify::new(),
+        }
+    }
+
+    /// Returns the names of the cluster and the kind for log messages.
+    fn names(&self) -> (&Label, &'static str) {
+        (&self.cluster.feed.config.name, self.kind.spec().resource)
+    }
+
+    /// Converts an object, and logs and counts its problems.
+    fn convert(&self, object: &EncodedObject) -> Converted {
+        let config = &self.cluster.feed.config;
+        let converted = match object {
+            EncodedObject::Json(raw) => convert::from_json(self.kind, JsonObject::Text(raw), config),
+            EncodedObject::Protobuf(raw) => convert::from_protobuf(self.kind, raw, config),
+        };
+        match &converted {
+            Converted::Object { object, omitted } => {
+                for problem in omitted {
+                    self.report_problem(Some(object.key()), problem, "invalid part of an object ignored");
+                }
+            }
+            Converted::NotExported(..) | Converted::Ignored(_) => {}
+            Converted::Malformed { key, problem } => {
+                self.report_problem(key.clone(), problem, "invalid object ignored")
+            }
+        }
+        converted
+    }
+
+    fn report_problem(&self, key: Option<ObjectKey>, problem: &Reason, message: &str) {
+        self.status.count_skipped(problem.category());
+        let mut logged = self.logged_problems.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() >= MAX_LOGGED_PROBLEMS {
+            logged.clear();
+        }
+        if logged.insert((key.clone(), problem.clone())) {
+            let ((cluster, kind), object) = (self.names(), key.map_or("unnamed".to_owned(), |key| key.to_string()));
+            warn!(%cluster, %kind, %object, reason = problem.to_string(), "{message}");
+        }
+    }
+
+    /// Returns the key of a changed vote report that is not decoded, because it is large and its replica is not
+    /// known to be running.
+    fn skipped_report(&self, object: &EncodedObject) -> Option<ObjectKey> {
+        let key = if self.kind == ObjectKind::HealthReport { key_of(object) } else { None }?;
+        let is_skipped = !vote_list::is_read(self.status.reports(), Some(&key), object.bytes().len());
+        self.status.reports().count_skipped(usize::from(is_skipped));
+        is_skipped.then_some(key)
+    }
+
+    async fn send_deletion(&self, key: ObjectKey) {
+        if self.kind == ObjectKind::Directive {
+            self.directive_deleted.notify_one();
+        }
+        self.cluster.send(Update::Delete(self.kind, key)).await;
+    }
+
+    /// Returns the namespace of the directives, or `None` if this store has another kind.
+    fn directive_namespace(&self) -> Option<&Label> {
+        self.cluster.feed.config.directive_namespace.as_ref().filter(|_| self.kind == ObjectKind::Directive)
+    }
+
+    /// Reports whether errors are logged at debug level only: for optional kinds that were never listed.
+    fn logs_quietly(&self) -> bool {
+        self.kind.spec().requirement == Requirement::Optional && !self.was_listed.load(Ordering::Relaxed)
+    }
+
+    fn log_absence(&self, error: &ApiError) {
+        let ((cluster, kind), is_forbidden) = (self.names(), error.reason() == ErrorReason::Forbidden);
+        let error = error.to_string();
+        let message = match self.kind.spec().requirement {
+            Requirement::Hosts if is_forbidden => {
+                "no permission to read this resource type, its host names are missing"
+            }
+            Requirement::Optional | Requirement::Hosts => {
+                return info!(%cluster, %kind, error, "optional resource type not available, continuing without it");
+            }
+            Requirement::Votes => "cannot read this cluster's votes, they do not count",
+            Requirement::Directives => "cannot read this cluster's directives, no new ones are applied",
+            Requirement::Configured { .. } | Requirement::Always => {
+                "resource type (CRD) not installed, checking again regularly"
+            }
+        };
+        warn!(%cluster, %kind, error, "{message}");
+    }
+}
+
+impl Store for KindStore<'_> {
+    type List = KindList;
+
+    /// Adds an object to a list. Only an object that cannot be parsed at all makes the list invalid.
+    fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
+        // The index applies the limit, because it knows which objects are already in use. It needs some more
+        // objects than the limit for that, but an endless list must not fill the memory.
+        let limit = LIST_FACTOR * self.cluster.feed.limits.objects_per_cluster as usize;
+        if list.objects.len() + list.keep.len() >= limit {
+            return Ok(());
+        }
+        let reports = self.status.reports();
+        let is_report = self.kind == ObjectKind::HealthReport;
+        let is_selected = is_report && vote_list::is_selected(reports, key_of(raw).as_ref());
+        if is_report && !list.votes.has_space(is_selected) {
+            reports.count_skipped(1);
+            return Ok(());
+        }
+        let converted = self.convert(raw);
+        list.conditions.add(self.kind, &converted);
+        match converted {
+            Converted::Object { object: object @ Object::Heartbeat(_), .. } => {
+                reports.count_skipped(list.votes.add_heartbeat(raw.resource_version().as_deref(), object));
+            }
+            Converted::Object { object, .. } if is_report && !list.votes.add_report(&object, is_selected) => {
+                reports.count_skipped(1);
+            }
+            Converted::Object { object, .. } => list.objects.push(object),
+            Converted::NotExported(..) | Converted::Ignored(_) => {}
+            Converted::Malformed { problem: Reason::Syntax { message }, .. } => return Err(message),
+            Converted::Malformed { key, .. } => list.keep.extend(key),
+        }
+        Ok(())
+    }
+
+    async fn complete(&self, list: &mut KindList) -> Result<(), ApiError> {
+        list.objects.extend(std::mem::take(&mut list.votes).into_heartbeats());
+        if let Some(name) = self.directive_namespace() {
+            let config_maps = Collection::new("v1", "ConfigMap", "configmaps").in_namespace(name.as_str());
+            let found = self.cluster.connection.api.find(config_maps, ROOT_CERTIFICATES).await?;
+            let without_uid = || ApiError::unexpected("a UID", "an object without it");
+            let uid = found.map(|object| object.uid().ok_or_else(without_uid)).transpose()?;
+            self.status.set_directive_namespace(DirectiveNamespace { name: name.clone(), uid: uid.map(Into::into) });
+        }
+        Ok(())
+    }
+
+    async fn replace(&self, KindList { objects, keep, mut conditions, .. }: KindList, is_resync: bool) {
+        let (count, malformed) = (objects.len(), keep.len());
+        self.status.conditions().replace(self.kind, &mut conditions);
+        self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
+        self.was_listed.store(true, Ordering::Relaxed);
+        self.status.set_missing(self.kind, false);
+        if is_resync {
+            let (cluster, kind) = self.names();
+            info!(%cluster, %kind, objects = count, malformed, "listed");
+        }
+    }
+
+    async fn store(&self, object: &EncodedObject) -> Result<(), ApiError> {
+        let converted = self.skipped_report(object).map_or_else(|| self.convert(object), Converted::Ignored);
+        self.status.conditions().update(self.kind, &converted);
+        match converted {
+            Converted::Object { object, .. } => self.cluster.send(Update::Apply(object)).await,
+            Converted::NotExported(key, _) | Converted::Ignored(key) => self.send_deletion(key).await,
+            // The problem was logged and counted. The last valid state of the object stays in use.
+            Converted::Malformed { .. } => {}
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError> {
+        let key = key_of(object).ok_or_else(|| ApiError::unexpected("a name", "a deleted object without it"))?;
+        self.status.conditions().remove(self.kind, &key);
+        self.send_deletion(key).await;
+        Ok(())
+    }
+
+    async fn wait_for_list_request(&self) {
+        if self.kind == ObjectKind::HealthReport {
+            return self.status.reports().wait_for_request().await;
+        }
+        // A new list shows whether somebody deleted only this directive, or the whole namespace.
+        self.directive_deleted.notified().await;
+        tokio::time::sleep(DELETION_CHECK_DELAY).await;
+    }
+
+    fn report_error(&self, error: &ApiError, is_repeated: bool) {
+        let ((cluster, kind), reason, text) = (self.names(), error.reason().label(), error.to_string());
+        // Expired versions are normal, and optional kinds need not exist.
+        if error.reason() != ErrorReason::Gone && !self.logs_quietly() {
+            self.status.conditions().set_error(self.kind.plural(), Some(shorten(&text)));
+        }
+        match error.reason() {
+            _ if is_repeated => {}
+            _ if self.logs_quietly() => debug!(%cluster, %kind, reason, error = text, "request failed, retrying"),
+            // Clients must list again (Kubernetes API Concepts, "410 Gone" responses).
+            ErrorReason::Gone => {
+                info!(%cluster, %kind, reason, error = text, "resourceVersion expired, listing all objects again");
+            }
+            // Unquoted, because the text can contain a command to copy.
+            ErrorReason::Credentials => warn!(%cluster, %kind, reason, error = %text, "list or watch failed, retrying"),
+            _ => warn!(%cluster, %kind, reason, error = text, "list or watch failed, retrying"),
+        }
+    }
+
+    fn report_recovery(&self) {
+        self.status.conditions().set_error(self.kind.plural(), None);
+        if !self.logs_quietly() {
+            let (cluster, kind) = self.names();
+            info!(%cluster, %kind, "list and watch work again");
+        }
+    }
+
+    async fn confirm_identity(&self) -> Result<(), ApiError> {
+        self.cluster.confirm_identity().await
+    }
+
+    /// Reports a kind as empty if the cluster does not have it or does not allow reading it, and this is acceptable.
+    async fn accept_absence(&self, error: &ApiError) -> bool {
+        let is_forbidden = error.reason() == ErrorReason::Forbidden;
+        let is_acceptable = match self.kind.spec().requirement {
+            Requirement::Always => false,
+            Requirement::Configured { .. } => error.reason() == ErrorReason::NotFound,
+            Requirement::Optional | Requirement::Votes | Requirement::Directives | Requirement::Hosts => {
+                is_forbidden || error.reason() == ErrorReason::NotFound
+            }
+        };
+        if !is_acceptable || self.was_listed.load(Ordering::Relaxed) {
+            return false;
+        }
+        self.status.conditions().set_error(self.kind.plural(), None);
+        let was_missing = self.status.is_missing(self.kind);
+        if !was_missing || is_forbidden != self.status.is_forbidden(self.kind) {
+            if is_forbidden {
+                self.status.set_forbidden(self.kind)
+            } else {
+                self.status.set_missing(self.kind, true)
+            }
+            self.log_absence(error);
+        }
+        if !was_missing {
+            // The permissions are in the namespace of the directives, and disappear together with it.
+            if let Some(name) = self.directive_namespace().cloned() {
+                self.status.set_directive_namespace(DirectiveNamespace { name, uid: None });
+            }
+            self.cluster.send(Update::Reset { kind: self.kind, objects: Vec::new(), keep: Vec::new() }).await;
+        }
+        true
+    }
+
+    fn record_version(&self, namespace: Option<&Label>, version: &str) {
+        self.status.set_resource_version(self.kind, namespace, version);
+    }
+}
+
+fn key_of(object: &EncodedObject) -> Option<ObjectKey> {
+    object.name().map(|metadata| ObjectKey { namespace: metadata.namespace.into(), name: metadata.name.into() })
+}

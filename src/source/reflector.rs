@@ -1,0 +1,427 @@
+//! Reflector: lists and watches one kind of objects in an API server, and decides how to recover from each error.
+//!
+//! `kube::runtime::watcher` is not used because it hides bookmarks and reconnects. Without them, an idle cluster cannot
+//! be distinguished from an unresponsive one.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::select_all;
+use signpost_core::model::Label;
+use signpost_core::pacing::yield_if_due;
+use signpost_kube::{
+    ApiClient, ApiError, Backoff, Collection, EncodedObject, ErrorReason, EventKind, KnownVersion, next_event,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::status::SourceStatus;
+
+/// Delay until the HTTP client can reuse the connection of a finished response. A new connection could lead
+/// to another API server behind a load balancer, whose progress says nothing about this server's watches.
+const CONNECTION_REUSE_DELAY: Duration = Duration::from_millis(10);
+
+/// List and watch loop of one kind. It passes the objects to a [`Store`].
+pub struct Reflector<'a, S> {
+    context: Context<'a, S>,
+    /// Versions of the kind's API group. They are tried in turn until the API server has one.
+    api_versions: &'a [&'a str],
+    scopes: Vec<Scope<'a>>,
+    page_size: u32,
+    /// True if the next list is requested without pages, because a continue token has expired.
+    skips_pages: bool,
+    relist_at: Instant,
+    /// True if the resourceVersions of the scopes are valid for watches.
+    can_watch: bool,
+}
+
+/// Receiver of the objects of a [`Reflector`]. The watches of several namespaces call it at the same time.
+pub trait Store {
+    /// Objects of a list that is not complete yet.
+    type List: Default;
+
+    /// Adds an object to a list. An error makes the whole list invalid.
+    fn collect(&self, list: &mut Self::List, object: &EncodedObject) -> Result<(), String>;
+
+    /// Completes a list after its last object. The reflector may still reject the list afterwards.
+    async fn complete(&self, list: &mut Self::List) -> Result<(), ApiError>;
+
+    /// Replaces all objects. `is_resync` is false for a routine list while the watch works.
+    async fn replace(&self, list: Self::List, is_resync: bool);
+
+    /// Applies an event about an added or modified object.
+    async fn store(&self, object: &EncodedObject) -> Result<(), ApiError>;
+
+    /// Applies an event about a deleted object.
+    async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError>;
+
+    /// Waits until the store needs a new list although the watch works.
+    async fn wait_for_list_request(&self);
+
+    /// Reports a failed request. `is_repeated` is true if the previous error had the same reason.
+    fn report_error(&self, error: &ApiError, is_repeated: bool);
+
+    /// Reports the first success after an error.
+    fn report_recovery(&self);
+
+    /// Checks that the API server belongs to the right cluster. No object is used without this check.
+    async fn confirm_identity(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    /// Reports whether a failed list only means that the cluster lacks the kind, and handles this case.
+    async fn accept_absence(&self, _error: &ApiError) -> bool {
+        false
+    }
+
+    /// Records the resourceVersion up to which the objects of a namespace, or of all namespaces, were received.
+    fn record_version(&self, _namespace: Option<&Label>, _version: &str) {}
+}
+
+/// State that all reflectors of one API server share.
+pub struct Connection {
+    pub api: ApiClient,
+    status: Arc<SourceStatus>,
+    backoff: Mutex<Backoff>,
+    /// Number of scopes so far. The backoff distinguishes them by their numbers.
+    scope_count: AtomicUsize,
+    relist_requests: watch::Sender<()>,
+}
+
+impl Connection {
+    pub fn new(api: ApiClient, status: Arc<SourceStatus>) -> Connection {
+        let backoff = Mutex::new(Backoff::new(api.timing().backoff));
+        Connection { api, status, backoff, scope_count: AtomicUsize::new(0), relist_requests: watch::Sender::new(()) }
+    }
+
+    /// Makes all reflectors list their objects again.
+    pub fn request_lists(&self) {
+        self.relist_requests.send_replace(());
+    }
+
+    /// Waits until the server's latest `Retry-After` has passed.
+    pub async fn wait_while_throttled(&self) {
+        let delay = self.backoff().throttled_for(std::time::Instant::now());
+        sleep(delay).await;
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<'a, S: Store> Reflector<'a, S> {
+    /// Creates a reflector for `collection`. Each of `scopes` is a namespace, or `None` for the whole cluster, with the
+    /// resourceVersion that an earlier process had received. `scopes` must not be empty.
+    pub fn new(
+        connection: &'a Connection,
+        store: &'a S,
+        collection: Collection<'a>,
+        api_versions: &'a [&'a str],
+        scopes: impl IntoIterator<Item = (Option<&'a Label>, KnownVersion)>,
+        page_size: u32,
+    ) -> Reflector<'a, S> {
+        let now = Instant::now();
+        let scopes = scopes.into_iter().map(|(namespace, version)| Scope {
+            id: connection.scope_count.fetch_add(1, Ordering::Relaxed),
+            namespace,
+            version,
+            last_contact: now,
+            expects_event: false,
+        });
+        Reflector {
+            context: Context { connection, store, collection, last_error: Mutex::default() },
+            api_versions,
+            scopes: scopes.collect(),
+            page_size,
+            skips_pages: false,
+            relist_at: now,
+            can_watch: false,
+        }
+    }
+
+    /// Lists and watches forever.
+    pub async fn run(mut self) {
+        let connection = self.context.connection;
+        let mut relist_requests = connection.relist_requests.subscribe();
+        loop {
+            relist_requests.mark_unchanged();
+            self.list_and_watch(&mut relist_requests).await;
+            connection.status.count_relist();
+        }
+    }
+
+    /// Lists the objects, and watches them until the next list is due.
+    async fn list_and_watch(&mut self, relist_requests: &mut watch::Receiver<()>) {
+        let Context { connection, store, .. } = self.context;
+        let (timing, first_scope) = (connection.api.timing(), self.scopes[0].id);
+        connection.wait_while_throttled().await;
+        let generation = connection.api.generation();
+        if let Err(error) = self.list().await {
+            if store.accept_absence(&error).await {
+                connection.backoff().record_contact(first_scope);
+                connection.status.record_contact(connection.status.now());
+                let _ = tokio::time::timeout(timing.missing_kind_interval, relist_requests.changed()).await;
+                return;
+            }
+            // A failed periodic list can be repeated while the watch continues. After a list with an older
+            // resourceVersion, the watch cannot continue.
+            self.can_watch &= error.reason() != ErrorReason::TimeTravel;
+            let delay = self.context.handle_error(first_scope, &error, generation).await;
+            if !self.can_watch {
+                return sleep(delay).await;
+            }
+            self.relist_at = Instant::now() + delay.max(timing.relist_retry_delay);
+        }
+        let watches = self.scopes.iter_mut().map(|scope| Box::pin(scope.watch_until_lost(&self.context)));
+        let (scope, error, generation) = tokio::select! {
+            (failure, _, _) = select_all(watches) => failure,
+            () = sleep_until(self.relist_at) => return,
+            () = store.wait_for_list_request() => return,
+            _ = relist_requests.changed() => return,
+        };
+        self.can_watch = false;
+        sleep(self.context.handle_error(scope, &error, generation).await).await;
+    }
+
+    /// Lists the objects of all scopes, and then passes them to the store together.
+    async fn list(&mut self) -> Result<(), ApiError> {
+        let Context { connection, store, .. } = self.context;
+        // The first check is cheap and detects an unresponsive server early. The second one, after the list,
+        // proves that the objects came from the right cluster.
+        store.confirm_identity().await?;
+        let (mut list, mut versions) = (S::List::default(), Vec::new());
+        for index in 0..self.scopes.len() {
+            let listed = self.list_scope(self.scopes[index].namespace, &mut list).await;
+            versions.push(listed.inspect_err(|error| self.skips_pages |= error.reason() == ErrorReason::Gone)?);
+        }
+        store.complete(&mut list).await?;
+        store.confirm_identity().await?;
+        self.check_versions(&versions)?;
+        store.replace(list, !self.can_watch).await;
+        for (scope, version) in self.scopes.iter_mut().zip(versions) {
+            scope.advance(store, version);
+        }
+        let jitter = 0.9 + 0.2 * random() as f64 / u64::MAX as f64;
+        self.relist_at = Instant::now() + connection.api.timing().relist_interval.mul_f64(jitter);
+        (self.can_watch, self.skips_pages) = (true, false);
+        connection.status.count_list();
+        self.context.record_response();
+        Ok(())
+    }
+
+    /// Lists one namespace or the whole cluster, and returns the resourceVersion.
+    async fn list_scope(&mut self, namespace: Option<&'a Label>, list: &mut S::List) -> Result<String, ApiError> {
+        let Context { connection, store, .. } = self.context;
+        let page_size = (!self.skips_pages).then_some(self.page_size);
+        let tried_first = self.context.collection.api_version;
+        let mut other_versions = self.api_versions.iter().filter(|version| **version != tried_first);
+        loop {
+            let collect = |object| {
+                yield_if_due();
+                store.collect(list, &object)
+            };
+            match (
+                connection.api.list(self.context.collection(namespace), page_size, collect).await,
+                other_versions.next(),
+            ) {
+                (Err(error), Some(other)) if error.code() == Some(404) => self.context.collection.api_version = other,
+                (result, _) => return result,
+            }
+        }
+    }
+
+    /// Checks that the lists of the scopes are not older than the known state, unless the cluster was restored.
+    fn check_versions(&mut self, versions: &[String]) -> Result<(), ApiError> {
+        // Every scope counts its older lists, so no error may end the loop early.
+        let results: Vec<_> = self.scopes.iter_mut().zip(versions).map(|(s, got)| s.version.check_list(got)).collect();
+        let restored = results.into_iter().collect::<Result<Vec<bool>, ApiError>>()?;
+        if let Some(index) = restored.iter().position(|&is_restored| is_restored) {
+            tracing::warn!(
+                cluster = %self.context.connection.api.name(),
+                kind = %self.context.collection.resource,
+                version = %versions[index],
+                known = %self.scopes[index].version.as_str(),
+                "API server repeatedly returned older data than before, assuming a restored backup"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// State that all scopes of a reflector share.
+struct Context<'a, S> {
+    connection: &'a Connection,
+    store: &'a S,
+    collection: Collection<'a>,
+    /// Reason of the last error, until the recovery. An outage is logged once, not with each attempt.
+    last_error: Mutex<Option<ErrorReason>>,
+}
+
+impl<'a, S: Store> Context<'a, S> {
+    fn collection(&self, namespace: Option<&'a Label>) -> Collection<'a> {
+        Collection { namespace: namespace.map(Label::as_str), ..self.collection }
+    }
+
+    fn last_error(&self) -> MutexGuard<'_, Option<ErrorReason>> {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts and reports an error of the session `generation`. Returns the delay before the next attempt.
+    async fn handle_error(&self, scope: usize, error: &ApiError, generation: u64) -> Duration {
+        let (connection, reason) = (self.connection, error.reason());
+        connection.status.count_error(reason);
+        let previous = self.last_error().replace(reason);
+        self.store.report_error(error, previous == Some(reason));
+        let now = std::time::Instant::now();
+        let delay = connection.backoff().record_failure(scope, now, error.retry_after(), random());
+        connection.api.renew(generation, error).await;
+        delay
+    }
+
+    /// Records an event or a bookmark.
+    fn record_event(&self, scope: usize) {
+        self.connection.backoff().record_contact(scope);
+        self.record_success(|_| true);
+    }
+
+    /// Records a successful request other than a watch. An error about empty watches stays until an event arrives.
+    fn record_response(&self) {
+        self.record_success(|reason| *reason != ErrorReason::Silent);
+    }
+
+    fn record_success(&self, ends_error: fn(&mut ErrorReason) -> bool) {
+        self.connection.status.record_contact(self.connection.status.now());
+        if self.last_error().take_if(ends_error).is_some() {
+            self.store.report_recovery();
+        }
+    }
+}
+
+/// Separately watched part of a kind: one namespace, or the whole cluster.
+struct Scope<'a> {
+    /// Number of the scope in the backoff.
+    id: usize,
+    namespace: Option<&'a Label>,
+    version: KnownVersion,
+    last_contact: Instant,
+    /// True if the API server's resourceVersion was already newer than the one from which the current watch started.
+    /// The watch must then deliver at least a bookmark.
+    expects_event: bool,
+}
+
+/// Furthest state that one watch has reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WatchProgress {
+    Requested,
+    Opened,
+    /// An event or a bookmark has arrived.
+    Received,
+    /// An object has changed.
+    Changed,
+}
+
+impl<'a> Scope<'a> {
+    /// Records that all changes up to `version` were received.
+    fn advance(&mut self, store: &impl Store, version: String) {
+        store.record_version(self.namespace, &version);
+        (self.version, self.last_contact, self.expects_event) = (KnownVersion::new(version), Instant::now(), false);
+    }
+
+    /// Repeats watches until an error requires a new list. Returns the number of the scope, the error, and the
+    /// generation of the session in which it occurred.
+    async fn watch_until_lost(&mut self, context: &Context<'a, impl Store>) -> (usize, ApiError, u64) {
+        let (connection, timing) = (context.connection, context.connection.api.timing());
+        loop {
+            connection.wait_while_throttled().await;
+            let (start, generation) = (Instant::now(), connection.api.generation());
+            let mut progress = WatchProgress::Requested;
+            let mut result = self.watch_once(context, &mut progress).await;
+            if result.is_ok() && progress == WatchProgress::Opened {
+                result = self.check_idle_watch(context, start.elapsed()).await;
+            }
+            // An opened watch without any event may hide missed changes, and so does a long time without contact.
+            let may_have_missed_events =
+                progress == WatchProgress::Opened || self.last_contact.elapsed() >= timing.max_resume_age;
+            let pause = match result {
+                Err(error) if may_have_missed_events || !error.permits_resume() => return (self.id, error, generation),
+                Err(error) => context.handle_error(self.id, &error, generation).await,
+                Ok(()) if progress == WatchProgress::Received => {
+                    timing.min_watch_interval.saturating_sub(start.elapsed())
+                }
+                // API servers end the watch of a client that lags, although there are more events. A pause would
+                // increase the lag.
+                Ok(()) => Duration::ZERO,
+            };
+            connection.status.count_watch_restart();
+            sleep(pause).await;
+        }
+    }
+
+    /// Runs a single watch until it ends.
+    async fn watch_once(
+        &mut self,
+        context: &Context<'a, impl Store>,
+        progress: &mut WatchProgress,
+    ) -> Result<(), ApiError> {
+        let Context { connection, store, .. } = *context;
+        let mut body = connection.api.watch(context.collection(self.namespace), self.version.as_str()).await?;
+        store.confirm_identity().await?;
+        *progress = WatchProgress::Opened;
+        while let Some((kind, object)) = next_event(&mut body).await? {
+            // The message must not quote the object, because a Secret holds credentials.
+            let version = object.resource_version();
+            let version = version.ok_or_else(|| ApiError::unexpected("a resourceVersion", "an object without it"))?;
+            self.version.check(&version)?;
+            let before = Instant::now();
+            match kind {
+                EventKind::Stored => store.store(&object).await?,
+                EventKind::Deleted => store.delete(&object).await?,
+                EventKind::Bookmark => {}
+            }
+            // The store caused this delay, not the server.
+            body.deadline += before.elapsed();
+            let is_change = kind != EventKind::Bookmark && version != self.version.as_str();
+            *progress = if is_change { WatchProgress::Changed } else { WatchProgress::Received.max(*progress) };
+            self.advance(store, version);
+            context.record_event(self.id);
+            yield_if_due();
+        }
+        Ok(())
+    }
+
+    /// Decides whether watching can continue after a watch that `lasted` this long without an event or a bookmark.
+    ///
+    /// Before an API server ends a watch, it reports its current resourceVersion in a bookmark. It omits the bookmark
+    /// if the version has not changed since the watch began. For a kind without changes, the version only advances with
+    /// progress notifications from etcd (`--watch-progress-notify-interval`: 5 s with kubeadm, otherwise 10 minutes).
+    /// A watch can therefore be silent although everything works.
+    ///
+    /// A new list would prove that nothing was missed, but 100,000 EndpointSlices are too much for a list every 25 s.
+    /// Instead, a small request reads the current resourceVersion. To answer it, the API server requests its progress
+    /// from etcd (KEP-2340, "Consistent Reads from Cache", since Kubernetes 1.31).
+    ///
+    /// If the version has advanced, the next watch must deliver at least a bookmark. If it does not, the kind is
+    /// listed, at most 50 s after the last contact.
+    async fn check_idle_watch(&mut self, context: &Context<'a, impl Store>, lasted: Duration) -> Result<(), ApiError> {
+        let api = &context.connection.api;
+        // An idle watch lasts until its timeout. An earlier end indicates an error.
+        if self.expects_event || lasted < api.timing().watch_timeout {
+            return Err(ApiError::EmptyWatch);
+        }
+        sleep(CONNECTION_REUSE_DELAY).await;
+        // An error of this request is ignored. The list that follows succeeds or reports the cause.
+        let latest = api.latest_version(context.collection(self.namespace)).await.map_err(|_| ApiError::EmptyWatch)?;
+        self.version.check(&latest)?;
+        sleep(CONNECTION_REUSE_DELAY).await;
+        (self.expects_event, self.last_contact) = (latest != self.version.as_str(), Instant::now());
+        context.record_response();
+        Ok(())
+    }
+}
+
+/// Returns a random number from the whole range of `u64`.
+fn random() -> u64 {
+    getrandom::u64().unwrap_or(u64::MAX / 2)
+}

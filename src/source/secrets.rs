@@ -1,0 +1,311 @@
+//! Clusters that are registered by Secrets. The Secrets are listed and watched in one namespace, by their label.
+//!
+//! Registered clusters stay registered while the API server cannot be reached. Log and error messages never
+//! contain data from a Secret.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use signpost_core::index::LossGuard;
+use signpost_core::model::{Label, Moment};
+use signpost_core::settings::{ClusterSecrets, ClusterSource, MAX_CLUSTERS, Registration};
+use signpost_kube::{AccessError, ApiClient, ApiError, Collection, EncodedObject, KnownVersion, Timing};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+pub use self::registrations::Registrations;
+pub use self::validation::{LABEL, SecretError};
+use super::access;
+use super::reflector::{Connection, Reflector, Store};
+
+mod registrations;
+mod validation;
+
+const SECRETS: Collection<'_> = Collection { label: Some(LABEL), ..Collection::new("v1", "Secret", "secrets") };
+/// Name of the API client in messages about its credentials, after the word "cluster".
+const CLIENT_NAME: &str = "of clusterSecrets";
+/// Maximum number of Secrets that are stored. It exceeds the number of clusters, because some Secrets may be
+/// invalid.
+const MAX_SECRETS: usize = 2 * MAX_CLUSTERS;
+
+/// Registration from a Secret, or the reason why the Secret is rejected.
+pub type SecretResult = Result<(Label, Registration), SecretError>;
+/// Contents of a list of Secrets, by the names of the Secrets.
+pub type SecretList = BTreeMap<String, SecretResult>;
+
+/// Source of the Secrets with valid credentials. Its API server has not been contacted yet.
+pub struct SecretSource {
+    api: ApiClient,
+    config: ClusterSecrets,
+}
+
+/// Loads the credentials and builds the client. An error requires action by the operator.
+pub async fn prepare(config: &ClusterSecrets) -> Result<SecretSource, AccessError> {
+    let api = access::client(CLIENT_NAME, &config.source, Timing::default()).await?;
+    Ok(SecretSource { api, config: config.clone() })
+}
+
+/// Lists the Secrets once, for commands that end afterwards.
+pub async fn list_once(config: &ClusterSecrets) -> Result<SecretList, ApiError> {
+    let api = access::open(CLIENT_NAME, &config.source, Timing::default()).await?;
+    let registrations = Registrations::new(std::time::Instant::now());
+    let (store, mut list) = (SecretStore::new(config, &registrations), SecretList::new());
+    api.list(SECRETS.in_namespace(config.namespace.as_str()), None, |secret| store.collect(&mut list, &secret)).await?;
+    store.complete(&mut list).await?;
+    Ok(list)
+}
+
+/// Lists and watches the Secrets until `stop` is cancelled.
+pub async fn run(
+    SecretSource { api, config }: SecretSource,
+    registrations: Arc<Registrations>,
+    stop: CancellationToken,
+) {
+    registrations.enable();
+    let page_size = api.timing().page_size;
+    let connection = Connection::new(api, Arc::clone(&registrations.status));
+    let store = SecretStore::new(&config, &registrations);
+    let scopes = [(Some(&config.namespace), KnownVersion::default())];
+    let reflector = Reflector::new(&connection, &store, SECRETS, &[], scopes, page_size);
+    stop.run_until_cancelled(connection.api.fetch_first_credential()).await;
+    stop.run_until_cancelled(reflector.run()).await;
+}
+
+/// Receiver of the Secrets. It publishes their clusters in [`Registrations`].
+struct SecretStore<'a> {
+    config: &'a ClusterSecrets,
+    registrations: &'a Registrations,
+    known: Mutex<KnownSecrets>,
+    /// Notification that deletions are held until a list confirms them.
+    deletions_held: Notify,
+    /// Origin of the times in `known.losses`.
+    started: Instant,
+}
+
+struct KnownSecrets {
+    by_name: BTreeMap<String, SecretState>,
+    losses: LossGuard<String>,
+}
+
+/// State of one Secret.
+#[derive(Default)]
+struct SecretState {
+    /// Latest valid registration. It stays in use while the Secret is invalid.
+    registration: Option<(Label, Registration)>,
+    problem: Option<SecretError>,
+}
+
+impl<'a> SecretStore<'a> {
+    fn new(config: &'a ClusterSecrets, registrations: &'a Registrations) -> SecretStore<'a> {
+        let known = Mutex::new(KnownSecrets { by_name: BTreeMap::new(), losses: LossGuard::new() });
+        SecretStore { config, registrations, known, deletions_held: Notify::new(), started: Instant::now() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, KnownSecrets> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read(&self, secret: &EncodedObject) -> Result<(String, SecretResult), ApiError> {
+        let name = name_of(secret)?;
+        let result = validation::read(&name, secret.bytes(), self.config.local_servers);
+        Ok((name, result))
+    }
+
+    fn insert(&self, known: &mut KnownSecrets, name: String, result: SecretResult) {
+        if !known.by_name.contains_key(&name) && known.by_name.len() >= MAX_SECRETS {
+            return;
+        }
+        known.losses.mark_present(&name);
+        let secret = known.by_name.entry(name.clone()).or_default();
+        match result {
+            Ok(registration) => *secret = SecretState { registration: Some(registration), problem: None },
+            Err(problem) if secret.problem.as_ref() == Some(&problem) => {}
+            Err(problem) => {
+                let message = match secret.registration {
+                    Some(_) => "invalid Secret, its last valid registration stays in use",
+                    None => "invalid Secret, no cluster registered",
+                };
+                let (reason, error) = (problem.reason(), problem.to_string());
+                warn!(namespace = %self.config.namespace, secret = %name, reason, error, "{message}");
+                secret.problem = Some(problem);
+            }
+        }
+    }
+
+    /// Logs the deletions that are held, if any, and schedules the list that confirms them.
+    fn report_held_deletions(&self, known: &KnownSecrets) {
+        let Some((held, _)) = known.losses.held() else { return };
+        self.deletions_held.notify_one();
+        warn!(
+            namespace = %self.config.namespace,
+            held,
+            "more than half of the Secrets deleted within 60 s, their clusters stay until a list confirms it"
+        );
+    }
+
+    fn publish(&self, KnownSecrets { by_name, losses }: &KnownSecrets) {
+        let registered = by_name.values().filter_map(|secret| secret.registration.clone()).collect();
+        let problems = by_name.iter().filter_map(|(name, secret)| Some((name.clone(), secret.problem.clone()?)));
+        self.registrations.set_all(registered, problems.collect(), losses.held().map_or(0, |(count, _)| count));
+    }
+}
+
+impl Store for SecretStore<'_> {
+    type List = SecretList;
+
+    fn collect(&self, list: &mut SecretList, secret: &EncodedObject) -> Result<(), String> {
+        if list.len() <= MAX_SECRETS {
+            list.extend([self.read(secret).map_err(|error| error.to_string())?]);
+        }
+        Ok(())
+    }
+
+    async fn complete(&self, list: &mut SecretList) -> Result<(), ApiError> {
+        if list.len() > MAX_SECRETS {
+            return Err(ApiError::TooManyObjects { limit: MAX_SECRETS });
+        }
+        for result in list.values_mut() {
+            check_credentials(result).await;
+        }
+        Ok(())
+    }
+
+    async fn replace(&self, list: SecretList, _is_resync: bool) {
+        let known = &mut *self.known();
+        let missing = known.by_name.keys().filter(|name| !list.contains_key(*name)).cloned().collect();
+        for name in known.losses.allow_missing(missing, known.by_name.len(), Moment(self.started.elapsed())) {
+            known.by_name.remove(&name);
+        }
+        self.report_held_deletions(known);
+        for (name, result) in list {
+            self.insert(known, name, result);
+        }
+        self.publish(known);
+    }
+
+    async fn store(&self, secret: &EncodedObject) -> Result<(), ApiError> {
+        let (name, mut result) = self.read(secret)?;
+        check_credentials(&mut result).await;
+        let known = &mut *self.known();
+        self.insert(known, name, result);
+        self.publish(known);
+        Ok(())
+    }
+
+    async fn delete(&self, secret: &EncodedObject) -> Result<(), ApiError> {
+        let (name, known) = (name_of(secret)?, &mut *self.known());
+        if known.by_name.contains_key(&name) {
+            match known.losses.allow_deletion(&name, known.by_name.len(), Moment(self.started.elapsed())) {
+                true => drop(known.by_name.remove(&name)),
+                false => self.report_held_deletions(known),
+            }
+        }
+        self.publish(known);
+        Ok(())
+    }
+
+    async fn wait_for_list_request(&self) {
+        loop {
+            self.deletions_held.notified().await;
+            let held = self.known().losses.held();
+            if let Some((_, confirm_at)) = held {
+                return sleep_until(self.started + confirm_at.0).await;
+            }
+        }
+    }
+
+    fn report_error(&self, error: &ApiError, is_repeated: bool) {
+        if !is_repeated {
+            let (namespace, reason, error) = (&self.config.namespace, error.reason().label(), error.to_string());
+            warn!(%namespace, reason, error, "list or watch of cluster Secrets failed, retrying");
+        }
+    }
+
+    fn report_recovery(&self) {
+        info!(namespace = %self.config.namespace, "list and watch of cluster Secrets work again");
+    }
+}
+
+fn name_of(secret: &EncodedObject) -> Result<String, ApiError> {
+    // The message must not quote the object, because it holds credentials.
+    Ok(secret.name().ok_or_else(|| ApiError::unexpected("a name", "an object without it"))?.name)
+}
+
+/// Rejects a registration whose certificates or keys are invalid. Only building a client reveals this.
+async fn check_credentials(result: &mut SecretResult) {
+    let Ok((name, registration)) = result else { return };
+    let source = ClusterSource::Registered(registration.credentials.clone());
+    if access::client(name.as_str(), &source, Timing::default()).await.is_err() {
+        *result = Err(SecretError::InvalidCredentials);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use signpost_core::settings::Credentials;
+
+    use super::*;
+
+    fn setup() -> (ClusterSecrets, Registrations) {
+        (ClusterSecrets::in_namespace("signpost-clusters"), Registrations::new(std::time::Instant::now()))
+    }
+
+    fn valid_secret(name: &str, token: &str) -> SecretResult {
+        let registration = Registration { credentials: Some(Credentials::new(token)), ..Registration::default() };
+        Ok((Label::parse(name).unwrap(), registration))
+    }
+
+    fn secrets(names: impl Iterator<Item = usize>) -> SecretList {
+        names.map(|number| format!("c{number}")).map(|name| (name.clone(), valid_secret(&name, "t"))).collect()
+    }
+
+    /// Returns a Secret without data.
+    fn named(name: &str) -> EncodedObject {
+        EncodedObject::Json(format!(r#"{{"metadata": {{"name": "{name}"}}}}"#).into())
+    }
+
+    #[tokio::test]
+    async fn the_last_valid_registration_stays() {
+        let (config, registrations) = setup();
+        let store = SecretStore::new(&config, &registrations);
+        let list = [("a".to_owned(), valid_secret("a", "1")), ("b".to_owned(), Err(SecretError::NoKubeconfig))];
+        store.replace(list.into(), true).await;
+        let counts = || {
+            let counts = registrations.counts().unwrap();
+            (counts.registered, counts.rejected.iter().map(|(_, count)| count).sum::<usize>())
+        };
+        assert_eq!(counts(), (1, 1));
+        store.store(&named("a")).await.unwrap();
+        assert_eq!(counts(), (1, 2));
+        store.replace([("a".to_owned(), valid_secret("a", "2"))].into(), false).await;
+        assert_eq!(counts(), (1, 0));
+        store.delete(&named("a")).await.unwrap();
+        assert_eq!(counts(), (0, 0));
+        let nameless = EncodedObject::Json(r#"{"metadata": {}, "data": {"kubeconfig": "c2VjcmV0"}}"#.into());
+        let error = store.delete(&nameless).await.unwrap_err();
+        assert!(!error.to_string().contains("c2VjcmV0"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_mass_loss_needs_confirmation_by_a_list() {
+        let (config, registrations) = setup();
+        let store = SecretStore::new(&config, &registrations);
+        let counts = || registrations.counts().map(|counts| (counts.registered, counts.held_deletions)).unwrap();
+        store.replace(secrets(0..20), true).await;
+        assert_eq!(counts(), (20, 0));
+        store.replace(secrets(0..5), false).await;
+        assert_eq!(counts(), (20, 15));
+        tokio::time::timeout(Duration::from_secs(31), store.wait_for_list_request()).await.expect("a list is due");
+        store.replace(secrets(0..5), false).await;
+        assert_eq!(counts(), (5, 0));
+        // Deletions of a few Secrets are applied immediately.
+        for name in ["c0", "c1", "c2", "c3"] {
+            store.delete(&named(name)).await.unwrap();
+        }
+        assert_eq!(counts(), (1, 0));
+    }
+}
