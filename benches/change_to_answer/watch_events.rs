@@ -2,7 +2,7 @@
 //! events. It shows the part of the delay that Signpost cannot influence.
 
 use std::collections::HashMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
-use signpost::source::protobuf;
+use signpost::source::convert::{Converted, from_protobuf};
+use signpost_core::index::{Object, ObjectKind};
+use signpost_core::settings::{ClusterConfig, ExportRule};
 use signpost_kube::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ResponseBody, next_event};
 use signpost_testkit::cluster::Cluster;
 
@@ -101,14 +103,17 @@ async fn get(client: &Client, target: String, accept: &str) -> Result<http::Resp
 fn change_in(object: &EncodedObject, path: &str) -> Option<Change> {
     let EncodedObject::Protobuf(object) = object else { return None };
     let number = |name: &str| name.strip_prefix("svc-")?.get(..6)?.parse().ok();
-    if path.ends_with("endpointslices") {
-        let slice = protobuf::slice(object).ok()?;
-        let ready = slice.endpoints.iter().any(|endpoint| endpoint.conditions.ready == Some(true));
-        return Some((number(&slice.metadata.name)?, Ipv4Addr::UNSPECIFIED, ready));
+    let kind = if path.ends_with("endpointslices") { ObjectKind::EndpointSlice } else { ObjectKind::Service };
+    match from_protobuf(kind, object, &ClusterConfig { export: ExportRule::All, ..ClusterConfig::named("any") }) {
+        Converted::Object { object: Object::Slice(slice), .. } => {
+            Some((number(&slice.name)?, Ipv4Addr::UNSPECIFIED, slice.endpoints.iter().any(|endpoint| endpoint.ready)))
+        }
+        Converted::Object { object: Object::Service(service), .. } => {
+            let IpAddr::V4(address) = *service.ingress.first()? else { return None };
+            Some((number(service.key.name.as_str())?, address, true))
+        }
+        _ => None,
     }
-    let service = protobuf::service(object).ok()?;
-    let address = service.status.load_balancer.ingress.first()?.ip.parse().ok()?;
-    Some((number(&service.metadata.name)?, address, true))
 }
 
 /// Returns the text between `before` and the next quotation mark.

@@ -165,7 +165,7 @@ mod tests {
         );
         let cluster =
             ClusterConfig { export: signpost_core::settings::ExportRule::LoadBalancer, ..ClusterConfig::named("c") };
-        convert::service(raw::from_json(text.as_bytes()).unwrap(), &cluster)
+        convert::from_json(ObjectKind::Service, raw::JsonObject::Text(text.as_bytes()), &cluster)
     }
 
     fn key(name: &str) -> ObjectKey {

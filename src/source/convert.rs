@@ -1,27 +1,29 @@
-//! Conversion of decoded Kubernetes objects ([`raw`]) into the model's objects.
+//! Conversion of Kubernetes objects into the model's objects.
 //!
-//! All sources call [`from_json`] or [`from_protobuf`], which select the function that validates the kind.
+//! All sources call [`from_json`] or [`from_protobuf`]. Each kind has one file with its raw type and the function that
+//! validates it. `fields`, `load_balancers` and `hosts` have the parts that several kinds share.
 
+use prost::Message;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::{GatewayKind, Reason, RouteKind};
+use signpost_core::model::Reason;
 use signpost_core::settings::ClusterConfig;
+use signpost_kube::EncodedObject;
 
-pub use self::gateways::{MAX_LISTENERS, gateway};
+pub use self::gateways::MAX_LISTENERS;
 pub use self::hosts::{MAX_BACKENDS, MAX_HOSTS};
-pub use self::ingresses::ingress;
-pub use self::loads::{cluster_load, service_load};
-pub use self::mcs::{service_export, service_import};
-pub use self::routes::{MAX_PARENTS, route};
-pub use self::services::{MAX_CLUSTER_IPS, MAX_HOSTNAMES, MAX_INGRESS, service};
-pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS, slice};
-pub use self::votes::{health_report, heartbeat};
+pub use self::load_balancers::{MAX_HOSTNAMES, MAX_INGRESS};
+pub use self::routes::MAX_PARENTS;
+pub use self::services::MAX_CLUSTER_IPS;
+pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS};
 pub use super::problem::Fault;
-use super::{directive, protobuf, raw};
+use super::raw::{self, JsonObject, RawKind};
 
+mod directives;
 mod fields;
 mod gateways;
 mod hosts;
 mod ingresses;
+mod load_balancers;
 mod loads;
 mod mcs;
 mod routes;
@@ -47,74 +49,6 @@ pub enum Converted {
     Malformed { key: Option<ObjectKey>, problem: Reason },
 }
 
-/// Decodes and converts an object of any kind.
-pub fn from_json(kind: ObjectKind, json: raw::JsonObject<'_>, cluster: &ClusterConfig) -> Converted {
-    let converted = match kind {
-        ObjectKind::Service => json.decode().map(|raw| service(raw, cluster)),
-        ObjectKind::EndpointSlice => json.decode().map(|raw| slice(raw, cluster)),
-        ObjectKind::ServiceExport => json.decode().map(|raw| service_export(raw, cluster)),
-        ObjectKind::ServiceImport => json.decode().map(|raw| service_import(raw, cluster)),
-        ObjectKind::ServiceLoad => json.decode().map(|raw| service_load(raw, cluster)),
-        ObjectKind::ClusterLoad => json.decode().map(|raw| cluster_load(raw, cluster)),
-        ObjectKind::Lease => json.decode().map(|raw| heartbeat(raw, cluster)),
-        ObjectKind::HealthReport => json.decode().map(|raw| health_report(raw, cluster)),
-        ObjectKind::Directive => json.decode().map(|raw| directive(raw, cluster)),
-        ObjectKind::Gateway => json.decode().map(|raw| gateway(GatewayKind::Gateway, raw, cluster)),
-        ObjectKind::ListenerSet => json.decode().map(|raw| gateway(GatewayKind::ListenerSet, raw, cluster)),
-        ObjectKind::HttpRoute => json.decode().map(|raw| route(RouteKind::Http, raw, cluster)),
-        ObjectKind::GrpcRoute => json.decode().map(|raw| route(RouteKind::Grpc, raw, cluster)),
-        ObjectKind::TlsRoute => json.decode().map(|raw| route(RouteKind::Tls, raw, cluster)),
-        ObjectKind::Ingress => json.decode().map(|raw| ingress(raw, cluster)),
-    };
-    converted.unwrap_or_else(|error| undecodable(*error, cluster))
-}
-
-/// Does the same as [`from_json`] for a message in Protocol Buffers.
-pub fn from_protobuf(kind: ObjectKind, message: &[u8], cluster: &ClusterConfig) -> Converted {
-    let converted = match kind {
-        ObjectKind::Service => protobuf::service(message).map(|raw| service(raw, cluster)),
-        ObjectKind::EndpointSlice => protobuf::slice(message).map(|raw| slice(raw, cluster)),
-        _ => Err(raw::Undecodable::without_key("the response is not in JSON")),
-    };
-    converted.unwrap_or_else(|error| undecodable(*error, cluster))
-}
-
-/// Reports whether [`from_protobuf`] decodes the kind. Services and EndpointSlices are nearly all of the data, so
-/// other kinds need no second decoder.
-pub fn supports_protobuf(kind: ObjectKind) -> bool {
-    matches!(kind, ObjectKind::Service | ObjectKind::EndpointSlice)
-}
-
-/// Returns the reason why the cluster exports no object with these metadata.
-fn exclusion(metadata: &raw::RawMeta, cluster: &ClusterConfig) -> Option<Reason> {
-    match () {
-        () if !cluster.namespaces.allows(&metadata.namespace) => Some(Reason::OtherNamespace),
-        () if metadata.deleting => Some(Reason::BeingDeleted),
-        () => None,
-    }
-}
-
-/// Converts a directive (an operator's instruction, such as a drain). An invalid directive is rejected as a
-/// whole, and its last valid version stays in force.
-pub fn directive(raw: raw::RawDirective, _: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if raw.metadata.deleting {
-        return Converted::NotExported(key, Reason::BeingDeleted);
-    }
-    match directive::read(&raw.data) {
-        Ok(directive) => Converted::Object { object: Object::Directive(key, directive), omitted: Vec::new() },
-        Err(problem) => Converted::malformed(key, problem),
-    }
-}
-
-/// Converts an object that could not be decoded. Problems in namespaces that are not exported are not reported.
-pub fn undecodable(error: raw::Undecodable, cluster: &ClusterConfig) -> Converted {
-    match error.key {
-        Some(key) if !cluster.namespaces.allows(&key.namespace) => Converted::NotExported(key, Reason::OtherNamespace),
-        key => Converted::Malformed { key, problem: error.problem },
-    }
-}
-
 impl Converted {
     /// Returns namespace and name of the object, if they are known.
     pub fn key(&self) -> Option<ObjectKey> {
@@ -124,10 +58,112 @@ impl Converted {
             Converted::Malformed { key, .. } => key.clone(),
         }
     }
+}
 
-    fn malformed(key: ObjectKey, problem: Reason) -> Converted {
-        let named = !key.name.is_empty() && !key.namespace.is_empty();
-        Converted::Malformed { key: named.then_some(key), problem }
+/// Decodes and converts an object of any kind.
+pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig) -> Converted {
+    let mut conversion = Conversion { kind, cluster, json: Some(json), omitted: Vec::new() };
+    let converted = match kind {
+        ObjectKind::Service => json.decode().map(|raw| conversion.run(raw, services::service)),
+        ObjectKind::EndpointSlice => json.decode().map(|raw| conversion.run(raw, slices::slice)),
+        ObjectKind::ServiceExport => json.decode().map(|raw| conversion.run(raw, mcs::service_export)),
+        ObjectKind::ServiceImport => json.decode().map(|raw| conversion.run(raw, mcs::service_import)),
+        ObjectKind::ServiceLoad => json.decode().map(|raw| conversion.run(raw, loads::service_load)),
+        ObjectKind::ClusterLoad => json.decode().map(|raw| conversion.run(raw, loads::cluster_load)),
+        ObjectKind::Lease => json.decode().map(|raw| conversion.run(raw, votes::heartbeat)),
+        ObjectKind::HealthReport => json.decode().map(|raw| conversion.run(raw, votes::health_report)),
+        ObjectKind::Directive => json.decode().map(|raw| conversion.run(raw, directives::directive)),
+        ObjectKind::Gateway | ObjectKind::ListenerSet => {
+            json.decode().map(|raw| conversion.run(raw, gateways::gateway))
+        }
+        ObjectKind::HttpRoute | ObjectKind::GrpcRoute | ObjectKind::TlsRoute => {
+            json.decode().map(|raw| conversion.run(raw, routes::route))
+        }
+        ObjectKind::Ingress => json.decode().map(|raw| conversion.run(raw, ingresses::ingress)),
+    };
+    converted.unwrap_or_else(|problem| undecodable(json.key(), problem, cluster))
+}
+
+/// Does the same as [`from_json`] for a message in Protocol Buffers.
+pub fn from_protobuf(kind: ObjectKind, message: &[u8], cluster: &ClusterConfig) -> Converted {
+    let mut conversion = Conversion { kind, cluster, json: None, omitted: Vec::new() };
+    let converted = match kind {
+        ObjectKind::Service => Message::decode(message).map(|raw| conversion.run(raw, services::service)),
+        ObjectKind::EndpointSlice => Message::decode(message).map(|raw| conversion.run(raw, slices::slice)),
+        _ => return Converted::Malformed { key: None, problem: Reason::syntax("the response is not in JSON") },
+    };
+    converted.unwrap_or_else(|error| {
+        let key = raw::key_of(&EncodedObject::Protobuf(message.to_vec().into()));
+        undecodable(key, Reason::syntax(&error.to_string()), cluster)
+    })
+}
+
+/// Reports whether [`from_protobuf`] decodes the kind. Services and EndpointSlices are nearly all of the data. In
+/// Protocol Buffers, they have a third of the size and are cheaper to decode.
+pub fn supports_protobuf(kind: ObjectKind) -> bool {
+    matches!(kind, ObjectKind::Service | ObjectKind::EndpointSlice)
+}
+
+/// Converts an object that could not be decoded. Problems in namespaces that are not exported are not reported.
+fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig) -> Converted {
+    match key {
+        Some(key) if !cluster.namespaces.allows(&key.namespace) => Converted::NotExported(key, Reason::OtherNamespace),
+        key => Converted::Malformed { key, problem },
+    }
+}
+
+/// State of the conversion of one object.
+struct Conversion<'a> {
+    kind: ObjectKind,
+    cluster: &'a ClusterConfig,
+    /// Undecoded object; `None` if it came in Protocol Buffers.
+    json: Option<JsonObject<'a>>,
+    /// Invalid parts of the object so far.
+    omitted: Vec<Reason>,
+}
+
+/// Reason why a decoded object yields no object of the model. See the variants of [`Converted`].
+enum Rejection {
+    NotExported(Reason),
+    Ignored,
+    Malformed(Reason),
+}
+
+impl From<Reason> for Rejection {
+    fn from(problem: Reason) -> Rejection {
+        Rejection::Malformed(problem)
+    }
+}
+
+impl Conversion<'_> {
+    /// Applies the rules that all kinds share, and then `convert`, the function of the kind.
+    fn run<R: RawKind>(
+        &mut self,
+        raw: R,
+        convert: impl FnOnce(&R, &mut Self) -> Result<Object, Rejection>,
+    ) -> Converted {
+        let metadata = raw.metadata();
+        // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
+        let exports = !self.kind.is_vote()
+            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::ClusterLoad | ObjectKind::Directive);
+        if exports && !self.cluster.namespaces.allows(&metadata.namespace) {
+            return Converted::NotExported(metadata.key(), Reason::OtherNamespace);
+        }
+        if metadata.is_being_deleted() {
+            return Converted::NotExported(metadata.key(), Reason::BeingDeleted);
+        }
+        match convert(&raw, self) {
+            Ok(object) => Converted::Object { object, omitted: std::mem::take(&mut self.omitted) },
+            Err(Rejection::NotExported(reason)) => Converted::NotExported(metadata.key(), reason),
+            Err(Rejection::Ignored) => Converted::Ignored(metadata.key()),
+            Err(Rejection::Malformed(problem)) => {
+                let lacks_namespace = self.kind.is_namespaced() && metadata.namespace.is_empty();
+                Converted::Malformed {
+                    key: (!metadata.name.is_empty() && !lacks_namespace).then(|| metadata.key()),
+                    problem,
+                }
+            }
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 //! | module | content |
 //! |---|---|
 //! | [`dispatch`] | selection of a cluster's source, and what every source must do |
-//! | [`raw`] | objects as written, reduced to the fields that Signpost uses |
-//! | [`convert`] | validation and conversion of raw objects into the model |
+//! | [`raw`] | metadata of objects as written, and the decoding of JSON |
+//! | [`convert`] | raw types of all kinds, and their conversion into the model |
 //! | [`problem`] | faults of the values in objects, with their messages |
 //! | [`conditions`] | current problems of a source and its objects |
 //! | [`manifests`] | source that reads a directory and follows its changes |
@@ -37,7 +37,6 @@ pub mod kube;
 pub mod manifests;
 pub mod places;
 pub mod problem;
-pub mod protobuf;
 pub mod raw;
 mod reflector;
 pub mod report;

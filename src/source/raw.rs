@@ -1,292 +1,300 @@
-//! Kubernetes objects as the API server or a manifest writes them, reduced to the fields that Signpost uses.
-//! All other fields, such as managedFields and pod references, are skipped without allocation.
+//! Parts that Kubernetes objects of all kinds have, and their decoding from JSON.
 //!
-//! A list of 100,000 Services contains two million strings. Nearly all of them are short enough for
-//! `CompactString` to store them without an allocation.
-//!
-//! `null` has the same meaning as in the API server, which is written in Go: the empty value of the type.
-//! Kubernetes itself writes `endpoints: null` for an empty list.
+//! The raw type of a kind stands in the kind's file below [`convert`](super::convert). It has only the fields that
+//! Signpost uses, with the values as written. Types that are also read from Protocol Buffers derive [`Message`]. Their
+//! field numbers are those of `generated.proto` in k8s.io/api and k8s.io/apimachinery.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
 
-use compact_str::CompactString;
-use serde::Deserialize;
+use jiff::Timestamp;
+use jiff::tz::Offset;
+use prost::Message;
+use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_path_to_error::Segment;
 use signpost_core::index::ObjectKey;
-use signpost_core::model::Reason;
+use signpost_core::model::{Reason, ServiceExport};
+use signpost_kube::{EncodedObject, ObjectName};
 
-pub use self::fields::ANNOTATION_PREFIX;
-pub(super) use self::fields::{AnnotationKey, LabelKey};
-use self::fields::{digits_of_time, has_entries, nullable, present};
-pub use self::json::{JsonObject, from_json, from_value, key_of};
+/// Prefix of Signpost's annotations.
+const ANNOTATION_PREFIX: &str = "signpost.dev/";
+/// Prefixes of the annotations of ExternalDNS: since its version 0.22, and before. The first one takes precedence.
+const EXTERNAL_DNS_PREFIXES: [&str; 2] = ["external-dns.kubernetes.io/", "external-dns.alpha.kubernetes.io/"];
+/// Maximum number of Signpost's annotations that are examined per object. Signpost knows far fewer annotations.
+const MAX_ANNOTATIONS: usize = 32;
+/// Label of an EndpointSlice with the name of its Service.
+pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+/// Label of an EndpointSlice with the name of the controller that writes it.
+pub const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 
-mod fields;
-mod json;
-pub mod routes;
+/// Undecoded object from an API server or a manifest.
+#[derive(Debug, Clone, Copy)]
+pub enum JsonObject<'a> {
+    Text(&'a [u8]),
+    /// Part of a JSON or YAML document.
+    Parsed(&'a Value),
+}
 
-/// Service of `v1`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawService {
-    #[serde(default, deserialize_with = "nullable")]
+impl JsonObject<'_> {
+    /// Decodes the object. As in the API server, a field with the value `null` is the same as an absent field.
+    ///
+    /// Nearly all objects are valid and have no `null`, so the first attempt neither copies the object nor tracks paths.
+    pub fn decode<T: DeserializeOwned>(self) -> Result<T, Reason> {
+        let first_attempt = match self {
+            JsonObject::Text(text) => serde_json::from_slice(text),
+            JsonObject::Parsed(value) => T::deserialize(value),
+        };
+        first_attempt.or_else(|_| {
+            let mut value = self.to_value()?;
+            remove_null_fields(&mut value);
+            serde_path_to_error::deserialize(value)
+                .map_err(|error| Reason::wrong_type(format_path(error.path()), &error.inner().to_string()))
+        })
+    }
+
+    /// Returns the key of an object that may be invalid otherwise, or `None` if its name or namespace is not a string.
+    pub fn key(self) -> Option<ObjectKey> {
+        match self {
+            JsonObject::Text(text) => key_of(&EncodedObject::Json(text.to_vec().into())),
+            JsonObject::Parsed(value) => to_key(ObjectName::deserialize(value.get("metadata")?).ok()?),
+        }
+    }
+
+    /// Reports whether the field at `pointer` (RFC 6901) is `null` and not just absent. This is slow.
+    pub fn is_null(self, pointer: &str) -> bool {
+        self.to_value().is_ok_and(|value| value.pointer(pointer).is_some_and(Value::is_null))
+    }
+
+    fn to_value(self) -> Result<Value, Reason> {
+        match self {
+            JsonObject::Text(text) => serde_json::from_slice(text).map_err(|error| Reason::syntax(&error.to_string())),
+            JsonObject::Parsed(value) => Ok(value.clone()),
+        }
+    }
+}
+
+/// Returns the key of an object that may be invalid otherwise.
+pub fn key_of(object: &EncodedObject) -> Option<ObjectKey> {
+    to_key(object.name()?)
+}
+
+fn to_key(ObjectName { name, namespace }: ObjectName) -> Option<ObjectKey> {
+    (!name.is_empty()).then(|| ObjectKey { namespace: namespace.into(), name: name.into() })
+}
+
+fn remove_null_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_null_fields),
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            // A `null` in the data of a ConfigMap stays an error. Without its `service`, a directive would drain the
+            // whole cluster.
+            fields.iter_mut().filter(|(name, _)| *name != "data").for_each(|(_, value)| remove_null_fields(value));
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+/// Formats a path such as `metadata.annotations[signpost.dev/export]`. Keys with a dot are put into brackets.
+fn format_path(path: &serde_path_to_error::Path) -> String {
+    let mut text = String::new();
+    for segment in path {
+        match segment {
+            Segment::Seq { index } => text.push_str(&format!("[{index}]")),
+            Segment::Map { key } if key.contains('.') => text.push_str(&format!("[{key}]")),
+            Segment::Map { key: name } | Segment::Enum { variant: name } => {
+                if !text.is_empty() {
+                    text.push('.');
+                }
+                text.push_str(name);
+            }
+            Segment::Unknown => text.push('?'),
+        }
+    }
+    text
+}
+
+/// Decoded object of any kind.
+pub trait RawKind: DeserializeOwned {
+    fn metadata(&self) -> &RawMeta;
+}
+
+/// Object with the usual three parts.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct RawObject<Spec: Default = IgnoredAny, Status: Default = IgnoredAny> {
     pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub spec: ServiceSpec,
-    #[serde(default, deserialize_with = "nullable")]
-    pub status: ServiceStatus,
+    pub spec: Spec,
+    pub status: Status,
 }
 
-/// EndpointSlice of `discovery.k8s.io/v1`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RawEndpointSlice {
-    #[serde(default, deserialize_with = "nullable")]
+impl<Spec: Default + DeserializeOwned, Status: Default + DeserializeOwned> RawKind for RawObject<Spec, Status> {
+    fn metadata(&self) -> &RawMeta {
+        &self.metadata
+    }
+}
+
+/// ConfigMap of `v1`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct RawConfigMap<Data: Default> {
     pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub address_type: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub endpoints: Vec<RawEndpoint>,
-    #[serde(default, deserialize_with = "nullable")]
-    pub ports: Vec<EndpointPort>,
+    pub data: Data,
 }
 
-/// ServiceExport of `multicluster.x-k8s.io`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawServiceExport {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
+impl<Data: Default + DeserializeOwned> RawKind for RawConfigMap<Data> {
+    fn metadata(&self) -> &RawMeta {
+        &self.metadata
+    }
 }
 
-/// ServiceImport of `multicluster.x-k8s.io`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawServiceImport {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub spec: ImportSpec,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct ImportSpec {
-    #[serde(default, deserialize_with = "nullable")]
-    pub ips: Vec<String>,
-    #[serde(default)]
-    pub ports: RawList<ServicePort>,
-}
-
-/// ServiceLoad or ClusterLoad of `signpost.dev/v1alpha1`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawLoad {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub spec: LoadSpec,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LoadSpec {
-    #[serde(default)]
-    pub load: Option<NumberText>,
-    #[serde(default)]
-    pub valid_for_seconds: Option<i64>,
-    /// Time of the measurement as text. It is only compared for equality, because the clocks of writers differ.
-    #[serde(default, deserialize_with = "nullable")]
-    pub measured_at: String,
-}
-
-/// Lease of `coordination.k8s.io/v1`: the heartbeat of a voter's replica. Its content is in annotations. The
-/// times of the Lease are ignored, because they come from another clock.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawLease {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
-}
-
-/// ConfigMap of `v1` with the vote report of a voter's replica.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawConfigMap {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub data: ReportData,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct ReportData {
-    #[serde(default, rename = "report.json", deserialize_with = "nullable")]
-    pub report: String,
-}
-
-/// ConfigMap of `v1` with an operator's directive for the cluster or one of its services.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawDirective {
-    #[serde(default, deserialize_with = "nullable")]
-    pub metadata: RawMeta,
-    #[serde(default, deserialize_with = "nullable")]
-    pub data: BTreeMap<String, String>,
-}
-
-/// Number as written in JSON, or a string that should contain one.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NumberText(pub String);
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// `metadata` of an object.
+#[derive(Message, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct RawMeta {
-    #[serde(default, deserialize_with = "nullable")]
-    pub name: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub namespace: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
+    #[prost(string, tag = 1)]
+    pub name: String,
+    #[prost(string, tag = 3)]
+    pub namespace: String,
+    #[prost(string, tag = 5)]
     pub uid: String,
-    #[serde(default, deserialize_with = "nullable")]
-    pub resource_version: CompactString,
     /// Counter of changes to `spec`.
-    #[serde(default, deserialize_with = "nullable")]
+    #[prost(int64, tag = 7)]
     pub generation: i64,
-    /// Digits of `creationTimestamp` in the form `yyyymmddhhmmss`.
-    #[serde(default, rename = "creationTimestamp", deserialize_with = "digits_of_time")]
-    pub created: Option<u64>,
-    /// True if `deletionTimestamp` is set.
-    #[serde(default, rename = "deletionTimestamp", deserialize_with = "present")]
-    pub deleting: bool,
-    #[serde(default, deserialize_with = "nullable")]
-    pub annotations: RawAnnotations,
-    #[serde(default, deserialize_with = "nullable")]
-    pub labels: RawLabels,
+    #[prost(message, optional, tag = 8)]
+    creation_timestamp: Option<RawTime>,
+    #[prost(message, optional, tag = 9)]
+    deletion_timestamp: Option<RawTime>,
+    #[prost(btree_map = "string, string", tag = 11)]
+    #[serde(deserialize_with = "labels")]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations, whose values are bytes because the API server does not check that they are UTF-8.
+    #[prost(btree_map = "string, bytes", tag = 12)]
+    #[serde(deserialize_with = "annotations")]
+    annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// Annotations below `signpost.dev/`, and those of ExternalDNS that Signpost uses.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RawAnnotations {
-    /// `signpost.dev/export`
-    pub export: Option<String>,
-    /// Remaining annotations of Signpost, by their name after the slash.
-    pub settings: BTreeMap<String, String>,
-    /// Annotations of ExternalDNS, with their names after the slash.
-    external_dns: Vec<(fields::ExternalDnsKey, CompactString)>,
+/// Point in time: a message in Protocol Buffers, and a text such as `2026-01-31T23:59:59Z` in JSON.
+#[derive(Message, Deserialize)]
+#[serde(from = "String")]
+struct RawTime {
+    /// Seconds since 1970; `None` if the time is empty or invalid.
+    #[prost(int64, optional, tag = 1)]
+    seconds: Option<i64>,
 }
 
-/// Labels that Signpost uses.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RawLabels {
-    /// `kubernetes.io/service-name`
-    pub service_name: Option<CompactString>,
-    /// `endpointslice.kubernetes.io/managed-by`
-    pub managed_by: Option<CompactString>,
-    /// True if there is a label `multicluster.kubernetes.io/*`.
-    pub multicluster: bool,
+impl From<String> for RawTime {
+    fn from(text: String) -> RawTime {
+        RawTime { seconds: text.parse().ok().map(Timestamp::as_second) }
+    }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ServiceSpec {
-    #[serde(default, rename = "type", deserialize_with = "nullable")]
-    pub kind: CompactString,
-    #[serde(default, rename = "clusterIP", deserialize_with = "nullable")]
-    pub cluster_ip: CompactString,
-    #[serde(default, rename = "clusterIPs", deserialize_with = "nullable")]
-    pub cluster_ips: Vec<CompactString>,
-    #[serde(default, deserialize_with = "nullable")]
-    pub session_affinity: CompactString,
-    #[serde(default)]
-    pub ports: RawList<ServicePort>,
-    /// True if `selector` has an entry.
-    #[serde(default, rename = "selector", deserialize_with = "has_entries")]
-    pub has_selector: bool,
+/// Annotation of Signpost or ExternalDNS.
+pub struct Annotation<'a> {
+    key: &'a str,
+    /// Part of the key after its prefix, such as `ttl`.
+    pub name: &'a str,
+    pub value: Cow<'a, str>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct ServicePort {
-    #[serde(default, deserialize_with = "nullable")]
-    pub name: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub protocol: CompactString,
-    /// Port number. The type is wider than needed, so that errors can quote values such as 70000 and -1.
-    #[serde(default, deserialize_with = "nullable")]
-    pub port: i64,
-    #[serde(default, rename = "appProtocol", deserialize_with = "nullable")]
-    pub app_protocol: CompactString,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ServiceStatus {
-    #[serde(default, deserialize_with = "nullable")]
-    pub load_balancer: LoadBalancer,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct LoadBalancer {
-    #[serde(default, deserialize_with = "nullable")]
-    pub ingress: Vec<LoadBalancerIngress>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LoadBalancerIngress {
-    #[serde(default, deserialize_with = "nullable")]
-    pub ip: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub hostname: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub ip_mode: CompactString,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct RawEndpoint {
-    #[serde(default, deserialize_with = "nullable")]
-    pub addresses: Vec<CompactString>,
-    #[serde(default, deserialize_with = "nullable")]
-    pub conditions: Conditions,
-    #[serde(default, deserialize_with = "nullable")]
-    pub hostname: CompactString,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct Conditions {
-    #[serde(default)]
-    pub ready: Option<bool>,
-    #[serde(default)]
-    pub serving: Option<bool>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct EndpointPort {
-    #[serde(default, deserialize_with = "nullable")]
-    pub name: CompactString,
-    #[serde(default, deserialize_with = "nullable")]
-    pub protocol: CompactString,
-    /// Port number; `None` means all ports.
-    #[serde(default)]
-    pub port: Option<i64>,
-}
-
-/// List that distinguishes `null` from an absent field.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum RawList<T> {
-    #[default]
-    Absent,
-    Null,
-    Items(Vec<T>),
-}
-
-/// Object that could not be decoded.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Undecodable {
-    /// Key of the object, if at least its metadata is readable.
-    pub key: Option<ObjectKey>,
-    pub problem: Reason,
-}
-
-impl Undecodable {
-    /// Returns the error for an object without readable metadata.
-    pub fn without_key(message: &str) -> Box<Undecodable> {
-        Box::new(Undecodable { key: None, problem: Reason::syntax(message) })
+impl Annotation<'_> {
+    /// Returns the path of the annotation for messages.
+    pub fn path(&self) -> String {
+        format!("metadata.annotations[{}]", self.key)
     }
 }
 
 impl RawMeta {
     pub fn key(&self) -> ObjectKey {
         ObjectKey { namespace: self.namespace.as_str().into(), name: self.name.as_str().into() }
+    }
+
+    pub fn is_being_deleted(&self) -> bool {
+        self.deletion_timestamp.is_some()
+    }
+
+    /// Returns the creation time as the digits `yyyymmddhhmmss`, or [`ServiceExport::UNKNOWN_CREATION`].
+    pub fn created_at(&self) -> u64 {
+        let digits = self.creation_timestamp.as_ref().and_then(|time| {
+            let time = Offset::UTC.to_datetime(Timestamp::from_second(time.seconds?).ok()?);
+            let parts = [time.month(), time.day(), time.hour(), time.minute(), time.second()];
+            parts
+                .into_iter()
+                .fold(i64::from(time.year()), |digits, part| digits * 100 + i64::from(part))
+                .try_into()
+                .ok()
+        });
+        digits.unwrap_or(ServiceExport::UNKNOWN_CREATION)
+    }
+
+    /// Returns Signpost's annotation with this name after `signpost.dev/`.
+    pub fn annotation(&self, name: &str) -> Option<Annotation<'_>> {
+        self.annotations_below(ANNOTATION_PREFIX).find(|annotation| annotation.name == name)
+    }
+
+    /// Returns Signpost's annotations except `signpost.dev/export`, which selects the object and sets nothing.
+    pub fn settings(&self) -> impl Iterator<Item = Annotation<'_>> {
+        self.annotations_below(ANNOTATION_PREFIX).filter(|annotation| annotation.name != "export").take(MAX_ANNOTATIONS)
+    }
+
+    /// Returns the annotation of ExternalDNS with this name after the prefix.
+    pub fn external_dns(&self, name: &str) -> Option<Annotation<'_>> {
+        let mut annotations = EXTERNAL_DNS_PREFIXES.into_iter().flat_map(|prefix| self.annotations_below(prefix));
+        annotations.find(|annotation| annotation.name == name)
+    }
+
+    /// Returns the annotations whose keys start with `prefix`. Invalid UTF-8 is replaced, as Go does when it writes JSON.
+    fn annotations_below(&self, prefix: &'static str) -> impl Iterator<Item = Annotation<'_>> {
+        self.annotations.iter().filter_map(move |(key, value)| {
+            Some(Annotation { key, name: key.strip_prefix(prefix)?, value: String::from_utf8_lossy(value) })
+        })
+    }
+}
+
+/// Decodes labels or a selector.
+pub fn labels<'de, D: Deserializer<'de>>(raw: D) -> Result<BTreeMap<String, String>, D::Error> {
+    raw.deserialize_map(TextMap {
+        is_checked: |key| [SERVICE_NAME_LABEL, MANAGED_BY_LABEL].contains(&key),
+        value: PhantomData,
+    })
+}
+
+fn annotations<'de, D: Deserializer<'de>>(raw: D) -> Result<BTreeMap<String, Vec<u8>>, D::Error> {
+    raw.deserialize_map(TextMap { is_checked: |key| key.starts_with(ANNOTATION_PREFIX), value: PhantomData })
+}
+
+/// Visitor for labels and annotations. Another program's entry with a wrong type, such as `port: 80` in a manifest, must
+/// not make the object invalid. Such values are converted to texts.
+struct TextMap<V> {
+    /// Function that reports whether the value of a key must be a string.
+    is_checked: fn(&str) -> bool,
+    value: PhantomData<V>,
+}
+
+impl<'de, V: From<String>> Visitor<'de> for TextMap<V> {
+    type Value = BTreeMap<String, V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map of strings")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut texts = BTreeMap::new();
+        while let Some(key) = map.next_key::<String>()? {
+            let text = match (self.is_checked)(&key) {
+                true => map.next_value()?,
+                false => match map.next_value()? {
+                    Value::Null => None,
+                    Value::String(text) => Some(text),
+                    other => Some(other.to_string()),
+                },
+            };
+            texts.extend(text.map(|text| (key, text.into())));
+        }
+        Ok(texts)
     }
 }

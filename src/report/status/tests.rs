@@ -18,7 +18,8 @@ fn service(name: &str) -> Object {
             "spec": {{"type": "ClusterIP", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"],
                       "ports": [{{"port": 80, "protocol": "TCP"}}]}}}}"#
     );
-    match convert::service(raw::from_json(text.as_bytes()).unwrap(), &ClusterConfig::named("any")) {
+    match convert::from_json(ObjectKind::Service, raw::JsonObject::Text(text.as_bytes()), &ClusterConfig::named("any"))
+    {
         Converted::Object { object, .. } => object,
         _ => panic!("{text}"),
     }
@@ -58,7 +59,11 @@ fn the_status_shows_current_problems_only() {
                 "addressType": "IPv4", "endpoints": [{}]}}"#,
             endpoints.join(", ")
         );
-        let converted = convert::slice(raw::from_json(text.as_bytes()).unwrap(), &ClusterConfig::named("any"));
+        let converted = convert::from_json(
+            ObjectKind::EndpointSlice,
+            raw::JsonObject::Text(text.as_bytes()),
+            &ClusterConfig::named("any"),
+        );
         let Converted::Object { object, .. } = converted else { panic!("{text}") };
         Update::Reset { kind: ObjectKind::EndpointSlice, objects: vec![object], keep: Vec::new() }
     };

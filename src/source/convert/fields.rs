@@ -1,23 +1,38 @@
-//! Validation of fields that several kinds have: names, ports, addresses and lists.
+//! Validation of fields that several kinds have: names, ports, addresses, annotations and lists.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use signpost_core::model::{Label, Protocol, Reason, ServiceKey};
+use signpost_core::model::{AnnotationOverrides, Label, Load, Protocol, Reason, ServiceKey};
 
 use super::Fault;
-use crate::source::raw;
+use crate::source::raw::RawMeta;
 
 /// Unit of [`Reason::long_list`] for lists of addresses.
 pub(super) const ADDRESSES: &str = "addresses";
+/// Unit of [`Reason::long_list`] for lists of host names.
+pub(super) const HOST_NAMES: &str = "host names";
+
+/// TTLs in seconds that an annotation may request.
+pub(super) const TTL_SECONDS: RangeInclusive<u32> = 5..=86_400;
 
 /// Maximum length of an object name (RFC 1123, as Kubernetes applies it).
 const MAX_SUBDOMAIN_LENGTH: usize = 253;
 
-pub(super) fn service_key(meta: &raw::RawMeta) -> Result<ServiceKey, Reason> {
+/// Returns the namespace and name of an object whose name is a DNS label.
+pub(super) fn service_key(meta: &RawMeta) -> Result<ServiceKey, Reason> {
     let namespace = label("metadata.namespace", &meta.namespace)?;
     Ok(ServiceKey { namespace, name: label("metadata.name", &meta.name)? })
+}
+
+/// Returns the namespace and name of an object whose name is a DNS subdomain.
+pub(super) fn object_name(meta: &RawMeta) -> Result<(Label, Arc<str>), Reason> {
+    let namespace = label("metadata.namespace", &meta.namespace)?;
+    subdomain("metadata.name", &meta.name)?;
+    Ok((namespace, meta.name.as_str().into()))
 }
 
 /// Port names of one object, which must be unique.
@@ -77,11 +92,7 @@ pub(super) fn address(path: impl FnOnce() -> String, text: &str) -> Result<IpAdd
     }
 }
 
-pub(super) fn usable_address(path: &str, text: &str) -> Result<IpAddr, Reason> {
-    usable_address_at(|| path.to_owned(), text)
-}
-
-pub(super) fn usable_address_at(path: impl Fn() -> String, text: &str) -> Result<IpAddr, Reason> {
+pub(super) fn usable_address(path: impl Fn() -> String, text: &str) -> Result<IpAddr, Reason> {
     let address = address(&path, text)?;
     if is_unusable(address) { Err(Fault::UNUSABLE_ADDRESS.at(path(), text)) } else { Ok(address) }
 }
@@ -96,6 +107,27 @@ pub(super) fn is_unusable(address: IpAddr) -> bool {
             IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
             IpAddr::V6(v6) => v6.is_unicast_link_local(),
         }
+}
+
+/// Applies the annotation `weight`, `ttl` or `load`. Returns the fault of an invalid value or of another name.
+pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, value: &str) -> Option<Fault> {
+    match name {
+        "weight" => {
+            let weight = value.parse().ok().filter(|weight| *weight <= AnnotationOverrides::MAX_WEIGHT);
+            set_or_fault(&mut overrides.weight, weight, Fault::INVALID_WEIGHT)
+        }
+        "ttl" => {
+            let ttl = value.parse().ok().filter(|ttl| TTL_SECONDS.contains(ttl));
+            set_or_fault(&mut overrides.ttl, ttl, Fault::INVALID_TTL)
+        }
+        "load" => set_or_fault(&mut overrides.load, Load::parse(value).ok(), Fault::INVALID_LOAD_ANNOTATION),
+        _ => Some(Fault::UNKNOWN_ANNOTATION),
+    }
+}
+
+fn set_or_fault<T>(place: &mut Option<T>, value: Option<T>, fault: Fault) -> Option<Fault> {
+    *place = value;
+    if place.is_none() { Some(fault) } else { None }
 }
 
 /// Returns the first `limit` entries of a list. If there are more, the problem is added to `omitted` once. A

@@ -1,18 +1,20 @@
-//! Conversion of Gateways and ListenerSets.
+//! Gateways and ListenerSets of the Gateway API (`gateway.networking.k8s.io`).
 
-use signpost_core::index::Object;
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
     Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol, Reason,
     RouteKind,
 };
-use signpost_core::settings::ClusterConfig;
 
-use super::fields::{ADDRESSES, address, first_entries, port_number, subdomain};
-use super::hosts::{AnnotatedKind, add_hostname, add_ip, host_name, object_name, omit, route_annotations};
-use super::routes::{GATEWAY_GROUP, condition, gateway_key, gateway_kind};
-use super::services::MAX_INGRESS;
-use super::{Converted, Fault, exclusion};
-use crate::source::raw::routes::{GatewayAddress, LabelSelector, ObjectReference, RawGateway, RawListener};
+use super::fields::{ADDRESSES, address, first_entries, object_name, port_number, subdomain};
+use super::hosts::{AnnotatedKind, host_name, omit, route_annotations};
+use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip};
+use super::routes::{GATEWAY_GROUP, ObjectReference, RawCondition, condition, gateway_key, gateway_kind};
+use super::{Conversion, Fault, Rejection};
+use crate::source::raw::RawObject;
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
 pub const MAX_LISTENERS: usize = 64;
@@ -23,23 +25,85 @@ const MAX_SELECTOR_TERMS: usize = 8;
 /// Label that Kubernetes gives each namespace, with its name as the value.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// Converts a Gateway or ListenerSet.
-pub fn gateway(kind: GatewayKind, raw: RawGateway, cluster: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if let Some(reason) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, reason);
-    }
-    if kind == GatewayKind::ListenerSet && gateway_kind(&raw.spec.parent_ref) != Some(GatewayKind::Gateway) {
-        return Converted::Ignored(key);
-    }
-    let mut omitted = Vec::new();
-    match build_gateway(kind, &raw, &mut omitted) {
-        Ok(gateway) => Converted::Object { object: Object::Gateway(gateway), omitted },
-        Err(problem) => Converted::malformed(key, problem),
-    }
+/// Gateway or ListenerSet.
+type RawGateway = RawObject<GatewaySpec, GatewayStatus>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct GatewaySpec {
+    /// Gateway of a ListenerSet.
+    parent_ref: ObjectReference,
+    listeners: Vec<RawListener>,
 }
 
-fn build_gateway(kind: GatewayKind, raw: &RawGateway, omitted: &mut Vec<Reason>) -> Result<Gateway, Reason> {
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RawListener {
+    name: String,
+    hostname: String,
+    port: i64,
+    protocol: String,
+    allowed_routes: AllowedRoutes,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AllowedRoutes {
+    namespaces: RouteNamespaces,
+    kinds: Vec<ObjectReference>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RouteNamespaces {
+    from: String,
+    selector: LabelSelector,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LabelSelector {
+    match_labels: BTreeMap<String, String>,
+    match_expressions: Vec<LabelExpression>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LabelExpression {
+    key: String,
+    operator: String,
+    values: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct GatewayStatus {
+    addresses: Vec<GatewayAddress>,
+    conditions: Vec<RawCondition>,
+    listeners: Vec<ListenerStatus>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GatewayAddress {
+    #[serde(rename = "type")]
+    kind: String,
+    value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListenerStatus {
+    name: String,
+    conditions: Vec<RawCondition>,
+}
+
+pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    let Some(IndexedKind::Gateway(kind)) = conversion.kind.indexed() else { unreachable!("only gateways are passed") };
+    if kind == GatewayKind::ListenerSet && gateway_kind(&raw.spec.parent_ref) != Some(GatewayKind::Gateway) {
+        return Err(Rejection::Ignored);
+    }
+    let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
     let mut listeners = Vec::new();
     for (i, listener) in
@@ -52,19 +116,19 @@ fn build_gateway(kind: GatewayKind, raw: &RawGateway, omitted: &mut Vec<Reason>)
     }
     let (parent, addresses, annotations) = match kind {
         GatewayKind::Gateway => {
-            let (annotations, addresses) =
-                route_annotations(&raw.metadata.annotations, AnnotatedKind::Gateway, omitted);
+            let (annotations, addresses) = route_annotations(&raw.metadata, AnnotatedKind::Gateway, omitted);
             (None, addresses.unwrap_or_else(|| status_addresses(&raw.status.addresses, omitted)), annotations)
         }
         GatewayKind::ListenerSet => {
             let parent = gateway_key(GatewayKind::Gateway, &raw.spec.parent_ref, &raw.metadata)
                 .map_err(|problem| problem.within("spec.parentRef"))?;
-            let (annotations, _) = route_annotations(&raw.metadata.annotations, AnnotatedKind::ListenerSet, omitted);
+            let (annotations, _) = route_annotations(&raw.metadata, AnnotatedKind::ListenerSet, omitted);
             (Some(parent), GatewayAddresses::default(), annotations)
         }
     };
     let programmed = condition(&raw.status.conditions, "Programmed");
-    Ok(Gateway { key: GatewayKey { kind, namespace, name }, parent, listeners, addresses, programmed, annotations })
+    let key = GatewayKey { kind, namespace, name };
+    Ok(Object::Gateway(Gateway { key, parent, listeners, addresses, programmed, annotations }))
 }
 
 /// Converts the listener at `path`. Returns `None` if its protocol has no host names, or its host name is invalid.

@@ -1,61 +1,89 @@
-//! Conversion of Ingresses.
+//! Ingresses of `networking.k8s.io/v1`.
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize;
 use signpost_core::index::Object;
-use signpost_core::model::{
-    GatewayAddresses, HostName, Label, Reason, Route, RouteKey, RouteKind, RouteRule, ServiceKey,
-};
-use signpost_core::settings::ClusterConfig;
+use signpost_core::model::{HostName, Label, Reason, Route, RouteKey, RouteKind, RouteRule, ServiceKey};
 
-use super::fields::label_at;
-use super::hosts::{
-    AnnotatedKind, HOST_NAMES, MAX_HOSTS, add_backend, annotated_hosts, created_at, host_name, object_name, omit,
-    route_annotations,
-};
-use super::services::{LoadBalancerAddresses, load_balancer_addresses};
-use super::{Converted, exclusion};
-use crate::source::raw::routes::{IngressBackend, IngressRule, IngressSpec, RawIngress};
+use super::fields::{HOST_NAMES, label_at, object_name};
+use super::hosts::{AnnotatedKind, MAX_HOSTS, add_backend, annotated_hosts, host_name, omit, route_annotations};
+use super::load_balancers::RawStatus;
+use super::{Conversion, Rejection};
+use crate::source::raw::RawObject;
 
 const RULES: &str = "spec.rules";
 /// Maximum number of backends of all host names of an Ingress together. Beyond it, a name only has its first backend.
 /// The index reads the whole object for each of its names.
 const MAX_TOTAL_BACKENDS: usize = 1024;
 
-/// Converts an Ingress. One that names no host is ignored.
-pub fn ingress(raw: RawIngress, cluster: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if let Some(reason) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, reason);
-    }
-    let mut omitted = Vec::new();
-    match build_ingress(&raw, &mut omitted) {
-        Ok(route) if route.rules.is_empty() && omitted.is_empty() => Converted::Ignored(key),
-        Ok(route) => Converted::Object { object: Object::Route(route), omitted },
-        Err(problem) => Converted::malformed(key, problem),
-    }
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct IngressSpec {
+    default_backend: IngressBackend,
+    rules: Vec<IngressRule>,
+    tls: Vec<IngressTls>,
 }
 
-fn build_ingress(raw: &RawIngress, omitted: &mut Vec<Reason>) -> Result<Route, Reason> {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressRule {
+    host: String,
+    http: IngressPaths,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressPaths {
+    paths: Vec<IngressPath>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressPath {
+    backend: IngressBackend,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressBackend {
+    /// Backend Service; `None`: no backend, or a resource of another kind.
+    service: Option<IngressService>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressService {
+    name: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressTls {
+    hosts: Vec<String>,
+}
+
+/// Converts an Ingress. One that names no host is ignored.
+pub(super) fn ingress(
+    raw: &RawObject<IngressSpec, RawStatus>,
+    conversion: &mut Conversion<'_>,
+) -> Result<Object, Rejection> {
+    let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
-    let annotated = annotated_hosts(&raw.metadata.annotations, omitted);
+    let annotated = annotated_hosts(&raw.metadata, omitted);
     let mut rules = RuleBuilder { namespace: &namespace, rules: Vec::new(), omitted }.build(&raw.spec, annotated);
     let tls_hosts =
         raw.spec.tls.iter().flat_map(|tls| &tls.hosts).filter_map(|host| HostName::parse(host).ok()).collect();
     for rule in &mut rules {
         rule.tls = rule.hosts.iter().all(|host| has_certificate(host, &tls_hosts));
     }
-    let (annotations, addresses) = route_annotations(&raw.metadata.annotations, AnnotatedKind::Ingress, omitted);
-    let addresses = match addresses {
-        Some(addresses) => addresses,
-        None => {
-            let LoadBalancerAddresses { ingress, hostnames, .. } =
-                load_balancer_addresses(&raw.status.load_balancer.ingress, omitted)?;
-            GatewayAddresses { ips: ingress, hostnames }
-        }
-    };
-    let key = RouteKey { kind: RouteKind::Ingress, namespace, name };
-    Ok(Route { key, created_at: created_at(&raw.metadata), rules, parents: Vec::new(), addresses, annotations })
+    let (annotations, addresses) = route_annotations(&raw.metadata, AnnotatedKind::Ingress, omitted);
+    let addresses = addresses.map_or_else(|| raw.status.addresses(omitted), Ok)?;
+    if rules.is_empty() && omitted.is_empty() {
+        return Err(Rejection::Ignored);
+    }
+    let (key, created_at) = (RouteKey { kind: RouteKind::Ingress, namespace, name }, raw.metadata.created_at());
+    Ok(Object::Route(Route { key, created_at, rules, parents: Vec::new(), addresses, annotations }))
 }
 
 /// Reports whether the names in `spec.tls` include a host. As in a certificate, `*` stands for exactly one label.

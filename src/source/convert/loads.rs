@@ -1,52 +1,59 @@
-//! Conversion of ServiceLoads and ClusterLoads.
+//! ServiceLoads and ClusterLoads of `signpost.dev/v1alpha1`.
 
 use std::hash::BuildHasher;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
+use serde::Deserialize;
 use signpost_core::index::{CLUSTER_LOAD_NAME, Object};
 use signpost_core::model::{Category, Load, LoadReport, Reason, ServiceKey};
-use signpost_core::settings::ClusterConfig;
 
 use super::fields::service_key;
-use super::{Converted, Fault, exclusion};
-use crate::source::raw;
+use super::{Conversion, Fault, Rejection};
+use crate::source::raw::RawObject;
 
 /// Permitted validity of a published load in seconds.
 const VALIDITY_SECONDS: RangeInclusive<i64> = 5..=3_600;
 /// Default validity of a published load in seconds.
 const DEFAULT_VALIDITY_SECONDS: i64 = 60;
 
-/// Converts a ServiceLoad. It applies to the service with the same namespace and name.
-pub fn service_load(raw: raw::RawLoad, cluster: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if let Some(reason) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, reason);
-    }
-    match service_key(&raw.metadata) {
-        Ok(service) => load_report(&raw, Some(service)),
-        Err(problem) => Converted::malformed(key, problem),
-    }
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct LoadSpec {
+    load: Option<NumberOrText>,
+    valid_for_seconds: Option<i64>,
+    /// Time of the measurement as text. It is only compared for equality, because the clocks of writers differ.
+    measured_at: String,
 }
 
-pub fn cluster_load(raw: raw::RawLoad, _: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if raw.metadata.deleting {
-        return Converted::NotExported(key, Reason::BeingDeleted);
-    }
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a number")]
+enum NumberOrText {
+    Number(f64),
+    Text(String),
+}
+
+/// Converts a ServiceLoad. It applies to the service with the same namespace and name.
+pub(super) fn service_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    Ok(load_report(raw, Some(service_key(&raw.metadata)?), &mut conversion.omitted))
+}
+
+pub(super) fn cluster_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
     if raw.metadata.name != CLUSTER_LOAD_NAME {
         let text = format!("is not {CLUSTER_LOAD_NAME:?}, the only name of a ClusterLoad");
-        let problem = Fault::new(Category::Name, text).at("metadata.name", &raw.metadata.name);
-        return Converted::Malformed { key: Some(key), problem };
+        return Err(Fault::new(Category::Name, text).at("metadata.name", &raw.metadata.name).into());
     }
-    load_report(&raw, None)
+    Ok(load_report(raw, None, &mut conversion.omitted))
 }
 
 /// Converts a published load. An invalid load counts as unknown, but still replaces the previous load.
-fn load_report(raw: &raw::RawLoad, service: Option<ServiceKey>) -> Converted {
-    let mut omitted = Vec::new();
-    let text = raw.spec.load.as_ref().map_or("null", |amount| &amount.0);
+fn load_report(raw: &RawObject<LoadSpec>, service: Option<ServiceKey>, omitted: &mut Vec<Reason>) -> Object {
+    let text = match &raw.spec.load {
+        Some(NumberOrText::Number(number)) => &number.to_string(),
+        Some(NumberOrText::Text(text)) => text.as_str(),
+        None => "null",
+    };
     let mut load = Load::parse(text).ok();
     if load.is_none() {
         omitted.push(Fault::INVALID_LOAD.at("spec.load", text));
@@ -61,5 +68,5 @@ fn load_report(raw: &raw::RawLoad, service: Option<ServiceKey>) -> Converted {
     // The generation counts changes of the spec. An object from a file has none, so its contents are compared, too.
     let version = (&raw.metadata.uid, raw.metadata.generation, text, seconds, &raw.spec.measured_at);
     let fingerprint = FixedState::default().hash_one(version);
-    Converted::Object { object: Object::Load(LoadReport { service, load, valid_for, fingerprint }), omitted }
+    Object::Load(LoadReport { service, load, valid_for, fingerprint })
 }

@@ -1,21 +1,20 @@
-//! Conversion of the routes of the Gateway API.
+//! HTTPRoutes, GRPCRoutes and TLSRoutes of the Gateway API (`gateway.networking.k8s.io`).
+//!
+//! Fields with a default value are `Option`s or empty texts, because only an API server fills them in.
 
 use std::sync::Arc;
 
-use signpost_core::index::Object;
+use serde::Deserialize;
+use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
-    Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteKey, RouteKind, RouteParent,
-    RouteRule, ServiceKey,
+    Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteKey, RouteParent, RouteRule,
+    ServiceKey,
 };
-use signpost_core::settings::ClusterConfig;
 
-use super::fields::{first_entries, label, port_number, subdomain};
-use super::hosts::{
-    AnnotatedKind, HOST_NAMES, MAX_HOSTS, add_backend, created_at, host_name, object_name, omit, route_annotations,
-};
-use super::{Converted, exclusion};
-use crate::source::raw;
-use crate::source::raw::routes::{ObjectReference, RawCondition, RawRoute, RawRouteRule};
+use super::fields::{HOST_NAMES, first_entries, label, object_name, port_number, subdomain};
+use super::hosts::{AnnotatedKind, MAX_HOSTS, add_backend, host_name, omit, route_annotations};
+use super::{Conversion, Rejection};
+use crate::source::raw::{RawMeta, RawObject};
 
 /// Maximum number of a route's `parentRefs`, as in the Gateway API.
 pub const MAX_PARENTS: usize = 32;
@@ -25,24 +24,67 @@ const MAX_REASON_LENGTH: usize = 64;
 /// Default `group` of references to parents and kinds of routes.
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
-/// Converts an HTTPRoute, GRPCRoute or TLSRoute.
-pub fn route(kind: RouteKind, raw: RawRoute, cluster: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if let Some(reason) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, reason);
-    }
-    // The parents of a service mesh's routes are Services.
-    if raw.spec.parent_refs.iter().all(|reference| gateway_kind(reference).is_none()) {
-        return Converted::Ignored(key);
-    }
-    let mut omitted = Vec::new();
-    match build_route(kind, &raw, &mut omitted) {
-        Ok(route) => Converted::Object { object: Object::Route(route), omitted },
-        Err(problem) => Converted::malformed(key, problem),
-    }
+/// Route of any of the three kinds. The fields that Signpost uses are the same in all of them.
+type RawRoute = RawObject<RouteSpec, RouteStatus>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RouteSpec {
+    parent_refs: Vec<ObjectReference>,
+    hostnames: Vec<String>,
+    rules: Vec<RawRouteRule>,
 }
 
-fn build_route(kind: RouteKind, raw: &RawRoute, omitted: &mut Vec<Reason>) -> Result<Route, Reason> {
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RawRouteRule {
+    backend_refs: Vec<ObjectReference>,
+}
+
+/// Reference to a parent, a backend or a kind of routes. Each of them uses some of the fields.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ObjectReference {
+    /// API group; the empty text is the core group.
+    pub group: Option<String>,
+    pub kind: Option<String>,
+    namespace: Option<String>,
+    name: String,
+    section_name: Option<String>,
+    port: Option<i64>,
+    weight: Option<i64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RouteStatus {
+    parents: Vec<ParentStatus>,
+}
+
+/// Status that one controller reports for one parent of a route.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ParentStatus {
+    parent_ref: ObjectReference,
+    conditions: Vec<RawCondition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RawCondition {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+    reason: String,
+}
+
+pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    let Some(IndexedKind::Route(kind)) = conversion.kind.indexed() else { unreachable!("only routes are passed") };
+    // The parents of a service mesh's routes are Services.
+    if raw.spec.parent_refs.iter().all(|reference| gateway_kind(reference).is_none()) {
+        return Err(Rejection::Ignored);
+    }
+    let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
     let mut hosts = Vec::new();
     for (i, text) in
@@ -57,14 +99,14 @@ fn build_route(kind: RouteKind, raw: &RawRoute, omitted: &mut Vec<Reason>) -> Re
     let mut weights =
         raw.spec.rules.iter().flat_map(|rule| &rule.backend_refs).map(|backend| backend.weight).peekable();
     let is_switched_off = weights.peek().is_some() && weights.all(|weight| weight == Some(0));
-    Ok(Route {
+    Ok(Object::Route(Route {
         key: RouteKey { kind, namespace, name },
-        created_at: created_at(&raw.metadata),
+        created_at: raw.metadata.created_at(),
         rules: vec![RouteRule { hosts, services, is_switched_off, tls: false }],
         parents,
         addresses: GatewayAddresses::default(),
-        annotations: route_annotations(&raw.metadata.annotations, AnnotatedKind::Route, omitted).0,
-    })
+        annotations: route_annotations(&raw.metadata, AnnotatedKind::Route, omitted).0,
+    }))
 }
 
 /// Returns the Gateways and ListenerSets among the parents, with their conditions.
@@ -113,7 +155,7 @@ pub(super) fn gateway_kind(reference: &ObjectReference) -> Option<GatewayKind> {
 pub(super) fn gateway_key(
     kind: GatewayKind,
     reference: &ObjectReference,
-    child: &raw::RawMeta,
+    child: &RawMeta,
 ) -> Result<GatewayKey, Reason> {
     let namespace = label("namespace", namespace_of(reference, &child.namespace))?;
     subdomain("name", &reference.name)?;
@@ -126,7 +168,7 @@ fn namespace_of<'a>(reference: &'a ObjectReference, own: &'a str) -> &'a str {
 }
 
 /// Compares two references with their default values, which a controller may write or leave out.
-fn is_same_parent(one: &ObjectReference, other: &ObjectReference, route: &raw::RawMeta) -> bool {
+fn is_same_parent(one: &ObjectReference, other: &ObjectReference, route: &RawMeta) -> bool {
     (&one.name, &one.section_name, one.port) == (&other.name, &other.section_name, other.port)
         && gateway_kind(one) == gateway_kind(other)
         && namespace_of(one, &route.namespace) == namespace_of(other, &route.namespace)

@@ -1,40 +1,21 @@
-//! Conversion of EndpointSlices.
+//! EndpointSlices of `discovery.k8s.io/v1`.
 
+use prost::Message;
+use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port, Reason};
-use signpost_core::settings::ClusterConfig;
 
 use super::fields::{
-    ADDRESSES, PortNames, first_entries, label, label_at, port_name, port_number, protocol, subdomain,
-    usable_address_at,
+    ADDRESSES, PortNames, first_entries, label, label_at, object_name, port_name, port_number, protocol, usable_address,
 };
-use super::{Converted, Fault, exclusion};
-use crate::source::raw;
+use super::{Conversion, Fault, Rejection};
+use crate::source::raw::{MANAGED_BY_LABEL, RawKind, RawMeta, SERVICE_NAME_LABEL};
 
 /// Maximum number of endpoints of an EndpointSlice: the API server's limit.
 pub const MAX_ENDPOINTS: usize = 1_000;
 /// Maximum number of addresses of an endpoint. The API server accepts 100, but kube-proxy ignores all except the first,
 /// and the EndpointSlice controller writes only one.
 pub const MAX_ADDRESSES: usize = 4;
-
-pub fn slice(raw: raw::RawEndpointSlice, cluster: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if let Some(reason) = exclusion(&raw.metadata, cluster) {
-        return Converted::NotExported(key, reason);
-    }
-    let labels = &raw.metadata.labels;
-    if labels.multicluster || is_import_controller(labels.managed_by.as_deref()) || raw.address_type == "FQDN" {
-        return Converted::Ignored(key);
-    }
-    let Some(service) = labels.service_name.as_deref().filter(|name| !name.is_empty()) else {
-        return Converted::Ignored(key);
-    };
-    let mut omitted = Vec::new();
-    match build_slice(&raw, service, &mut omitted) {
-        Ok(slice) => Converted::Object { object: Object::Slice(slice), omitted },
-        Err(problem) => Converted::malformed(key, problem),
-    }
-}
 
 /// Controllers that write endpoints of other clusters into this cluster's EndpointSlices, some of them under
 /// the name of a local Service. Such a slice would keep a cluster in the answers after all its pods are gone.
@@ -57,18 +38,70 @@ pub(super) const IMPORT_CONTROLLERS: [&str; 4] = [
     "lighthouse-agent.submariner.io",
 ];
 
-fn is_import_controller(manager: Option<&str>) -> bool {
-    manager.is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager))
+#[derive(Message, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RawEndpointSlice {
+    #[prost(message, required, tag = 1)]
+    metadata: RawMeta,
+    #[prost(message, repeated, tag = 2)]
+    endpoints: Vec<RawEndpoint>,
+    #[prost(message, repeated, tag = 3)]
+    ports: Vec<EndpointPort>,
+    #[prost(string, tag = 4)]
+    address_type: String,
 }
 
-fn build_slice(raw: &raw::RawEndpointSlice, service: &str, omitted: &mut Vec<Reason>) -> Result<EndpointSlice, Reason> {
-    let namespace = label("metadata.namespace", &raw.metadata.namespace)?;
-    subdomain("metadata.name", &raw.metadata.name)?;
+impl RawKind for RawEndpointSlice {
+    fn metadata(&self) -> &RawMeta {
+        &self.metadata
+    }
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+struct RawEndpoint {
+    #[prost(string, repeated, tag = 1)]
+    addresses: Vec<String>,
+    #[prost(message, required, tag = 2)]
+    conditions: EndpointConditions,
+    #[prost(string, tag = 3)]
+    hostname: String,
+}
+
+#[derive(Message, Deserialize)]
+struct EndpointConditions {
+    #[prost(bool, optional, tag = 1)]
+    ready: Option<bool>,
+    #[prost(bool, optional, tag = 2)]
+    serving: Option<bool>,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+struct EndpointPort {
+    #[prost(string, tag = 1)]
+    name: String,
+    #[prost(string, tag = 2)]
+    protocol: String,
+    /// Port number; `None` means all ports.
+    #[prost(int64, optional, tag = 3)]
+    port: Option<i64>,
+}
+
+pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    let (labels, omitted) = (&raw.metadata.labels, &mut conversion.omitted);
+    let is_imported = labels.keys().any(|key| key.starts_with("multicluster.kubernetes.io/"))
+        || labels.get(MANAGED_BY_LABEL).is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager.as_str()));
+    let service = labels.get(SERVICE_NAME_LABEL).map_or("", String::as_str);
+    if is_imported || service.is_empty() || raw.address_type == "FQDN" {
+        return Err(Rejection::Ignored);
+    }
+    let (namespace, name) = object_name(&raw.metadata)?;
     let service = label("metadata.labels[kubernetes.io/service-name]", service)?;
     let wrong_family = match raw.address_type.as_str() {
         "IPv4" => Fault::NOT_IPV4,
         "IPv6" => Fault::NOT_IPV6,
-        other => return Err(Fault::NOT_AN_ADDRESS_TYPE.at("addressType", other)),
+        other => return Err(Fault::NOT_AN_ADDRESS_TYPE.at("addressType", other).into()),
     };
     let raw_endpoints = first_entries("endpoints", &raw.endpoints, MAX_ENDPOINTS, "endpoints", omitted);
     let mut endpoints = Vec::with_capacity(raw_endpoints.len());
@@ -76,15 +109,10 @@ fn build_slice(raw: &raw::RawEndpointSlice, service: &str, omitted: &mut Vec<Rea
         endpoints.push(self::endpoint(i, endpoint, &wrong_family, omitted)?);
     }
     let ports = slice_ports(&raw.ports, omitted)?;
-    Ok(EndpointSlice { namespace, name: raw.metadata.name.as_str().into(), service, endpoints, ports })
+    Ok(Object::Slice(EndpointSlice { namespace, name, service, endpoints, ports }))
 }
 
-fn endpoint(
-    i: usize,
-    raw: &raw::RawEndpoint,
-    wrong_family: &Fault,
-    omitted: &mut Vec<Reason>,
-) -> Result<Endpoint, Reason> {
+fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec<Reason>) -> Result<Endpoint, Reason> {
     if raw.addresses.is_empty() {
         return Err(Fault::EMPTY_LIST.at(format!("endpoints[{i}].addresses"), "[]"));
     }
@@ -93,7 +121,7 @@ fn endpoint(
     let mut addresses = Vec::with_capacity(raw_addresses.len());
     for (j, text) in raw_addresses.iter().enumerate() {
         let path = || format!("endpoints[{i}].addresses[{j}]");
-        let address = usable_address_at(path, text)?;
+        let address = usable_address(path, text)?;
         if address.is_ipv4() != (*wrong_family == Fault::NOT_IPV4) {
             return Err(wrong_family.at(path(), text));
         }
@@ -107,7 +135,7 @@ fn endpoint(
     Ok(Endpoint { addresses, hostname, ready, serving: raw.conditions.serving.unwrap_or(ready) })
 }
 
-fn slice_ports(raw: &[raw::EndpointPort], omitted: &mut Vec<Reason>) -> Result<Vec<Port>, Reason> {
+fn slice_ports(raw: &[EndpointPort], omitted: &mut Vec<Reason>) -> Result<Vec<Port>, Reason> {
     let raw = first_entries("ports", raw, MAX_PORTS, "ports", omitted);
     let mut seen = PortNames::default();
     let mut ports = Vec::with_capacity(raw.len());

@@ -12,6 +12,7 @@ use signpost_core::settings::{ExportRule, Namespaces};
 
 use super::*;
 
+mod protobuf;
 mod routes;
 mod services;
 mod slices;
@@ -88,32 +89,19 @@ ports:
 - {name: http, port: 8080, protocol: TCP}
 ";
 
-fn convert_service(patch: &str, cluster: &ClusterConfig) -> Converted {
-    let value = patched(SERVICE, patch);
-    let by_value = match raw::from_value::<raw::RawService>(&value) {
-        Ok(raw) => service(raw, cluster),
-        Err(error) => undecodable(*error, cluster),
-    };
-    let by_json = match raw::from_json::<raw::RawService>(value.to_string().as_bytes()) {
-        Ok(raw) => service(raw, cluster),
-        Err(error) => undecodable(*error, cluster),
-    };
-    assert_eq!(by_value, by_json, "decoding from a value and from JSON must agree");
+fn convert_value(kind: ObjectKind, value: &Value, cluster: &ClusterConfig) -> Converted {
+    let by_value = from_json(kind, JsonObject::Parsed(value), cluster);
+    let by_text = from_json(kind, JsonObject::Text(value.to_string().as_bytes()), cluster);
+    assert_eq!(by_value, by_text, "decoding from a value and from JSON must agree");
     by_value
 }
 
+fn convert_service(patch: &str, cluster: &ClusterConfig) -> Converted {
+    convert_value(ObjectKind::Service, &patched(SERVICE, patch), cluster)
+}
+
 fn convert_slice(patch: &str, cluster: &ClusterConfig) -> Converted {
-    let value = patched(SLICE, patch);
-    let by_value = match raw::from_value::<raw::RawEndpointSlice>(&value) {
-        Ok(raw) => slice(raw, cluster),
-        Err(error) => undecodable(*error, cluster),
-    };
-    let by_json = match raw::from_json::<raw::RawEndpointSlice>(value.to_string().as_bytes()) {
-        Ok(raw) => slice(raw, cluster),
-        Err(error) => undecodable(*error, cluster),
-    };
-    assert_eq!(by_value, by_json, "decoding from a value and from JSON must agree");
-    by_value
+    convert_value(ObjectKind::EndpointSlice, &patched(SLICE, patch), cluster)
 }
 
 fn good_service(patch: &str, cluster: &ClusterConfig) -> (Service, Vec<Reason>) {
@@ -146,13 +134,8 @@ fn addresses(texts: &[&str]) -> Vec<IpAddr> {
 #[test]
 fn published_loads_are_validated() {
     let report = |text: &str, cluster: &ClusterConfig| {
-        let raw = serde_saphyr::from_str::<Value>(text).unwrap().to_string();
-        let is_of_service = text.contains("namespace");
-        match raw::from_json::<raw::RawLoad>(raw.as_bytes()) {
-            Ok(raw) if is_of_service => service_load(raw, cluster),
-            Ok(raw) => cluster_load(raw, cluster),
-            Err(error) => undecodable(*error, cluster),
-        }
+        let kind = if text.contains("namespace") { ObjectKind::ServiceLoad } else { ObjectKind::ClusterLoad };
+        convert_value(kind, &serde_saphyr::from_str(text).unwrap(), cluster)
     };
     let all = cluster(ExportRule::All, &[]);
     let good: &[(&str, u16, u64)] = &[
@@ -287,11 +270,25 @@ fn long_lists_are_used_up_to_their_limits() {
 
 #[test]
 fn a_type_error_names_the_object_and_a_syntax_error_does_not() {
-    let error = raw::from_json::<raw::RawService>(br#"{"metadata": {"name": "web", "#).unwrap_err();
-    assert_eq!((error.key, error.problem.category()), (None, Category::Syntax));
-    let error = raw::from_json::<raw::RawService>(
-        br#"{"spec": [[5]], "metadata": {"x": {"name": 1}, "name": "web", "namespace": "shop"}}"#,
-    );
-    let error = error.unwrap_err();
-    assert_eq!((error.key, error.problem.category()), (Some(key("web")), Category::Type));
+    let error = |text: &str| match from_json(
+        ObjectKind::Service,
+        JsonObject::Text(text.as_bytes()),
+        &cluster(ExportRule::All, &[]),
+    ) {
+        Converted::Malformed { key, problem } => (key, problem.category()),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(error(r#"{"metadata": {"name": "web", "#), (None, Category::Syntax));
+    let text = r#"{"spec": [[5]], "metadata": {"x": {"name": 1}, "name": "web", "namespace": "shop"}}"#;
+    assert_eq!(error(text), (Some(key("web")), Category::Type));
+}
+
+#[test]
+fn null_does_not_remove_a_key_of_a_directive() {
+    let directive = |data: Value| {
+        let value = json!({"metadata": {"name": "d", "namespace": "n", "annotations": null}, "data": data});
+        convert_value(ObjectKind::Directive, &value, &cluster(ExportRule::All, &[]))
+    };
+    assert!(matches!(directive(json!({"action": "drain"})), Converted::Object { .. }));
+    assert!(matches!(directive(json!({"action": "drain", "service": null})), Converted::Malformed { .. }));
 }

@@ -1,56 +1,50 @@
-//! Conversion of the heartbeats and reports of voters.
+//! Heartbeats and reports of the Signpost replicas that vote on endpoint health. If one of its objects is invalid, a
+//! replica abstains.
 
+use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::Reason;
 use signpost_core::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
-use signpost_core::settings::ClusterConfig;
 
-use super::{Converted, Fault};
-use crate::source::{raw, report};
+use super::{Conversion, Fault, Rejection};
+use crate::source::raw::{RawConfigMap, RawMeta, RawObject};
+use crate::source::report;
 
-/// Converts the heartbeat Lease of a Signpost replica that votes on endpoint health. If the Lease is invalid,
-/// the replica abstains.
-pub fn heartbeat(raw: raw::RawLease, _: &ClusterConfig) -> Converted {
-    if raw.metadata.deleting {
-        return Converted::NotExported(raw.metadata.key(), Reason::BeingDeleted);
-    }
-    let (content, omitted) = split_problem(parse_heartbeat(&raw.metadata.annotations));
-    let replica = raw.metadata.name.as_str().into();
-    Converted::Object { object: Object::Heartbeat(Heartbeat { replica, content }), omitted }
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ReportData {
+    #[serde(rename = "report.json")]
+    report: String,
 }
 
-/// Splits the result of parsing a vote into the content, if valid, and the list of problems.
-fn split_problem<T>(read: Result<T, Reason>) -> (Option<T>, Vec<Reason>) {
-    match read {
-        Ok(content) => (Some(content), Vec::new()),
-        Err(problem) => (None, vec![problem]),
-    }
+/// Converts the Lease with a heartbeat. Its content is in annotations. The times of the Lease are ignored, because they
+/// come from another clock.
+pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    let content = parse_heartbeat(&raw.metadata).map_err(|problem| conversion.omitted.push(problem)).ok();
+    Ok(Object::Heartbeat(Heartbeat { replica: raw.metadata.name.as_str().into(), content }))
 }
 
-fn parse_heartbeat(annotations: &raw::RawAnnotations) -> Result<HeartbeatContent, Reason> {
-    let text = |name: &str| annotations.settings.get(name).map_or("", String::as_str);
+fn parse_heartbeat(metadata: &RawMeta) -> Result<HeartbeatContent, Reason> {
+    let text = |name: &str| metadata.annotation(name).map(|annotation| annotation.value).unwrap_or_default();
     let path = |name: &str| format!("metadata.annotations[signpost.dev/{name}]");
-    let incarnation = report::parse_hex(&path("incarnation"), text("incarnation"))?;
-    let sequence = report::parse_hex(&path("beat"), text("beat"))?;
+    let incarnation = report::parse_hex(&path("incarnation"), &text("incarnation"))?;
+    let sequence = report::parse_hex(&path("beat"), &text("beat"))?;
     let list = text("generations");
-    let invalid = || Fault::INVALID_GENERATIONS.at(path("generations"), list);
+    let invalid = || Fault::INVALID_GENERATIONS.at(path("generations"), &list);
     let generations: Result<Vec<u64>, _> = list.split(',').map(str::parse).collect();
     let generations = generations.ok().filter(|list| list.len() <= VoteReport::MAX_SHARDS).ok_or_else(invalid)?;
     Ok(HeartbeatContent { incarnation, sequence, generations })
 }
 
-/// Converts a ConfigMap with a Signpost replica's votes on endpoint health. If it is invalid, the replica
-/// abstains.
-pub fn health_report(raw: raw::RawConfigMap, _: &ClusterConfig) -> Converted {
-    let key = raw.metadata.key();
-    if raw.metadata.deleting {
-        return Converted::NotExported(key, Reason::BeingDeleted);
-    }
-    let Some((replica, shard)) = VoteReport::parse_name(&raw.metadata.name) else {
-        let problem = Fault::NOT_A_REPORT_NAME.at("metadata.name", &raw.metadata.name);
-        return Converted::Malformed { key: Some(key), problem };
-    };
-    let read = report::read(&raw.data.report);
-    let (content, omitted) = split_problem(read.map_err(|problem| problem.within(&format!("data[{}]", report::KEY))));
-    Converted::Object { object: Object::Report(VoteReport { replica: replica.into(), shard, content }), omitted }
+/// Converts a ConfigMap with votes.
+pub(super) fn health_report(
+    raw: &RawConfigMap<ReportData>,
+    conversion: &mut Conversion<'_>,
+) -> Result<Object, Rejection> {
+    let name = &raw.metadata.name;
+    let (replica, shard) =
+        VoteReport::parse_name(name).ok_or_else(|| Fault::NOT_A_REPORT_NAME.at("metadata.name", name))?;
+    let omit = |problem: Reason| conversion.omitted.push(problem.within(&format!("data[{}]", report::KEY)));
+    let content = report::read(&raw.data.report).map_err(omit).ok();
+    Ok(Object::Report(VoteReport { replica: replica.into(), shard, content }))
 }

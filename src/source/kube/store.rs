@@ -16,7 +16,7 @@ use super::cluster::ClusterContext;
 use super::vote_list::{self, VoteList};
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted};
-use crate::source::raw::JsonObject;
+use crate::source::raw::{JsonObject, key_of};
 use crate::source::reflector::Store;
 use crate::source::status::SourceStatus;
 
@@ -148,7 +148,7 @@ impl<'a> KindStore<'a> {
 impl Store for KindStore<'_> {
     type List = KindList;
 
-    /// Adds an object to a list. Only an object that cannot be parsed at all makes the list invalid.
+    /// Adds an object to a list. Only an object of which not even the name can be parsed makes the list invalid.
     fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
         // The index applies the limit, because it knows which objects are already in use. It needs some more
         // objects than the limit for that, but an endless list must not fill the memory.
@@ -174,7 +174,7 @@ impl Store for KindStore<'_> {
             }
             Converted::Object { object, .. } => list.objects.push(object),
             Converted::NotExported(..) | Converted::Ignored(_) => {}
-            Converted::Malformed { problem: Reason::Syntax { message }, .. } => return Err(message),
+            Converted::Malformed { key: None, problem: Reason::Syntax { message } } => return Err(message),
             Converted::Malformed { key, .. } => list.keep.extend(key),
         }
         Ok(())
@@ -299,8 +299,4 @@ impl Store for KindStore<'_> {
     fn record_version(&self, namespace: Option<&Label>, version: &str) {
         self.status.set_resource_version(self.kind, namespace, version);
     }
-}
-
-fn key_of(object: &EncodedObject) -> Option<ObjectKey> {
-    object.name().map(|metadata| ObjectKey { namespace: metadata.namespace.into(), name: metadata.name.into() })
 }

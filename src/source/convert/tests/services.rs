@@ -84,8 +84,9 @@ fn absent_and_null_fields_of_a_service_have_defaults() {
     for (selector, has) in [("~drop", false), ("null", false), ("{}", false), ("{a: b}", true)] {
         let base = patched(SERVICE, "spec: {selector: ~drop}").to_string();
         let value = patched(&base, &format!("spec: {{selector: {selector}}}"));
-        let raw: raw::RawService = raw::from_value(&value).unwrap();
-        assert_eq!(raw.spec.has_selector, has, "{selector}");
+        let converted = convert_value(ObjectKind::Service, &value, &all);
+        let Converted::Object { object: Object::Service(service), .. } = converted else { panic!("{converted:?}") };
+        assert_eq!(service.has_selector, has, "{selector}");
     }
     for ingress in ["{}", "{ingress: null}", "{ingress: []}", "null"] {
         let (service, omitted) = good_service(&format!("status: {{loadBalancer: {ingress}}}"), &all);

@@ -1,0 +1,12 @@
+//! ConfigMaps with an operator's directive, such as a drain. The module `source::directive` describes their data.
+
+use signpost_core::index::Object;
+
+use super::{Conversion, Rejection};
+use crate::source::directive::{DirectiveData, read};
+use crate::source::raw::RawConfigMap;
+
+/// Converts a directive. An invalid directive is rejected as a whole, and its last valid version stays in force.
+pub(super) fn directive(raw: &RawConfigMap<DirectiveData>, _: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    Ok(Object::Directive(raw.metadata.key(), read(&raw.data)?))
+}
