@@ -22,7 +22,7 @@
 //!
 //! # Invariants
 //!
-//! 1. Only `source` uses `kube` and `k8s_openapi`, and only `metrics` uses `prometheus`.
+//! 1. Only `source` uses `kube` and `k8s_openapi` directly, and only `metrics` uses `prometheus`.
 //! 2. Each task is awaited by the code that starts it. If a permanent task ends unexpectedly, `daemon` stops the
 //!    process with an error that names the task or its parent. A connection's task can fail alone.
 //! 3. Every queue and cache that clients or clusters can fill has a named limit. The channels of the prober

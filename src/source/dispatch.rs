@@ -23,7 +23,8 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Limits};
 use signpost_kube::{AccessError, ApiClient, Identities};
 
 use super::conditions::Conditions;
-use super::{Feed, kube, manifests};
+use super::manifests::{self, DirectoryContents, LocatedProblem};
+use super::{Feed, kube};
 
 /// Source that is ready to start. A reload prepares all new sources before it stops an old one.
 pub enum PreparedSource {
@@ -91,7 +92,16 @@ impl RetainedState {
 /// Reads a cluster once, for commands that work without a server. Returns `None` if it has an API server.
 pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceContents> {
     match &cluster.source {
-        ClusterSource::Manifests { directory } => Some(manifests::read_contents(directory, cluster, limits)),
+        ClusterSource::Manifests { directory } => {
+            let DirectoryContents { objects, conditions, problems, more_problems, .. } =
+                manifests::read(directory, cluster, limits);
+            let describe = |located: LocatedProblem| SourceProblem {
+                message: located.to_string(),
+                is_harmless: located.problem.category().is_harmless(),
+            };
+            let (origin, problems) = (directory.display().to_string(), problems.into_iter().map(describe).collect());
+            Some(SourceContents { origin, objects, conditions, problems, more_problems })
+        }
         ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
     }
 }

@@ -12,14 +12,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::{EndpointSlice, Reason, Service};
+use signpost_core::model::Reason;
 use signpost_core::settings::{ClusterConfig, Limits};
 
 use self::document::{Document, DocumentError};
 use self::files::{Listing, digest_contents, list_files, open, read_limited, syntax_of};
 use self::objects::DocumentReader;
 use super::conditions::Conditions;
-use super::dispatch::{SourceContents, SourceProblem};
 
 mod document;
 mod files;
@@ -40,10 +39,7 @@ const MAX_ATTEMPTS: usize = 3;
 /// Result of reading a directory.
 #[derive(Debug, Default)]
 pub struct DirectoryContents {
-    pub services: Vec<Service>,
-    pub slices: Vec<EndpointSlice>,
-    /// Objects of all other kinds.
-    pub others: Vec<Object>,
+    pub objects: BTreeMap<ObjectKind, Vec<Object>>,
     /// Problems for `signpost status`, and Services that are not exported.
     pub conditions: Conditions,
     /// First [`MAX_PROBLEMS`] problems in the order of files and documents.
@@ -73,16 +69,6 @@ impl DirectoryContents {
             0 => first.to_string(),
             more => format!("{first} (and {more} more)"),
         })
-    }
-
-    pub fn by_kind(self) -> BTreeMap<ObjectKind, Vec<Object>> {
-        let services = self.services.into_iter().map(Object::Service);
-        let slices = self.slices.into_iter().map(Object::Slice);
-        let mut kinds: BTreeMap<ObjectKind, Vec<Object>> = BTreeMap::new();
-        for object in services.chain(slices).chain(self.others) {
-            kinds.entry(object.kind()).or_default().push(object);
-        }
-        kinds
     }
 }
 
@@ -117,22 +103,6 @@ pub fn read(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> Direc
         }
     }
     read_attempt(directory, cluster, limits)
-}
-
-/// Does the same as [`read`], with the result in the form that all kinds of sources share.
-pub(super) fn read_contents(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> SourceContents {
-    let mut contents = read(directory, cluster, limits);
-    let describe = |located: &LocatedProblem| SourceProblem {
-        message: located.to_string(),
-        is_harmless: located.problem.category().is_harmless(),
-    };
-    SourceContents {
-        origin: directory.display().to_string(),
-        conditions: std::mem::take(&mut contents.conditions),
-        problems: contents.problems.iter().map(describe).collect(),
-        more_problems: contents.more_problems,
-        objects: contents.by_kind(),
-    }
 }
 
 fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {

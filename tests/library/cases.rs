@@ -270,7 +270,7 @@ impl CaseFederation {
         };
         let reading = manifests::read(directory, cluster, &config.limits);
         assert!(reading.problems.is_empty(), "{}: {:?}", self.title, reading.problems);
-        reading.by_kind().into_values().flatten().collect()
+        reading.objects.into_values().flatten().collect()
     }
 }
 

@@ -233,7 +233,7 @@ impl ManifestSource {
     ) -> Result<(), ReceiverClosed> {
         let keep_of = |kind: ObjectKind| keep.iter().filter(|(k, _)| *k == kind).map(|(_, key)| key.clone()).collect();
         let digest = contents.digest;
-        let mut objects = contents.by_kind();
+        let mut objects = contents.objects;
         for kind in self.feed.config.kinds() {
             let objects = objects.remove(&kind).unwrap_or_default();
             let update = Update::Reset { kind, objects, keep: keep_of(kind) };

@@ -95,12 +95,7 @@ impl DocumentReader<'_, '_> {
                     }
                     return;
                 }
-                let contents = &mut self.reader.contents;
-                match object {
-                    Object::Service(service) => contents.services.push(service),
-                    Object::Slice(slice) => contents.slices.push(slice),
-                    other => contents.others.push(other),
-                }
+                self.reader.contents.objects.entry(kind).or_default().push(object);
                 let name = self.location.name.clone();
                 self.reader.file_objects(&name).valid.insert((kind, key.clone()));
                 for problem in omitted {

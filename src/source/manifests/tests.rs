@@ -12,6 +12,13 @@ use super::*;
 
 mod following;
 
+impl DirectoryContents {
+    fn services(&self) -> Vec<&signpost_core::model::Service> {
+        let objects = self.objects.values().flatten();
+        objects.filter_map(|object| if let Object::Service(service) = object { Some(service) } else { None }).collect()
+    }
+}
+
 fn cluster() -> ClusterConfig {
     ClusterConfig::named("one")
 }
@@ -43,7 +50,7 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
 }
 
 fn names(contents: &DirectoryContents) -> Vec<String> {
-    contents.services.iter().map(|service| service.key.to_string()).collect()
+    contents.services().iter().map(|service| service.key.to_string()).collect()
 }
 
 /// Returns the problems without the directory's path.
@@ -79,7 +86,8 @@ fn all_output_formats_of_kubectl_are_read() {
     let contents = read(directory.path(), &cluster(), &limits());
     assert_eq!(problems(&directory, &contents), Vec::<String>::new());
     assert_eq!(names(&contents), ["shop/a", "shop/b", "shop/c", "shop/d", "default/e"]);
-    let slices: Vec<&str> = contents.slices.iter().map(|slice| &*slice.name).collect();
+    let slices: Vec<String> =
+        contents.objects[&ObjectKind::EndpointSlice].iter().map(|slice| slice.key().name.to_string()).collect();
     assert_eq!(slices, ["b-1", "c-1", "d-1"]);
 }
 
@@ -121,7 +129,7 @@ fn every_problem_is_reported_with_its_location() {
         let problems = problems(&directory, &contents);
         assert!(problems.iter().any(|p| p.starts_with("bad.yaml") && p.contains(expected)), "{text}\n{problems:#?}");
         assert!(contents.problems.iter().any(|problem| problem.problem.category() == reason), "{text}\n{problems:#?}");
-        assert_eq!(contents.services.last().unwrap().key.to_string(), "shop/good");
+        assert_eq!(contents.services().last().unwrap().key.to_string(), "shop/good");
     }
 }
 
@@ -129,8 +137,8 @@ fn every_problem_is_reported_with_its_location() {
 fn the_first_of_two_definitions_is_used() {
     let directory = directory(&[("a.yaml", &service("x", 1)), ("b.yaml", &service("x", 2))]);
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!(contents.services.len(), 1);
-    assert_eq!(contents.services[0].ports[0].number.get(), 1);
+    assert_eq!(contents.services().len(), 1);
+    assert_eq!(contents.services()[0].ports[0].number.get(), 1);
     assert_eq!(
         problems(&directory, &contents),
         ["b.yaml:1: Service shop/x: is already defined in a.yaml, document 1; this definition is ignored"]
@@ -146,7 +154,7 @@ fn invalid_documents_do_not_affect_valid_ones() {
     }
     let directory = directory(&[("a.yaml", &text), ("b.yaml", &service("b", 1))]);
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!(contents.services.len(), 101);
+    assert_eq!(contents.services().len(), 101);
     assert_eq!(contents.problems.len(), 100, "{:#?}", problems(&directory, &contents));
 }
 
@@ -157,18 +165,18 @@ fn limits_are_enforced_and_reported() {
     let large = directory.path().join("large.yaml");
     fs::File::create(&large).unwrap().set_len(files::MAX_FILE_SIZE + 1).unwrap();
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!(contents.services.len(), 32);
+    assert_eq!(contents.services().len(), 32);
     assert_eq!(problems(&directory, &contents), ["large.yaml: exceeds the limit of 67108864 bytes"]);
     fs::remove_file(large).unwrap();
     // Files are read in the order of their names, so `c.yaml` is one too many.
     let empty: Vec<_> = (2..files::MAX_FILES).map(|i| directory.path().join(format!("b{i}.yaml"))).collect();
     empty.iter().for_each(|path| fs::write(path, "apiVersion: v1\nkind: List\nitems: []\n").unwrap());
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!((contents.services.len(), contents.problems[0].problem.category()), (31, Category::Limit));
+    assert_eq!((contents.services().len(), contents.problems[0].problem.category()), (31, Category::Limit));
     empty.iter().for_each(|path| fs::remove_file(path).unwrap());
     let few = Limits { objects_per_cluster: 10, ..limits() };
     let contents = read(directory.path(), &cluster(), &few);
-    assert_eq!((contents.services.len(), contents.problems.len()), (10, 1));
+    assert_eq!((contents.services().len(), contents.problems.len()), (10, 1));
     let rubbish = "- 1\n---\n".repeat(MAX_PROBLEMS + 100);
     fs::write(directory.path().join("a.yaml"), rubbish).unwrap();
     let contents = read(directory.path(), &cluster(), &limits());
@@ -190,7 +198,7 @@ fn a_file_may_contain_thousands_of_services() {
     let directory = directory(&[("all.yaml", &text)]);
     let contents = read(directory.path(), &cluster(), &limits());
     assert_eq!(problems(&directory, &contents), Vec::<String>::new());
-    assert_eq!(contents.services.len(), 6_000);
+    assert_eq!(contents.services().len(), 6_000);
 }
 
 #[test]
@@ -256,5 +264,5 @@ fn the_digest_uses_file_stamps_and_detects_every_change() {
 fn load_balancer_addresses_are_read() {
     let directory = directory(&[("a.yaml", &service("a", 1))]);
     let contents = read(directory.path(), &cluster(), &limits());
-    assert_eq!(contents.services[0].ingress, ["198.51.100.7".parse::<IpAddr>().unwrap()]);
+    assert_eq!(contents.services()[0].ingress, ["198.51.100.7".parse::<IpAddr>().unwrap()]);
 }
