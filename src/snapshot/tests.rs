@@ -39,37 +39,18 @@ fn header(cluster: &str) -> SnapshotHeader {
 fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, ObjectKey, Directive) {
     let ports = vec![port(Some("http"), Protocol::Tcp, 80), port(None, Protocol::Sctp, 65_535)];
     let full = Service {
-        key: key("n/full"),
         exposure: Exposure::LoadBalancer,
         cluster_address: ClusterAddress::Virtual(vec![address("10.0.0.1"), address("fd00::1")]),
         ingress: vec![address("192.0.2.1"), address("2001:db8::1")],
         hostnames: vec!["lb.example".into()],
-        has_selector: true,
-        exported: true,
         sticky: true,
         ip_mode_proxy: true,
-        bindings: Vec::new(),
-        route: None,
         overrides: AnnotationOverrides { weight: Some(7), ttl: Some(60), load: Load::new(0.75).ok() },
         probe: Some(Arc::new(ProbeSpec::parse("https path=/healthz port=http", &ports).unwrap())),
         ports: ports.clone(),
+        ..Service::example(key("n/full"))
     };
-    let empty = Service {
-        key: key("n/empty"),
-        exposure: Exposure::ClusterOnly,
-        cluster_address: ClusterAddress::Headless,
-        ingress: vec![],
-        hostnames: vec![],
-        has_selector: true,
-        exported: false,
-        sticky: false,
-        ip_mode_proxy: false,
-        bindings: Vec::new(),
-        route: None,
-        overrides: AnnotationOverrides::default(),
-        probe: None,
-        ports: vec![],
-    };
+    let empty = Service { exported: false, ..Service::example(key("n/empty")) };
     let endpoint = |addresses: &[&str], hostname: Option<&str>, ready| Endpoint {
         addresses: addresses.iter().map(|text| address(text)).collect(),
         hostname: hostname.map(label),

@@ -30,20 +30,10 @@ fn control(clusters: &[&str]) -> Control {
 
 fn service(name: &str) -> Object {
     Object::Service(Service {
-        key: format!("ns/{name}").parse().unwrap(),
-        exposure: Exposure::ClusterOnly,
         cluster_address: ClusterAddress::Virtual(vec![[10, 0, 0, 1].into()]),
-        ingress: Vec::new(),
-        hostnames: Vec::new(),
         ports: vec![Port { name: None, protocol: Protocol::Tcp, number: 80.try_into().unwrap() }],
         has_selector: false,
-        exported: true,
-        sticky: false,
-        ip_mode_proxy: false,
-        bindings: Vec::new(),
-        route: None,
-        overrides: Default::default(),
-        probe: None,
+        ..Service::example(format!("ns/{name}").parse().unwrap())
     })
 }
 

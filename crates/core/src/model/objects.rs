@@ -46,6 +46,29 @@ pub struct Service {
     pub route: Option<Box<Route>>,
 }
 
+#[cfg(any(test, feature = "test-support"))]
+impl Service {
+    /// Returns an exported headless Service with a selector, from which tests derive their own.
+    pub fn example(key: ServiceKey) -> Service {
+        Service {
+            key,
+            exposure: Exposure::ClusterOnly,
+            cluster_address: ClusterAddress::Headless,
+            ingress: Vec::new(),
+            hostnames: Vec::new(),
+            ports: Vec::new(),
+            has_selector: true,
+            exported: true,
+            sticky: false,
+            ip_mode_proxy: false,
+            overrides: AnnotationOverrides::default(),
+            probe: None,
+            bindings: Vec::new(),
+            route: None,
+        }
+    }
+}
+
 /// EndpointSlice object of one cluster, reduced to the fields that answers need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -9,7 +9,7 @@ use super::SERVICE_PORT;
 use crate::answer::{Client, Responder, ResponseAction, Transport};
 use crate::health::Probe;
 use crate::index::Object;
-use crate::model::{AnnotationOverrides, ClusterAddress, Exposure, Port, Protocol, Region, Service, View, ViewRule};
+use crate::model::{ClusterAddress, Exposure, Port, Protocol, Region, Service, View, ViewRule};
 use crate::settings::{AnswerMode, Config, PlaceList, ZoneConfig};
 use crate::table::TableReader;
 
@@ -50,20 +50,13 @@ pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>, is_proxied: bool) 
 /// Returns a Service without a selector, which is always ready.
 fn service(name: &str, targets: &[&Probe], ip_mode_proxy: bool) -> Object {
     Object::Service(Service {
-        key: format!("n/{name}").parse().expect("the name is valid"),
         exposure: Exposure::LoadBalancer,
         cluster_address: ClusterAddress::Virtual(vec![]),
         ingress: targets.iter().map(|probe| probe.address).collect(),
-        hostnames: vec![],
         ports: vec![Port { name: None, protocol: Protocol::Tcp, number: targets[0].port }],
         has_selector: false,
-        exported: true,
-        sticky: false,
         ip_mode_proxy,
-        bindings: Vec::new(),
-        route: None,
-        overrides: AnnotationOverrides::default(),
-        probe: None,
+        ..Service::example(format!("n/{name}").parse().expect("the name is valid"))
     })
 }
 

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service, ServiceKey,
+    ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service, ServiceKey,
 };
 use signpost_core::random::Random;
 
@@ -56,20 +56,11 @@ impl LargeFederation {
     pub fn service(self, cluster: u16, number: u32) -> Service {
         let [_, a, b, c] = number.to_be_bytes();
         Service {
-            key: self.key(number),
             exposure: Exposure::LoadBalancer,
             cluster_address: ClusterAddress::Virtual(vec![IpAddr::from([10, a, b, c])]),
             ingress: vec![self.ingress(cluster, number).into()],
             ports: ports(number, |(_, port, _)| port),
-            has_selector: true,
-            exported: true,
-            sticky: false,
-            ip_mode_proxy: false,
-            bindings: Vec::new(),
-            route: None,
-            overrides: AnnotationOverrides::default(),
-            probe: None,
-            hostnames: vec![],
+            ..Service::example(self.key(number))
         }
     }
 

@@ -11,20 +11,14 @@ fn a_service_is_converted_completely() {
     assert_eq!(
         service,
         Service {
-            key: ServiceKey { namespace: Label::parse("shop").unwrap(), name: Label::parse("web").unwrap() },
             exposure: Exposure::LoadBalancer,
             cluster_address: ClusterAddress::Virtual(addresses(&["10.0.0.1", "fd00::1"])),
             ingress: addresses(&["198.51.100.7", "2001:db8::7"]),
             ports: vec![port("http", Protocol::Tcp, 80), port("dns", Protocol::Udp, 53)],
-            has_selector: true,
-            exported: true,
-            sticky: false,
-            ip_mode_proxy: false,
-            bindings: Vec::new(),
-            route: None,
-            overrides: AnnotationOverrides::default(),
-            probe: None,
-            hostnames: vec![],
+            ..Service::example(ServiceKey {
+                namespace: Label::parse("shop").unwrap(),
+                name: Label::parse("web").unwrap()
+            })
         }
     );
 }

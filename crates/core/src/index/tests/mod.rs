@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, Port, Protocol, Service,
-};
+use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, Port, Protocol, Service};
 
 mod exports;
 mod hosts;
@@ -41,20 +39,8 @@ fn federated_key(name: &str) -> FederatedKey {
 pub(super) fn service(text: &str) -> Service {
     let mut words = text.split_whitespace();
     let mut service = Service {
-        key: key(words.next().unwrap()),
-        exposure: Exposure::ClusterOnly,
         cluster_address: ClusterAddress::Virtual(vec!["10.0.0.1".parse().unwrap()]),
-        ingress: vec![],
-        hostnames: vec![],
-        ports: vec![],
-        has_selector: true,
-        exported: true,
-        sticky: false,
-        ip_mode_proxy: false,
-        bindings: Vec::new(),
-        route: None,
-        overrides: AnnotationOverrides::default(),
-        probe: None,
+        ..Service::example(key(words.next().unwrap()))
     };
     for word in words {
         match word.split_once('=').unwrap_or((word, "")) {
