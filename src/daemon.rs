@@ -17,46 +17,55 @@ mod signals;
 mod snapshot_writer;
 mod source_threads;
 mod sources;
-mod start;
-mod stop;
 mod successor;
 mod tasks;
 mod vote_writer;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::report::rate_limit::{self, LimitReports};
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
-use futures::future::OptionFuture;
+use futures::future::{FutureExt, OptionFuture};
 pub use loaded_config::LoadedConfig;
+use location_files::LocationFilesWatcher;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
 pub use offline::Offline;
+use registered_clusters::{restore_registrations, write_registration_metrics};
+use reload::{prepare_secrets, watch_secrets};
+use rustix::process::Signal;
 use sd_notify::NotifyState;
 use signals::Signals;
+use signpost_core::answer::Transport;
 use signpost_core::memory;
-use signpost_core::settings::{Config, Listener};
+use signpost_core::model::Label;
+use signpost_core::settings::{ClusterConfig, Config, Listener};
+use signpost_core::table::Publisher;
 use signpost_core::zonefile::ZoneFileError;
+use signpost_xdp::XdpService;
 use snapshot_writer::SnapshotTask;
-use sources::Sources;
+use sources::{Sources, prepare_sources};
 use successor::{Predecessor, Program, Progress, Successor};
-use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, first_ended_task};
-use tokio::task::JoinHandle;
+use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, configure_query_log, first_ended_task};
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, block_in_place};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::admin::AdminState;
-use crate::config::ConfigErrors;
+use crate::admin::{self, AdminLimits, AdminState, Readiness};
+use crate::config::{ActiveConfig, ConfigErrors};
+use crate::metrics::Metrics;
 use crate::net::connections::Connections;
-use crate::net::hand_over::InheritedSockets;
-use crate::net::{BindError, BoundListener, Resources};
+use crate::net::hand_over::{InheritedSockets, SocketRole};
+use crate::net::{self, BindError, BoundListener, Resources};
 use crate::query_log::{QueryLog, QueryLogWriter};
-use crate::report::{InspectorClient, describe_view};
+use crate::report::rate_limit::{self, LimitReports};
+use crate::report::{InspectorClient, ReportSources, describe_view};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::secrets::Registrations;
-use signpost_xdp::XdpService;
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
@@ -154,7 +163,6 @@ struct Daemon {
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
     admin_state: AdminState,
-    limit_reports: Arc<LimitReports>,
     query_log: Arc<QueryLog>,
     /// Started when the query log is first enabled. It keeps running if a reload disables the log.
     query_log_writer: Option<QueryLogWriter>,
@@ -179,6 +187,197 @@ struct Daemon {
     sync_deadline: Option<Instant>,
 }
 
+/// Start of the server, up to the first answer.
+impl Daemon {
+    #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
+    async fn start(
+        path: PathBuf,
+        program: Option<Program>,
+        predecessor: Option<(Predecessor, InheritedSockets)>,
+    ) -> Result<Daemon, DaemonError> {
+        let (predecessor, mut inherited) =
+            predecessor.map(|(predecessor, sockets)| (Some(predecessor), sockets)).unwrap_or_default();
+        let started = Instant::now();
+        let registrations = Arc::new(Registrations::new(started));
+        let discovered = Arc::<DiscoveredPlaces>::default();
+        let offer = predecessor.as_ref().and_then(|predecessor| predecessor.state.as_ref()).map(|state| &state.offer);
+        let loaded = LoadedConfig::load_with(&path, |config| {
+            restore_registrations(config, &registrations);
+            if let Some(offer) = offer {
+                offer.add_discovered(config, &discovered, &registrations);
+            }
+        })?;
+        loaded.log_warnings();
+        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
+        // Sources of inherited clusters start after the handover, so that the inherited state cannot overwrite their lists.
+        let is_read_now = |cluster: &ClusterConfig| offer.is_none_or(|offer| !offer.covers(cluster));
+        let prepared = prepare_sources(&config, is_read_now).await?;
+        let secrets = prepare_secrets(&config, None).await?;
+        check_listeners(&config, &inherited)?;
+        let metrics = Metrics::new();
+        let query_log = QueryLog::new(metrics.clone());
+        let mut query_log_writer = None;
+        configure_query_log(&query_log, &mut query_log_writer, config.query_log).map_err(DaemonError::QueryLog)?;
+        let connections = Connections::new(config.limits.tcp_connections, config.limits.tcp_connections_per_client);
+        let seed = getrandom::u64().map_err(DaemonError::Random)?;
+        let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
+        publisher.set_geo_map(geo_map);
+        let resources =
+            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: Some(query_log.clone()) };
+        let xdp = XdpService::start(resources.clone()).map_err(DaemonError::Xdp)?;
+        let labels = metrics.clone();
+        publisher.label_zones(move |zone| labels.zone_label(zone));
+        let location_watcher =
+            LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
+        let (mut driver, inspector) = Driver::new(started, publisher, seed);
+        if offer.is_some() {
+            driver.hold_reports();
+        }
+        let driver_status = driver.status().clone();
+        add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
+        let active = ActiveConfig { config: config.clone(), zones }.share();
+        let admin_state = AdminState {
+            reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
+            config: active,
+            rate_limit: Arc::new(LimitReports::new(metrics.clone())),
+            metrics,
+            readiness: Readiness::new(),
+            control_plane: Arc::default(),
+            changes: driver_status.changes.clone(),
+        };
+        let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
+        let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
+        let mut snapshot_task = SnapshotTask::new(inspector.clone(), driver_status.dirty_clusters.clone());
+        driver.restore_snapshots(&config, is_read_now).await;
+        let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
+        let mut sources = Sources::new(updates, discovered.clone());
+        sources.start(prepared, &config, driver.handles());
+        snapshot_task.start(&config);
+        let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
+        let mut daemon = Daemon {
+            path,
+            started,
+            sync_deadline: Some(Instant::now() + config.limits.sync_wait),
+            config,
+            resources,
+            driver_status,
+            inspector,
+            sources,
+            driver_task: DriverTask::start(driver, queue),
+            snapshot_task,
+            location_watcher: BackgroundTask::start(|stop| location_watcher.run(stop)),
+            discovered,
+            registrations,
+            apply_discovered_at: None,
+            discovery_pause_end: started,
+            secrets_watcher,
+            admin_state,
+            query_log,
+            query_log_writer,
+            connections,
+            listeners: HashMap::new(),
+            xdp,
+            admin: None,
+            pending_admin_socket: inherited_admin.map(Into::into),
+            inherited,
+            predecessor,
+            predecessor_end: None,
+            program,
+            successor: None,
+            replaced_by: None,
+        };
+        if let Some(listener) = admin {
+            daemon.serve_admin(listener)?;
+        }
+        Ok(daemon)
+    }
+
+    fn serve_admin(&mut self, listener: std::net::TcpListener) -> Result<(), DaemonError> {
+        let failed = |source| DaemonError::TaskEnded { task: format!("the admin server ({source})") };
+        let (address, socket) = (listener.local_addr().map_err(failed)?, listener.try_clone().ok().map(OwnedFd::from));
+        let (stop, limits) = (CancellationToken::new(), AdminLimits::default());
+        let end = admin::start(listener, self.admin_state.clone(), limits, stop.clone()).map_err(failed)?;
+        info!(%address, "admin server listening");
+        self.admin = Some(AdminTask { stop, end, address, socket });
+        Ok(())
+    }
+
+    /// Starts the listeners if the wait for the clusters is over. Otherwise, updates the reasons that `/readyz` shows.
+    async fn start_if_synced(&mut self) -> Result<(), DaemonError> {
+        let Some(deadline) = self.sync_deadline else { return Ok(()) };
+        let unsynced = self.unsynced();
+        if !unsynced.is_empty() {
+            if Instant::now() < deadline {
+                self.admin_state.readiness.set(unsynced.iter().map(|name| format!("{name}: not synced")).collect());
+                return Ok(());
+            }
+            warn!(
+                clusters = unsynced.join(", "),
+                "clusters not synced in time, answering SERVFAIL for names that only they may have, for up to 60 s"
+            );
+        }
+        self.take_over_state().await?;
+        self.start_listeners()
+    }
+
+    /// Starts to answer queries: all clusters are synced or the wait for them is over.
+    fn start_listeners(&mut self) -> Result<(), DaemonError> {
+        // Everything that can fail comes first: stopping a worker would also shut down its inherited socket
+        // for the predecessor.
+        let mut bound_listeners = Vec::with_capacity(self.config.listeners.len());
+        for listener in &self.config.listeners {
+            let bound = net::bind_or_adopt(listener, &self.config.limits, LISTENERS, &mut self.inherited);
+            bound_listeners.push((listener.clone(), bound.map_err(DaemonError::Bind)?));
+        }
+        self.xdp.inherit(self.inherited.remove_all(SocketRole::XdpLink));
+        // Closes the sockets of listeners that are not in the configuration.
+        self.inherited = InheritedSockets::default();
+        if let Some(listener) = self.pending_admin_socket.take() {
+            self.serve_admin(listener)?;
+        }
+        for (listener, bound) in bound_listeners {
+            self.serve(listener, bound);
+        }
+        self.xdp.configure(&self.config.listeners);
+        self.sync_deadline = None;
+        self.admin_state.readiness.set(Vec::new());
+        info!(after_ms = self.started.elapsed().as_millis() as u64, "ready");
+        match self.predecessor.take() {
+            // The predecessor notifies the supervisor, which only accepts messages from the main process.
+            Some(predecessor) => {
+                if let Err(error) = predecessor.report_ready() {
+                    warn!(error = error.to_string(), "previous process has already ended");
+                }
+            }
+            None => notify_supervisor(&[NotifyState::Ready]),
+        }
+        Ok(())
+    }
+}
+
+/// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
+fn check_listeners(config: &Config, inherited: &InheritedSockets) -> Result<(), DaemonError> {
+    for listener in config.listeners.iter().filter(|listener| !inherited.contains(SocketRole::Udp, listener.address)) {
+        drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
+    }
+    Ok(())
+}
+
+fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {
+    let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
+    std::net::TcpListener::bind(address)
+        .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
+}
+
+fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registrations: Arc<Registrations>) {
+    metrics.set_cluster_metrics(status.update_durations.clone(), move || {
+        let mut scrape = status.scrape();
+        write_registration_metrics(&registrations, &mut scrape);
+        scrape
+    });
+}
+
+/// Main loop of the running server.
 impl Daemon {
     /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
@@ -219,7 +418,7 @@ impl Daemon {
                     self.reload(prepared).await?;
                 }
                 () = wait_until(sync_deadline) => {}
-                _ = limit_checks.tick() => self.limit_reports.check(Instant::now()),
+                _ = limit_checks.tick() => self.admin_state.rate_limit.check(Instant::now()),
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
@@ -269,6 +468,129 @@ impl Daemon {
         let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
         let clusters = self.driver_status.unsynced_clusters().into_iter().filter(|name| self.sources.is_running(name));
         clusters.map(|name| name.to_string()).chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
+    }
+}
+
+/// End of the server: replacement by a successor, lame-duck period and shutdown.
+impl Daemon {
+    /// Starts a process that takes over. If the program was replaced on disk, the new one is started.
+    fn start_successor(&mut self) {
+        let started = match self.program.clone() {
+            _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
+            _ if self.sync_deadline.is_some() => Err("this process does not answer queries yet".to_owned()),
+            _ if std::process::id() == 1 => Err("a container ends with its first process".to_owned()),
+            None => Err("the path of the program is unknown".to_owned()),
+            Some(program) => {
+                let offer = self.offer();
+                let links = block_in_place(|| self.xdp.links());
+                let listeners = self.listeners.values().filter_map(|listener| listener.running.sockets()).flatten();
+                let admin = self
+                    .admin
+                    .iter()
+                    .filter_map(|admin| Some((SocketRole::Admin, admin.address, admin.socket.as_ref()?.as_fd())));
+                let links = links.iter().map(|(address, link)| (SocketRole::XdpLink, *address, link.as_fd()));
+                let wait = self.config.limits.sync_wait;
+                Successor::start(&program, wait, offer, listeners.chain(admin).chain(links))
+                    .map_err(|error| error.to_string())
+            }
+        };
+        match started {
+            Ok(successor) => {
+                info!(pid = successor.id(), "successor started");
+                self.successor = Some(successor);
+            }
+            Err(reason) => error!(reason, "successor not started, continuing"),
+        }
+    }
+
+    /// Records that the successor answers queries, and passes on a reload that was requested during the upgrade.
+    fn finish_upgrade(&mut self, signals: &mut Signals) {
+        let Some(successor) = &self.successor else { return };
+        if signals.hangup.recv().now_or_never().is_some() {
+            successor.signal(Signal::HUP);
+        }
+        self.replaced_by = successor.id();
+    }
+
+    /// Ends the successor, if there is one, and applies changes again.
+    fn cancel_upgrade(&mut self) {
+        if let Some(successor) = self.successor.take() {
+            successor.signal(Signal::TERM);
+        }
+        self.driver_task.resume();
+    }
+
+    /// Keeps answering queries for `limits.lameDuck` while `/readyz` fails, so that clients stop sending
+    /// queries before the process ends. A second signal ends this period early.
+    async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
+        if self.replaced_by.is_some() {
+            return;
+        }
+        self.cancel_upgrade();
+        let period = self.config.limits.lame_duck;
+        if self.sync_deadline.is_some() || period.is_zero() {
+            return;
+        }
+        self.admin_state.readiness.stop();
+        info!(seconds = period.as_secs(), "shutting down: readiness is off, still answering");
+        tokio::select! {
+            () = tokio::time::sleep(period) => {}
+            () = signals.shutdown.recv() => {}
+        }
+    }
+
+    /// Stops all tasks: first the listeners, which still answer the queries waiting in their sockets, and
+    /// then everything that they need.
+    async fn stop(mut self) {
+        match self.replaced_by {
+            // Readiness stays on: successor and predecessor share the admin address, and requests reach
+            // either of them.
+            Some(pid) => {
+                self.listeners.values().for_each(|listener| listener.running.hand_over());
+                notify_supervisor(&[NotifyState::MainPid(pid)]);
+                info!(pid, "the new process has taken over, stopping");
+            }
+            None => {
+                self.admin_state.readiness.stop();
+                notify_supervisor(&[NotifyState::Stopping]);
+                info!("stopping");
+            }
+        }
+        // XDP stops first, because the sockets get its queries.
+        block_in_place(|| self.xdp.stop());
+        futures::future::join_all(self.listeners.drain().map(|(_, listener)| listener.stop())).await;
+        // The successor may change its answers from now on.
+        self.successor = None;
+        // The writer stops after the listeners, so that it logs all queries that they have queued for the
+        // log.
+        if let Some(writer) = self.query_log_writer.take() {
+            stop_in_time(writer.stop(), "query log not written in time").await;
+        }
+        let all: Vec<Label> = self.sources.names().cloned().collect();
+        stop_in_time(self.sources.stop(&all), "tasks that read clusters not stopped in time").await;
+        if self.replaced_by.is_some() {
+            // An unfinished snapshot is not needed, because the successor writes newer ones.
+            self.snapshot_task.abort().await;
+        } else {
+            stop_in_time(self.snapshot_task.finish(), "last snapshots not written in time").await;
+        }
+        stop_in_time(self.driver_task.stop(), "driver not stopped in time").await;
+        self.location_watcher.stop().await;
+        if let Some(mut watcher) = self.secrets_watcher.take() {
+            watcher.stop().await;
+        }
+        if let Some(admin) = self.admin.take() {
+            admin.stop.cancel();
+            stop_in_time(admin.end, "admin server not stopped in time").await;
+        }
+        info!("stopped");
+    }
+}
+
+/// Waits for one step of the shutdown. Logs `warning` and gives up after [`STOP_TIMEOUT`].
+async fn stop_in_time(step: impl Future, warning: &str) {
+    if tokio::time::timeout(STOP_TIMEOUT, step).await.is_err() {
+        warn!("{warning}");
     }
 }
 

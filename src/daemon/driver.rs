@@ -4,7 +4,7 @@ mod health_tasks;
 mod status;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -14,20 +14,24 @@ use signpost_core::control::{
 };
 use signpost_core::index::ObjectKind;
 use signpost_core::memory;
+use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, ClusterId, Moment};
-use signpost_core::settings::{ClusterConfig, Config};
+use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use signpost_core::zonefile::ZoneData;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::spawn_blocking;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
 
 use self::health_tasks::{HealthTasks, new_replica};
 pub use self::status::DriverStatus;
+use self::status::PublishedCluster;
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use super::wait_until;
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::{self, ClusterSnapshot};
 use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceMessage};
 
@@ -199,6 +203,37 @@ impl Driver {
         self.run(updates, stop).await
     }
 
+    fn publish_clusters(&self) {
+        let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
+            name: cluster.name.clone(),
+            is_synced: self.control.cluster(id).is_synced,
+            source: self.source(id).clone(),
+        });
+        self.status.publish_clusters(clusters.collect());
+    }
+
+    fn publish_metrics(&self) {
+        let mut scrape = Scrape::default();
+        signpost_core::control::write_metrics(&self.control, self.now(), &mut scrape);
+        self.health_tasks.write_probe_metrics(&mut scrape);
+        if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
+            self.health_tasks.write_report_metrics(&mut scrape);
+            let skipped: u64 = self.handles.iter().map(|handle| handle.status.reports().skipped()).sum();
+            let help = "Leases and health reports ignored because their cluster does not vote or has too many or \
+                too large ones.";
+            scrape.counter(
+                "signpost_health_report_objects_rejected_total",
+                help,
+                &[],
+                health.rejected_objects() + skipped,
+            );
+        }
+        if self.control.config().state_directory.is_some() {
+            self.status.dirty_clusters.write_metrics(&mut scrape);
+        }
+        self.status.publish_metrics(scrape);
+    }
+
     /// Publishes the metrics. Returns the earliest time for the next scrape.
     fn answer_scrape(&self) -> Instant {
         let start = Instant::now();
@@ -264,6 +299,45 @@ impl Driver {
         self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map, replica })));
         self.publish_clusters();
         self.control.publisher().geo_map_publisher()
+    }
+
+    /// Restores the clusters that `wanted` selects from the snapshots of an earlier process. An unusable snapshot
+    /// is logged and moved aside, and its cluster starts without one.
+    pub async fn restore_snapshots(&mut self, config: &Config, wanted: impl Fn(&ClusterConfig) -> bool) {
+        let Some(directory) = config.state_directory.clone() else { return };
+        snapshot::remove_abandoned_drafts(&directory, SystemTime::now());
+        for (id, cluster) in
+            config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing && wanted(cluster))
+        {
+            let (state_directory, name) = (directory.clone(), cluster.name.clone());
+            let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
+            let error = match read {
+                Ok(Ok(None)) => continue,
+                Ok(Ok(Some(snapshot))) if snapshot.header.scope.is_within(&ClusterScope::new(cluster)) => {
+                    self.status.dirty_clusters.set_last_written(&snapshot.header);
+                    self.restore(id, snapshot);
+                    continue;
+                }
+                Ok(Ok(Some(_))) => {
+                    "contains objects that the cluster's export, namespaces or source exclude".to_owned()
+                }
+                Ok(Err(unusable)) => unusable.to_string(),
+                Err(panic) => panic.to_string(),
+            };
+            let path = snapshot::path(&directory, &cluster.name);
+            warn!(
+                cluster = %cluster.name,
+                path = %path.display(),
+                error,
+                "snapshot unusable, starting the cluster without it"
+            );
+            match snapshot::move_aside(&directory, &cluster.name) {
+                Ok(path) => info!(cluster = %cluster.name, path = %path.display(), "unusable snapshot moved aside"),
+                Err(error) => {
+                    warn!(cluster = %cluster.name, error = error.to_string(), "unusable snapshot cannot be moved aside");
+                }
+            }
+        }
     }
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
@@ -360,7 +434,7 @@ async fn next_turn(work: Option<PendingWork>) {
 
 /// Drops a replaced table or geo map on a separate thread, once no reader uses it.
 pub fn drop_when_unused(retired: Retired) {
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         while !retired.is_unused() {
             std::thread::sleep(Duration::from_millis(1));
         }

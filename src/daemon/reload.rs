@@ -12,7 +12,6 @@ use tracing::{error, info, warn};
 use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::store_registrations;
-use super::snapshot_writer::restore_snapshots;
 use super::sources::prepare_sources;
 use super::tasks::{ActiveListener, BackgroundTask, DriverTask, configure_query_log};
 use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files};
@@ -205,7 +204,7 @@ impl Daemon {
         if (listed(&self.config), listed(&config)) == (Some(false), Some(true)) {
             // The first list of Secrets may contain clusters that only an earlier process knew.
             let is_new = |cluster: &ClusterConfig| self.config.find_cluster(&cluster.name).is_none();
-            restore_snapshots(&config, &mut driver, is_new).await;
+            driver.restore_snapshots(&config, is_new).await;
         }
         self.admin_state.config.store(Arc::new(ActiveConfig { config: config.clone(), zones }));
         let metrics = self.admin_state.metrics.clone();

@@ -1,4 +1,4 @@
-//! Task that writes snapshots of the clusters to disk, and their restoration at the start.
+//! Task that writes snapshots of the clusters to disk.
 //!
 //! The task fetches a snapshot in small parts, so that it never delays updates of the table for long.
 
@@ -7,21 +7,20 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::{FutureExt, OptionFuture};
 use jiff::Timestamp;
 use signpost_core::index::{ObjectKey, ObjectKind, Requirement};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
-use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
+use signpost_core::settings::Config;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::driver::Driver;
 use crate::report::{Inspector, InspectorClient};
 use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
@@ -75,7 +74,7 @@ impl DirtyClusters {
     }
 
     /// Records the time of a snapshot that an earlier process wrote.
-    fn set_last_written(&self, head: &SnapshotHeader) {
+    pub fn set_last_written(&self, head: &SnapshotHeader) {
         lock(&self.last_written).insert(head.cluster.clone(), head.written.as_second());
     }
 }
@@ -254,43 +253,6 @@ async fn append<W: Write + Send + 'static>(
 /// Runs access to a disk or to another process on a blocking thread, because both may be slow.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
-}
-
-/// Restores the clusters that `wanted` selects from the snapshots of an earlier process. An unusable snapshot
-/// is logged and moved aside, and its cluster starts without one.
-pub async fn restore_snapshots(config: &Config, driver: &mut Driver, wanted: impl Fn(&ClusterConfig) -> bool) {
-    let Some(directory) = config.state_directory.clone() else { return };
-    snapshot::remove_abandoned_drafts(&directory, SystemTime::now());
-    for (id, cluster) in
-        config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing && wanted(cluster))
-    {
-        let (state_directory, name) = (directory.clone(), cluster.name.clone());
-        let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
-        let error = match read {
-            Ok(Ok(None)) => continue,
-            Ok(Ok(Some(snapshot))) if snapshot.header.scope.is_within(&ClusterScope::new(cluster)) => {
-                driver.status().dirty_clusters.set_last_written(&snapshot.header);
-                driver.restore(id, snapshot);
-                continue;
-            }
-            Ok(Ok(Some(_))) => "contains objects that the cluster's export, namespaces or source exclude".to_owned(),
-            Ok(Err(unusable)) => unusable.to_string(),
-            Err(panic) => panic.to_string(),
-        };
-        let path = snapshot::path(&directory, &cluster.name);
-        warn!(
-            cluster = %cluster.name,
-            path = %path.display(),
-            error,
-            "snapshot unusable, starting the cluster without it"
-        );
-        match snapshot::move_aside(&directory, &cluster.name) {
-            Ok(path) => info!(cluster = %cluster.name, path = %path.display(), "unusable snapshot moved aside"),
-            Err(error) => {
-                warn!(cluster = %cluster.name, error = error.to_string(), "unusable snapshot cannot be moved aside");
-            }
-        }
-    }
 }
 
 /// Handle of the snapshot task.

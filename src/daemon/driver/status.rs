@@ -10,7 +10,6 @@ use signpost_core::model::{Category, Label};
 use strum::VariantArray;
 use tokio::sync::Notify;
 
-use super::Driver;
 use crate::daemon::snapshot_writer::DirtyClusters;
 use crate::metrics::Histogram;
 use crate::report::changes::ChangeLog;
@@ -43,10 +42,10 @@ struct Published {
 }
 
 #[derive(Clone)]
-struct PublishedCluster {
-    name: Label,
-    is_synced: bool,
-    source: Arc<SourceStatus>,
+pub(super) struct PublishedCluster {
+    pub name: Label,
+    pub is_synced: bool,
+    pub source: Arc<SourceStatus>,
 }
 
 impl DriverStatus {
@@ -81,48 +80,24 @@ impl DriverStatus {
         self.metrics_requested.notified().await;
     }
 
+    pub(super) fn publish_clusters(&self, clusters: Vec<PublishedCluster>) {
+        self.lock().clusters = clusters;
+        self.synced.notify_waiters();
+    }
+
+    /// Stores the driver's metrics, and wakes the scrapes that wait for them.
+    pub(super) fn publish_metrics(&self, scrape: Scrape) {
+        let mut published = self.lock();
+        (published.metrics, published.requested_at) = (Arc::new(scrape), None);
+        self.metrics_published.notify_all();
+    }
+
     pub(super) fn set_queued_updates(&self, count: usize) {
         self.queued_updates.store(count, Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, Published> {
         self.published.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Driver {
-    pub(super) fn publish_clusters(&self) {
-        let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
-            name: cluster.name.clone(),
-            is_synced: self.control.cluster(id).is_synced,
-            source: self.source(id).clone(),
-        });
-        self.status.lock().clusters = clusters.collect();
-        self.status.synced.notify_waiters();
-    }
-
-    pub(super) fn publish_metrics(&self) {
-        let mut scrape = Scrape::default();
-        signpost_core::control::write_metrics(&self.control, self.now(), &mut scrape);
-        self.health_tasks.write_probe_metrics(&mut scrape);
-        if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
-            self.health_tasks.write_report_metrics(&mut scrape);
-            let skipped: u64 = self.handles.iter().map(|handle| handle.status.reports().skipped()).sum();
-            let help = "Leases and health reports ignored because their cluster does not vote or has too many or \
-                too large ones.";
-            scrape.counter(
-                "signpost_health_report_objects_rejected_total",
-                help,
-                &[],
-                health.rejected_objects() + skipped,
-            );
-        }
-        if self.control.config().state_directory.is_some() {
-            self.status.dirty_clusters.write_metrics(&mut scrape);
-        }
-        let mut published = self.status.lock();
-        (published.metrics, published.requested_at) = (Arc::new(scrape), None);
-        self.status.metrics_published.notify_all();
     }
 }
 
@@ -155,6 +130,7 @@ mod tests {
     use signpost_core::table::Publisher;
 
     use super::*;
+    use crate::daemon::Driver;
 
     #[test]
     fn a_stopped_driver_does_not_prevent_scrapes() {
