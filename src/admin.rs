@@ -11,7 +11,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, Request, State};
-use axum::http::{HeaderName, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -71,6 +71,8 @@ impl Readiness {
 /// Seconds after which a client may repeat a refused dump. Any other dump ends by then, because the time of its
 /// connection is limited.
 const DUMP_RETRY_TIME: &str = "10";
+const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, \
+    /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
 #[derive(Clone)]
@@ -116,21 +118,14 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/metrics", get(show_metrics))
         .route("/livez", get(move || async move { liveness.response() }))
         .route("/readyz", get(show_readiness))
-        .fallback(|| async {
-            plain(
-                StatusCode::NOT_FOUND,
-                "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, \
-                 /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n"
-                    .to_owned(),
-            )
-        })
+        .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);
-    hosts.protect(router, move || metrics.count_admin_refusal(AdminRefusal::Host))
+    hosts.protect(router, move || metrics.admin_refusals.increment(AdminRefusal::Host))
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {
     match compute(move || state.metrics.text()).await {
-        Ok(text) => typed(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
+        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot write the metrics: {error}\n")),
     }
 }
@@ -145,6 +140,7 @@ async fn show_readiness(State(state): State<AdminState>) -> Response {
 
 /// Parameters of a URL, or the reason why they are invalid.
 type Parameters<T> = Result<Query<T>, QueryRejection>;
+type Reply = Result<Response, BadRequest>;
 
 /// Error that becomes a response with status 400 and the error's message.
 struct BadRequest(String);
@@ -161,10 +157,7 @@ impl IntoResponse for BadRequest {
     }
 }
 
-async fn show_explanation(
-    State(state): State<AdminState>,
-    request: Parameters<ExplainRequest>,
-) -> Result<Response, BadRequest> {
+async fn show_explanation(State(state): State<AdminState>, request: Parameters<ExplainRequest>) -> Reply {
     Ok(json(&explain(&state.reports, request?.0).await?))
 }
 
@@ -177,43 +170,34 @@ async fn show_status(State(state): State<AdminState>) -> Response {
     json(&status)
 }
 
-async fn show_directives(
-    State(state): State<AdminState>,
-    request: Parameters<DirectivesRequest>,
-) -> Result<Response, BadRequest> {
+async fn show_directives(State(state): State<AdminState>, request: Parameters<DirectivesRequest>) -> Reply {
     let Query(request) = request?;
     let directives = state.reports.inspector.inspect(move |state| ClusterDirectives::new(state, &request));
     Ok(json(&directives.await.unwrap_or_default()))
 }
 
-async fn show_services(
-    State(state): State<AdminState>,
-    filter: Parameters<ServiceFilter>,
-) -> Result<Response, BadRequest> {
+async fn show_services(State(state): State<AdminState>, filter: Parameters<ServiceFilter>) -> Reply {
     Ok(json(&ServicePage::find(&filter?.0, &state.reports.inspector).await?))
 }
 
-async fn show_changes(
-    State(state): State<AdminState>,
-    since: Parameters<ChangesAfter>,
-) -> Result<Response, BadRequest> {
+async fn show_changes(State(state): State<AdminState>, since: Parameters<ChangesAfter>) -> Reply {
     Ok(json(&state.changes.since(since?.0)))
 }
 
 fn json<T: serde::Serialize>(value: &T) -> Response {
     match serde_json::to_string_pretty(value) {
-        Ok(text) => typed(StatusCode::OK, "application/json", text + "\n"),
+        Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text + "\n").into_response(),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot write JSON: {error}\n")),
     }
 }
 
 /// Streams the zone file. Its last line tells the client that it is complete, because errors can no longer
 /// change the status code.
-async fn show_dump(State(state): State<AdminState>, request: Parameters<DumpRequest>) -> Result<Response, BadRequest> {
+async fn show_dump(State(state): State<AdminState>, request: Parameters<DumpRequest>) -> Reply {
     match dump::stream(state.reports, request?.0).await {
         Ok(parts) => Ok(([(header::CONTENT_TYPE, "text/dns")], Body::from_stream(parts)).into_response()),
         Err(error @ DumpError::Busy) => {
-            state.metrics.count_admin_refusal(AdminRefusal::Busy);
+            state.metrics.admin_refusals.increment(AdminRefusal::Busy);
             let retry = [(header::RETRY_AFTER, DUMP_RETRY_TIME)];
             Ok((retry, plain(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))).into_response())
         }
@@ -221,13 +205,9 @@ async fn show_dump(State(state): State<AdminState>, request: Parameters<DumpRequ
     }
 }
 
+/// Returns a response with a message. axum gives strings the type `text/plain`.
 fn plain(status: StatusCode, body: String) -> Response {
-    typed(status, "text/plain; charset=utf-8", body)
-}
-
-fn typed(status: StatusCode, content_type: &'static str, body: String) -> Response {
-    let headers: [(HeaderName, &str); 1] = [(header::CONTENT_TYPE, content_type)];
-    (status, headers, body).into_response()
+    (status, body).into_response()
 }
 
 #[cfg(test)]

@@ -25,16 +25,19 @@ use signpost_xdp::XdpMetrics;
 /// Metrics of this process.
 #[derive(Default)]
 pub struct Metrics {
+    pub config_reloads: Counters<ReloadResult>,
+    /// Reloads of changed location files.
+    pub location_reloads: Counters<ReloadResult>,
+    /// Queries that were sampled for the query log.
+    pub logged_queries: Counters<QueryLogResult>,
+    /// Requests that the admin interface refused.
+    pub admin_refusals: Counters<AdminRefusal>,
     udp: Mutex<UdpTotals>,
     tcp: TcpCounters,
-    config_reloads: Counters<ReloadResult>,
     location: Mutex<LocationSample>,
-    location_reloads: Counters<ReloadResult>,
     clusters: OnceLock<ClusterMetrics>,
     /// Names of the DNS zones with their own value of the metric label `zone`. The first name has index 1.
     zones: Mutex<Vec<String>>,
-    logged_queries: Counters<QueryLogResult>,
-    admin_refusals: Counters<AdminRefusal>,
     xdp: Mutex<Vec<Weak<XdpMetrics>>>,
 }
 
@@ -296,24 +299,6 @@ impl Metrics {
             }
         });
         index as u8 + 1
-    }
-
-    pub fn count_logged_query(&self, result: QueryLogResult) {
-        self.logged_queries.increment(result);
-    }
-
-    /// Counts a request that the admin interface refused.
-    pub fn count_admin_refusal(&self, reason: AdminRefusal) {
-        self.admin_refusals.increment(reason);
-    }
-
-    pub fn count_config_reload(&self, result: ReloadResult) {
-        self.config_reloads.increment(result);
-    }
-
-    /// Counts a reload of the location files.
-    pub fn count_location_reload(&self, result: ReloadResult) {
-        self.location_reloads.increment(result);
     }
 
     pub fn set_location(&self, location: LocationSample) {

@@ -91,11 +91,11 @@ impl QueryLog {
         let mut written = 0;
         while let Some(sample) = queue.pop() {
             if written >= limit {
-                self.metrics.count_logged_query(QueryLogResult::Dropped);
+                self.metrics.logged_queries.increment(QueryLogResult::Dropped);
                 continue;
             }
             sample.write();
-            self.metrics.count_logged_query(QueryLogResult::Written);
+            self.metrics.logged_queries.increment(QueryLogResult::Written);
             written += 1;
         }
         written
@@ -182,7 +182,7 @@ impl Sampler {
         let length = answer.len().min(MAX_SAMPLE_OCTETS);
         octets[..length].copy_from_slice(&answer[..length]);
         if queue.push(LoggedQuery { source, transport, outcome, length: answer.len(), octets }).is_err() {
-            self.log.metrics.count_logged_query(QueryLogResult::Dropped);
+            self.log.metrics.logged_queries.increment(QueryLogResult::Dropped);
         }
     }
 }

@@ -381,13 +381,13 @@ impl LocationFilesWatcher {
         // The previous content of a file stays in use if the file becomes unusable.
         if report.unusable.iter().zip(&self.unusable).any(|(now, before)| *now && !before) {
             warn!("location file became unusable, keeping the previous content of all location files");
-            self.metrics.count_location_reload(ReloadResult::Rejected);
+            self.metrics.location_reloads.increment(ReloadResult::Rejected);
             return;
         }
         self.unusable = report.unusable;
         drop_when_unused(self.geo_map_publisher.publish(geo_map));
         self.metrics.set_location(report.sample);
-        self.metrics.count_location_reload(ReloadResult::Applied);
+        self.metrics.location_reloads.increment(ReloadResult::Applied);
         info!(prefixes = report.sample.prefixes, orderings = report.sample.orderings, "location files reloaded");
     }
 }

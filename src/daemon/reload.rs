@@ -49,11 +49,11 @@ impl Daemon {
             Ok(prepared) => {
                 prepared.loaded.log_warnings();
                 self.apply(prepared).await?;
-                self.admin_state.metrics.count_config_reload(ReloadResult::Applied);
+                self.admin_state.metrics.config_reloads.increment(ReloadResult::Applied);
                 info!("configuration reloaded");
             }
             Err(error) => {
-                self.admin_state.metrics.count_config_reload(ReloadResult::Rejected);
+                self.admin_state.metrics.config_reloads.increment(ReloadResult::Rejected);
                 // Unquoted, because configuration errors can have several lines.
                 error!(%error, "configuration not reloaded, keeping the previous one");
             }

@@ -47,7 +47,7 @@ fn zones_without_a_free_label_are_counted_as_other() {
     }
     worker.record_duration(3, Duration::from_micros(5));
     metrics.tcp().record_duration(1, Duration::from_secs(9));
-    metrics.count_logged_query(QueryLogResult::Dropped);
+    metrics.logged_queries.increment(QueryLogResult::Dropped);
     let text = metrics.text().unwrap();
     let line = |zone: &str, count| {
         format!(r#"signpost_queries_total{{rcode="NOERROR",transport="udp",view="external",zone="{zone}"}} {count}"#)
@@ -81,7 +81,7 @@ fn open_and_closed_connections_are_counted() {
     metrics.tcp().connection_opened();
     metrics.tcp().connection_closed(CloseReason::Evicted);
     metrics.tcp().count_client_limit_close();
-    metrics.count_config_reload(ReloadResult::Rejected);
+    metrics.config_reloads.increment(ReloadResult::Rejected);
     let text = metrics.text().unwrap();
     assert_line(&text, "signpost_tcp_connections 1");
     assert_line(&text, r#"signpost_tcp_connections_closed_total{cause="evicted"} 1"#);
