@@ -68,8 +68,8 @@ impl Readiness {
     }
 }
 
-/// Seconds after which a client may repeat a refused dump. Any other dump ends by then, because the time of its
-/// connection is limited.
+/// `Retry-After` in seconds for a zone dump that is refused because another dump is running. The running dump ends within
+/// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
 const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, \
     /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";

@@ -309,7 +309,7 @@ fn run_directive(target: DirectiveTarget, command: DirectiveCommand) -> ExitCode
     print_result(handle_signals().and_then(|()| directive::run(target, command)).map(|text| text + "\n"))
 }
 
-/// Prepares a command that may run credential plugins.
+/// Makes termination signals also kill running credential plugins. Commands that may start a plugin call this first.
 fn handle_signals() -> Result<(), String> {
     signals::kill_plugins_on_signals().map_err(|error| format!("cannot receive signals: {error}"))
 }

@@ -69,13 +69,13 @@ use crate::source::secrets::Registrations;
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
-/// Pause after applying discovered changes, as a multiple of the time that it took. Rebuilding a table of a
-/// million services takes long.
+/// Pause after applying discovered changes (registered clusters, node locations), as a multiple of the time that applying
+/// took. Rebuilding a table of a million services takes long.
 const DISCOVERY_PAUSE_FACTOR: u32 = 10;
 /// Maximum time for each group of tasks to stop. Docker and Kubernetes kill a process 10 s and 30 s after
 /// SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Delay between a discovered change and its use, so that changes that follow soon are applied together.
+/// Delay before a change of registered clusters or node locations is applied, so that close changes are combined.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(1);
 
 /// Reason why the process cannot start or has to stop. Each text is one sentence that says what to do.
@@ -155,35 +155,35 @@ struct Daemon {
     /// Locations of clusters according to their nodes.
     discovered: Arc<DiscoveredPlaces>,
     registrations: Arc<Registrations>,
-    /// Time at which discovered locations and registrations are applied; `None` if nothing has changed.
+    /// Time at which to apply changed node locations and clusters registered by Secrets; `None` if nothing has changed.
     apply_discovered_at: Option<Instant>,
-    /// Earliest time at which discovered changes are applied again. The pause limits the load if Secrets
-    /// change continuously.
+    /// Earliest time at which changed node locations or clusters registered by Secrets may be applied again. The pause
+    /// limits the load if Secrets change continuously.
     discovery_pause_end: Instant,
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
     admin_state: AdminState,
     query_log: Arc<QueryLog>,
-    /// Started when the query log is first enabled. It keeps running if a reload disables the log.
+    /// Writer of the query log, started when the log is first enabled. It keeps running if a reload disables the log.
     query_log_writer: Option<QueryLogWriter>,
     connections: Connections,
-    /// Sockets and their tasks, by [`Listener::without_xdp`].
+    /// Sockets and tasks of each listener. The key omits the XDP settings ([`Listener::without_xdp`]).
     listeners: HashMap<Listener, ActiveListener>,
     xdp: XdpService,
     admin: Option<AdminTask>,
-    /// Admin socket of the predecessor, which serves it until this process is ready.
+    /// Admin socket inherited in an upgrade. The old process keeps serving it until this process is ready.
     pending_admin_socket: Option<std::net::TcpListener>,
-    /// Sockets of the predecessor for listeners that are not served yet.
+    /// Sockets inherited from the old process in an upgrade, for listeners that this process does not serve yet.
     inherited: InheritedSockets,
     predecessor: Option<Predecessor>,
-    /// Task that waits for the last answer of the predecessor. The driver is paused until then.
+    /// Task that waits until the old process of an upgrade has sent its last answer. Cluster updates are paused until then.
     predecessor_end: Option<JoinHandle<()>>,
-    /// Command line for a successor; `None` if it is unknown and no successor can be started.
+    /// Command line that starts the new process in an upgrade; `None` if it is unknown, which prevents upgrades.
     program: Option<Program>,
     successor: Option<Successor>,
     /// Process ID of the successor that has taken over.
     replaced_by: Option<u32>,
-    /// End of the wait for clusters; `None` once queries are answered.
+    /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
     sync_deadline: Option<Instant>,
 }
 
@@ -447,7 +447,7 @@ impl Daemon {
         }
     }
 
-    /// Sets the time at which changed registrations are applied.
+    /// Schedules the update of the configuration after a change of the Secrets that register clusters.
     fn schedule_registrations(&mut self) {
         // Before the first answer, there are no queries that a change could delay.
         let delay = if self.sync_deadline.is_some() { Duration::ZERO } else { DISCOVERY_DELAY };
@@ -462,8 +462,9 @@ impl Daemon {
         self.listeners.insert(listener.without_xdp(), ActiveListener { stop, running });
     }
 
-    /// Returns the names of the unsynced clusters, and `clusterSecrets` until the Secrets are listed. Clusters
-    /// without a source are omitted: their state comes from the predecessor.
+    /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
+    /// In an upgrade, clusters that this process does not watch yet are omitted, because the old process supplies their
+    /// data.
     fn unsynced(&self) -> Vec<String> {
         let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
         let clusters = self.driver_status.unsynced_clusters().into_iter().filter(|name| self.sources.is_running(name));
@@ -473,7 +474,7 @@ impl Daemon {
 
 /// End of the server: replacement by a successor, lame-duck period and shutdown.
 impl Daemon {
-    /// Starts a process that takes over. If the program was replaced on disk, the new one is started.
+    /// Begins an upgrade: starts a new process from the program now on disk, which takes over the sockets.
     fn start_successor(&mut self) {
         let started = match self.program.clone() {
             _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
@@ -503,7 +504,7 @@ impl Daemon {
         }
     }
 
-    /// Records that the successor answers queries, and passes on a reload that was requested during the upgrade.
+    /// Completes an upgrade once the new process answers queries, and forwards a pending reload request (SIGHUP) to it.
     fn finish_upgrade(&mut self, signals: &mut Signals) {
         let Some(successor) = &self.successor else { return };
         if signals.hangup.recv().now_or_never().is_some() {
@@ -512,7 +513,7 @@ impl Daemon {
         self.replaced_by = successor.id();
     }
 
-    /// Ends the successor, if there is one, and applies changes again.
+    /// Aborts an upgrade: terminates the new process, if there is one, and resumes applying cluster updates.
     fn cancel_upgrade(&mut self) {
         if let Some(successor) = self.successor.take() {
             successor.signal(Signal::TERM);

@@ -12,12 +12,12 @@ use crate::source::access::{self, KubeContext};
 use crate::source::kube::collection;
 use crate::source::report::CLUSTER_ANNOTATION;
 
-/// Clock difference in seconds that causes a warning. Larger differences affect certificates and the times of
-/// directives.
+/// Difference between the local clock and the API server's, in seconds, that causes a warning. Larger differences affect
+/// certificates and the start and end times of operator directives.
 const MAX_CLOCK_DIFFERENCE: f64 = 5.0;
-/// Number of voters' Leases that are examined in a cluster.
+/// Maximum number of heartbeat Leases that are read from a cluster to detect swapped kubeconfigs.
 const MAX_LEASES: u32 = 50;
-/// Age above which a Lease is ignored. Leases of stopped or corrected instances stay in the cluster.
+/// Age above which a heartbeat Lease is ignored. Stopped or reconfigured instances leave their old Leases behind.
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 /// Outcome of a connectivity or permission check.
@@ -105,8 +105,8 @@ fn check_context_name(cluster: &ClusterConfig, clusters: &[ClusterConfig]) -> Op
     )))
 }
 
-/// Warns if a running instance knows this API server under the name of another cluster. A failed list is reported by
-/// the check of the permissions.
+/// Detects swapped kubeconfigs: warns if a current heartbeat Lease on this API server names a cluster other than `cluster`.
+/// Returns `None` if the Leases cannot be listed, because the permission check reports that.
 async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Finding> {
     let leases = collection(ObjectKind::Lease).in_namespace(cluster.vote_namespace.as_ref()?.as_str());
     list_first(api, leases, MAX_LEASES).await.ok()?.iter().find_map(|lease| {
@@ -134,8 +134,8 @@ async fn list_first(api: &ApiClient, collection: Collection<'_>, limit: u32) -> 
     Ok(objects)
 }
 
-/// Checks whether the voting clusters can remove an address that is down. Returns `None` if each instance
-/// decides alone, or if no cluster has addresses.
+/// Checks whether enough clusters vote on health for a majority to remove a failed address from answers. Returns `None` if
+/// each instance decides alone, or if no cluster exports services.
 pub fn diagnose_voters(config: &Config) -> Option<Finding> {
     let QuorumConfig::Majority(majority) = &config.health.as_ref()?.quorum else { return None };
     let has_services = |cluster: &&ClusterConfig| cluster.export != ExportRule::Nothing;

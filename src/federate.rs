@@ -22,7 +22,7 @@ use crate::config::{ConfigErrors, FederateConfig};
 use crate::source::access::{self, digest_kubeconfigs};
 use crate::source::secrets::{self, Registrations};
 
-/// Name of the federation API in messages about its credentials, after the word "cluster".
+/// Stand-in for a cluster name in errors about the federation's API server. They then read "cluster of the federation API".
 const API_NAME: &str = "of the federation API";
 /// Time limit for the control plane to stop. Kubernetes kills the process 30 s after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -139,7 +139,7 @@ struct Process {
     members: Members,
     member_list: watch::Sender<Vec<Member>>,
     control_plane: JoinHandle<Result<(), RunError>>,
-    /// `None` without `clusterSecrets`.
+    /// Task that watches the Secrets that register clusters; `None` if the configuration has no `clusterSecrets`.
     secrets_watcher: Option<JoinHandle<()>>,
 }
 
@@ -202,14 +202,15 @@ impl Process {
     }
 }
 
-/// Members with their clients. Members whose API server and credentials stay the same keep their client.
+/// Member clusters with their API clients. A reload keeps a client if its API server and credentials are unchanged.
 #[derive(Default)]
 struct Members {
     known: BTreeMap<Label, KnownMember>,
     digests: KubeconfigDigests,
-    /// Owners of the members' UIDs. The federation API has no fixed identity, because an empty one may replace it.
+    /// Record of which member has which cluster UID (the UID of its `kube-system` namespace). It detects a cluster that is
+    /// listed under two names. The federation API is left out, because a new API server with another UID may replace it.
     identities: Arc<Identities>,
-    /// Number of clients that were created.
+    /// Number of API clients created so far. Each new client gets the next number as its version.
     generation: u64,
 }
 
@@ -262,8 +263,8 @@ impl Members {
     }
 }
 
-/// Returns the name of the pod, else the host name with a random suffix, because two instances on one host must not
-/// hold the same Lease.
+/// Returns the name under which this instance holds Leases: `$POD_NAME`, or else the host name with a random suffix. The
+/// suffix keeps two instances on one host apart.
 fn default_identity() -> Result<String, FederateError> {
     if let Some(pod) = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty()) {
         return Ok(pod);

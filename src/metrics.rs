@@ -62,14 +62,14 @@ pub struct TcpCounters {
     accept_errors: AtomicU64,
 }
 
-/// Content of the location files and databases.
+/// Statistics of the loaded files and databases that map client prefixes to locations.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LocationSample {
     pub prefixes: u64,
-    /// Different orderings of the clusters.
+    /// Number of distinct rankings of the clusters by distance that the client prefixes map to.
     pub orderings: u64,
     pub memory_bytes: u64,
-    /// Lines and prefixes that are not used.
+    /// Number of lines and prefixes of the location files that were ignored.
     pub rejected_entries: u64,
     pub unreadable_files: u64,
 }
@@ -92,7 +92,7 @@ struct TransportCounters {
     dropped: Counters<DropReason>,
     datagrams_dropped: Counters<DatagramDrop>,
     limited: Counters<LimitAction>,
-    /// Number of the last client network above the limit; 0 after [`Metrics::limited_responses`] has returned it.
+    /// Numeric ID of the last rate-limited client network; reset to 0 by [`Metrics::limited_responses`].
     limited_network: AtomicU64,
     limit_evictions: AtomicU64,
     send_errors: AtomicU64,
@@ -100,7 +100,7 @@ struct TransportCounters {
 }
 
 impl TransportCounters {
-    /// Counts equal answers. Several threads may do this at the same time.
+    /// Adds `count` answers with the same outcome and zone. Several threads may call this at the same time.
     fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
         let answers = &self.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS];
         answers.counter(outcome.rcode).fetch_add(count, Relaxed);
@@ -157,7 +157,7 @@ impl UdpCounters {
         }
     }
 
-    /// Counts several equal answers.
+    /// Counts `count` answers that have the same outcome and zone.
     pub fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
         self.own.count_answers(outcome, zone, count);
     }
@@ -180,12 +180,12 @@ impl UdpCounters {
         increment_unshared(self.own.limited.counter(action));
     }
 
-    /// Records the client network of a response that exceeds the response rate limit. No network has the number 0.
+    /// Records the client network of a rate-limited response. `number` is the network's numeric ID, which is never 0.
     pub fn set_limited_network(&mut self, number: u64) {
         self.own.limited_network.store(number, Relaxed);
     }
 
-    /// Counts a client network whose use of the response rate limit was forgotten for lack of space.
+    /// Counts a token bucket that was evicted from the rate limiter's table for lack of space while still in use.
     pub fn count_limit_eviction(&mut self) {
         increment_unshared(&self.own.limit_evictions);
     }
@@ -208,12 +208,12 @@ impl Drop for UdpCounters {
 }
 
 impl TcpCounters {
-    /// Counts an answer like [`UdpCounters::count_answer`].
+    /// Counts an answer sent over TCP. `zone` is the DNS zone's index from `Metrics::zone_label`.
     pub fn count_answer(&self, outcome: AnswerOutcome, zone: u8) {
         self.shared.count_answers(outcome, zone, 1);
     }
 
-    /// Records durations like [`UdpCounters::record_duration`].
+    /// Records the time from receiving to sending for `answers` TCP answers that each took `time`.
     pub fn record_duration(&self, answers: u64, time: Duration) {
         self.shared.durations.add(answers, time);
     }
@@ -265,8 +265,8 @@ impl Metrics {
         UdpCounters { metrics: Arc::clone(self), own }
     }
 
-    /// Returns the number of all responses above the response rate limit, and the number of a client network that
-    /// has exceeded it since the last call.
+    /// Returns the total count of responses above the response rate limit, and the numeric ID of one client network that
+    /// has exceeded the limit since the last call, if any.
     pub fn limited_responses(&self) -> (u64, Option<u64>) {
         let totals = lock(&self.udp);
         let all = || totals.workers.iter().map(|worker| &**worker).chain([&totals.ended]);
@@ -274,7 +274,7 @@ impl Metrics {
         (count, all().map(|counters| counters.limited_network.swap(0, Relaxed)).max().filter(|number| *number != 0))
     }
 
-    /// Exports the metrics of an interface with XDP until they are dropped.
+    /// Adds the XDP metrics of a network interface to all scrapes, until the caller drops `metrics`.
     pub fn add_xdp_interface(&self, metrics: &Arc<XdpMetrics>) {
         let mut interfaces = lock(&self.xdp);
         interfaces.retain(|interface| interface.strong_count() > 0);

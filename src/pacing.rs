@@ -21,15 +21,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Maximum time that a thread works between two yields of the core, and so the maximum delay of a query.
 const QUANTUM: Duration = Duration::from_micros(50);
-/// A wait of at least this long means that a worker is busy: the next turn lasts as long as the wait.
+/// Minimum duration of a yield from which a background thread concludes that queries keep its core busy.
 const CONTENDED_WAIT: Duration = Duration::from_micros(250);
-/// A thread that has not called for this long starts a new work period and is not interrupted immediately.
+/// A thread that has not called `yield_if_due` for this long was idle. It gets a new time slice instead of yielding.
 const NEW_PERIOD_AFTER: Duration = Duration::from_micros(500);
 
-/// Timing of one thread's current work period.
+/// Times that decide when a background thread next yields its core to the threads that answer queries.
 #[derive(Debug, Clone, Copy)]
 struct WorkPeriod {
-    /// Time of the last call.
+    /// Time of the thread's last call of `yield_if_due`.
     last: Instant,
     /// Time of the next yield.
     next: Instant,
@@ -41,10 +41,10 @@ thread_local! {
     static COUNTED_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// CPU time of all paced threads in nanoseconds, by core number modulo 64.
+/// CPU time in nanoseconds of all paced threads (those that call `yield_if_due`), indexed by core number modulo 64.
 static PACED_TIME: [AtomicU64; 64] = [const { AtomicU64::new(0) }; 64];
 
-/// Makes all long-running work of this process yield its core.
+/// Enables pacing: long-running work of this process then regularly yields its core to threads that answer queries.
 pub fn enable() {
     signpost_core::pacing::set_pacer(yield_if_due);
 }
@@ -73,7 +73,7 @@ fn thread_cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Continues the work period, or starts a new one after a pause.
+/// Returns when the thread must next yield. Keeps the deadline of `before`, or sets a new one if the thread was idle.
 fn continue_period(before: Option<WorkPeriod>, now: Instant) -> WorkPeriod {
     match before {
         Some(WorkPeriod { last, next }) if now - last < NEW_PERIOD_AFTER => WorkPeriod { last: now, next },
@@ -81,7 +81,8 @@ fn continue_period(before: Option<WorkPeriod>, now: Instant) -> WorkPeriod {
     }
 }
 
-/// Returns the length of the next turn after the core was `away`, of which `others` went to paced threads.
+/// Returns how long the thread may work until it yields again. `away` is the duration of its last yield, and `others` is
+/// the part of that time that other yielding background threads used.
 fn next_turn(away: Duration, others: Duration) -> Duration {
     let given = away.saturating_sub(others);
     if given < CONTENDED_WAIT { QUANTUM } else { given }

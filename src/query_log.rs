@@ -24,7 +24,7 @@ use crate::metrics::{LabelSet, Metrics, QueryLogResult};
 const MAX_QUEUED_SAMPLES: usize = 512;
 /// Maximum number of octets of an answer that are copied for the log: more than its header and question need.
 const MAX_SAMPLE_OCTETS: usize = 512;
-/// Time between two checks of the queue.
+/// Interval at which the writer thread takes the sampled queries from the queue and logs them.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Answered query in the queue.
@@ -43,7 +43,7 @@ pub struct QueryLog {
     /// One in this many queries is logged; 0 disables the log.
     one_in: AtomicU32,
     per_second: AtomicU32,
-    /// Created when the log is first enabled.
+    /// Sampled queries that wait to be logged. The queue is created when the log is first enabled.
     queue: OnceLock<ArrayQueue<LoggedQuery>>,
 }
 
@@ -85,7 +85,7 @@ impl QueryLog {
         Sampler { log: self.clone(), skip: 0, random: Random::new(seed) }
     }
 
-    /// Empties the queue and writes at most `limit` samples. Returns the number of written ones.
+    /// Empties the queue of sampled queries and logs at most `limit` of them. Returns how many were logged.
     fn drain(&self, limit: u32) -> u32 {
         let Some(queue) = self.queue.get() else { return 0 };
         let mut written = 0;
@@ -125,8 +125,7 @@ impl QueryLogWriter {
         QueryLogWriter::spawn(move |stop| log.write_until(&stop))
     }
 
-    /// Starts the thread with another function, which has to return when the sender of its argument is
-    /// dropped.
+    /// Starts the thread with `run` as its body. `run` must return when the sender of its channel is dropped.
     pub(crate) fn spawn(run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) -> io::Result<QueryLogWriter> {
         let (stop, stopped) = mpsc::channel();
         let ended = CancellationToken::new();

@@ -27,12 +27,12 @@ use self::explain::LocationLookup;
 use crate::config::SharedConfig;
 use crate::source::status::SourceStatus;
 
-/// Capacity of the queue of requests to the driver.
+/// Capacity of the queue of read requests to the driver, the task that owns the server's state.
 const MAX_QUEUED_REQUESTS: usize = 16;
-/// Number of services that one request to the driver reads. The driver applies updates between two requests.
+/// Number of services read per request to the driver (the task that applies updates). Updates run between requests.
 const SERVICES_PER_REQUEST: usize = 256;
 
-/// Read access to the state machine and to the status of the sources.
+/// Read access to the server's state (objects, health, directives) and to the status of each cluster's data source.
 pub struct Inspector<'a> {
     pub control: &'a Control,
     /// Status of each cluster's source, by [`ClusterId`].
@@ -63,7 +63,7 @@ impl Inspector<'_> {
 
 pub type InspectorRequest = Box<dyn FnOnce(&Inspector<'_>) + Send>;
 
-/// Sender of requests to the driver, which runs each of them between two events.
+/// Handle for reading the server's state. The task that owns the state (driver) runs each read between two events.
 #[derive(Clone)]
 pub struct InspectorClient(mpsc::Sender<InspectorRequest>);
 
@@ -107,7 +107,7 @@ impl ReportSources {
     }
 }
 
-/// Returns `external`, `internal to CLUSTER` or `by source address`.
+/// Describes which answers a listener gives (its view): `external`, `internal to CLUSTER` or `by source address`.
 pub fn describe_view(rule: ViewRule, config: &Config) -> String {
     match rule {
         ViewRule::Fixed(View::External) => "external".to_owned(),
@@ -142,7 +142,7 @@ fn ago(seconds: Option<f64>) -> String {
     seconds.map_or_else(|| "never".to_owned(), |seconds| format!("{} ago", age(seconds)))
 }
 
-/// Returns a part of 255 as a percentage, rounded down.
+/// Converts a fraction on a scale from 0 to 255 into a percentage, rounded down.
 fn percent(part: u8) -> u8 {
     (u32::from(part) * 100 / 255) as u8
 }

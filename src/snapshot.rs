@@ -78,13 +78,13 @@ pub struct ClusterSnapshot {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// UIDs of the namespaces in which the directives were read.
+    /// UID of the namespace that each directive was read from, by the directive's key.
     pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
-    /// Endpoints that probes have reached, in the form of [`ProbedEndpoint::to_text`].
+    /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
     pub reached_endpoints: Vec<String>,
 }
 
-/// Reason why a snapshot cannot be used. The messages follow the name of the file.
+/// Reason why a snapshot cannot be used. Each message is worded to be printed after the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("cannot be read: {0}")]
@@ -103,7 +103,7 @@ pub enum SnapshotError {
     Damaged,
 }
 
-/// Line of a snapshot. Exactly one kind of object is set.
+/// One JSON line of a snapshot file. It holds one item, such as the header or a Service; unrelated fields are unset.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct SnapshotLine {
@@ -114,7 +114,7 @@ struct SnapshotLine {
     /// Probe specification of the service, as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     probe: Option<String>,
-    /// True if the service's EndpointSlices did not arrive in time.
+    /// True if the service on this line counts as unready, because its EndpointSlices did not arrive in time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overdue: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,7 +174,7 @@ impl SnapshotHeader {
         }
     }
 
-    /// Returns the sync point. Kinds that are unknown to this version are omitted.
+    /// Returns the cluster's UID and the resourceVersions to resume watches from, without kinds unknown to this version.
     pub fn sync_point(&self) -> SyncPoint {
         let version = |KindVersion { kind, namespace, resource_version }: &KindVersion| {
             let kind = ObjectKind::ALL.into_iter().find(|known| known.label() == kind)?;
@@ -187,7 +187,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Appends a line.
+/// Appends `line` to the snapshot data in `out`, as one line of JSON.
 fn push_line(out: &mut Vec<u8>, line: &SnapshotLine) {
     serde_json::to_writer(&mut *out, line).expect("a line can be serialized and writing to memory cannot fail");
     out.push(b'\n');
@@ -227,13 +227,13 @@ pub fn write_host_object(out: &mut Vec<u8>, object: Object) {
     push_line(out, &line);
 }
 
-/// Appends a directive. `namespace_uid` is [`DirectiveNamespace::uid`](signpost_core::model::directive::DirectiveNamespace).
+/// Appends a directive (an operator's override, such as a drain). `namespace_uid` is the UID of its Kubernetes namespace.
 pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive, namespace_uid: Option<&str>) {
     let (directive, key, namespace_uid) = (Some(directive), Some(key), namespace_uid.map(str::to_owned));
     push_line(out, &SnapshotLine { directive, key, namespace_uid, ..SnapshotLine::default() });
 }
 
-/// Appends the endpoints that probes have reached, if there are any.
+/// Appends a line with the endpoints that have answered a health probe at least once, if there are any.
 pub fn write_reached<'e>(out: &mut Vec<u8>, endpoints: impl Iterator<Item = &'e ProbedEndpoint>) {
     let reached: Vec<String> = endpoints.map(ProbedEndpoint::to_text).collect();
     if !reached.is_empty() {
@@ -269,7 +269,7 @@ impl SnapshotDraft {
 }
 
 impl<W: Write> SnapshotDraft<W> {
-    /// Starts a snapshot in any stream.
+    /// Starts a snapshot by writing `header` to `out`, which can be any stream instead of a file.
     pub fn new(out: W, header: &SnapshotHeader) -> io::Result<SnapshotDraft<W>> {
         let mut draft = SnapshotDraft { out: BufWriter::new(out), digest: Context::new(&SHA256), lines: 0 };
         let mut first = Vec::new();
@@ -316,7 +316,7 @@ pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
     first.header.filter(|header| header.cluster == *cluster)?.uid
 }
 
-/// Reads a snapshot up to its last line, and nothing beyond it.
+/// Reads a snapshot from a stream. It stops after the snapshot's end marker, so other data can follow in the stream.
 pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
     let mut bytes = Vec::new();
     let mut read_line = |bytes: &mut Vec<u8>| {

@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::report::status::ControlPlaneStatus;
 
-/// Time limit for a response.
+/// Time limit for fetching the status from the control plane (`signpost federate`).
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of a response. 10,000 objects in 10 clusters need about 3 MB.
+/// Maximum size in bytes of the control plane's status response. 10,000 objects in 10 clusters need about 3 MB.
 const MAX_RESPONSE: usize = 8 << 20;
-/// Time for which a response is used for further requests, so that many readers of the status page cause few requests.
+/// Time for which the control plane's status is cached, so that many readers of the status page cause few requests.
 const REUSE_TIME: Duration = Duration::from_secs(1);
 
 /// Client that fetches the status of the control plane, and reuses it for a short time.

@@ -12,16 +12,16 @@ use ring::digest::{SHA256, digest};
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = include_str!("page/page.js");
 
-/// Parts of the document around the style and the script.
+/// Three pieces of the status page's HTML: before the inline CSS, between the CSS and the script, and after the script.
 ///
-/// The first two must not end with a newline. It would belong to the following element and change its hash.
+/// The first two must not end with a newline, which would change the Content-Security-Policy hash of the CSS or script.
 const FRAME: [&str; 3] =
     [include_str!("page/head.html"), include_str!("page/body.html"), include_str!("page/end.html")];
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| [FRAME[0], STYLE, FRAME[1], SCRIPT, FRAME[2]].concat());
 
-/// Content-Security-Policy, by the hashes of script and style. It is a second line of defence: the page
-/// inserts all data as text, so markup from a cluster is not interpreted.
+/// Content-Security-Policy header that allows the page's inline script and style by their hashes. It is a second line of
+/// defence: the page inserts all data as text, so markup from a cluster is not interpreted.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |text: &str| STANDARD.encode(digest(&SHA256, text.as_bytes()));
     format!(

@@ -140,8 +140,8 @@ fn check_credentials<T>(loading: impl Future<Output = Result<T, signpost_kube::A
     loaded.map(drop).map_err(|problem| problem.to_string())
 }
 
-/// Prints each service or host name of each zone, with one line for each cluster that has it. The objects of clusters
-/// with an API server are unknown.
+/// Prints each service or host name of each zone, with one line for each cluster that has it. Only clusters read from
+/// manifests are included, because the check does not connect to API servers.
 fn print_services(config: &Config, services: &[FederatedService], out: &mut impl Write) -> io::Result<()> {
     for zone in &config.zones {
         match zone.schema {
@@ -153,7 +153,7 @@ fn print_services(config: &Config, services: &[FederatedService], out: &mut impl
     Ok(())
 }
 
-/// Prints the heading of a zone with `count` names. `noun` is their kind.
+/// Prints a zone's heading with the number of its entries. `noun` says what `count` counts: services or host names.
 fn print_heading(config: &Config, zone: &ZoneConfig, count: usize, noun: &str, out: &mut impl Write) -> io::Result<()> {
     let is_read = |cluster: &ClusterConfig| !cluster.source.is_api_server();
     let is_complete = config.clusters.iter().all(is_read) && config.cluster_secrets.is_none();

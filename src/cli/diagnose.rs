@@ -159,8 +159,8 @@ fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
     }
 }
 
-/// Compares the UID that a cluster's API server reports with the known one. `owners` collects the first cluster with
-/// each UID.
+/// Checks that a cluster's `kube-system` UID is the expected one, and that no other configured cluster has it. `owners`
+/// maps each UID seen so far to the first cluster that had it.
 fn check_uid(cluster: &Label, uid: String, known: &KnownUids, owners: &mut BTreeMap<String, Label>) -> Finding {
     let owner = owners.entry(uid.clone()).or_insert_with(|| cluster.clone());
     if let Some(expected) = known.get(cluster).filter(|expected| expected.uid != uid) {
@@ -311,7 +311,7 @@ fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::names::N
     rdatas.filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok())
 }
 
-/// Compares the SOA serial of each name server that has an address in the zone.
+/// Checks that each name server with an address in the zone file returns the same SOA serial as the zone file.
 fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
     let mut findings = Vec::new();
     for host in name_servers(zone) {
@@ -398,7 +398,7 @@ fn encode_query(name: &str, rtype: RecordType) -> io::Result<Vec<u8>> {
     message.to_vec().map_err(io::Error::other)
 }
 
-/// Returns the PROXY header that queries from this address need: none, unless it is one of the listener's `proxies`.
+/// Returns the PROXY protocol header for a query sent from `own`. It is empty unless `own` is in the listener's `proxies`.
 fn proxy_header(own: SocketAddr, proxies: &[IpNet]) -> &'static [u8] {
     if proxies.iter().any(|proxy| proxy.contains(&own.ip())) { &LOCAL_PROXY_HEADER } else { &[] }
 }

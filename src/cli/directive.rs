@@ -57,7 +57,7 @@ pub struct DirectiveOptions {
     reason: Option<String>,
 }
 
-/// Directive to write, or to delete.
+/// Change that the operator requests: writing or deleting a directive (manual override, such as a drain).
 #[derive(Debug)]
 pub enum DirectiveCommand {
     Drain { options: DirectiveOptions, over: Option<String> },
@@ -67,7 +67,7 @@ pub enum DirectiveCommand {
     Delete { release: bool },
 }
 
-/// Default duration of a release, which suspends a safety limit.
+/// Default duration of `signpost release`, which suspends the circuit breaker that limits removals of failed endpoints.
 const RELEASE_DURATION: &str = "10m";
 /// Maximum length of an object's name. Kubernetes allows 253 octets, but the name of a temporary manifest file adds up to
 /// 26, and must not exceed 255.
@@ -77,7 +77,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 5m".to_owned())
 }
 
-/// Executes the command. Returns one line for the user.
+/// Writes or deletes a directive (operator's override, such as a drain). Returns one line of output for the user.
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
     let config = super::load(&target.config.path)?;
     let (cluster, service) = find(&config, &target.target, target.access.kubeconfig.is_some())?;
@@ -99,7 +99,7 @@ pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String,
     Ok(text + &format!(" ({state}); to undo: signpost undrain {target}{option}"))
 }
 
-/// Writes the directive `name`, or deletes it if `data` is `None`. Returns its state for the user.
+/// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
 fn execute(
     target: &DirectiveTarget,
     confirmation: &Confirmation<'_>,
@@ -139,7 +139,7 @@ fn execute(
     confirmation.wait(name, written.as_ref(), target.timeout)
 }
 
-/// Checks that the configuration lets a directive with this action have an effect.
+/// Returns an error if an operator's override would do nothing, such as a drain of a cluster that exports no Services.
 fn check_effect(action: DirectiveAction, config: &Config, cluster: &ClusterConfig) -> Result<(), String> {
     match action {
         DirectiveAction::Release if config.health.is_none() => {
@@ -158,10 +158,10 @@ fn check_effect(action: DirectiveAction, config: &Config, cluster: &ClusterConfi
     Ok(())
 }
 
-/// Deletes a directive. Its service may have been deleted before.
+/// Deletes the directive (operator's override) `name`. `known` lists the directives that the running server applies.
 ///
-/// If the directive is in force although its object is gone, writes a revocation instead and returns it. The
-/// revocation stays in the cluster, so that it also reaches instances that are not running now.
+/// The server may still apply a directive whose ConfigMap is already gone. In that case, this overwrites the directive with
+/// one that has no effect, and returns that revocation. It stays in the cluster for instances that start later.
 fn delete(
     name: &str,
     cluster: &ClusterConfig,
@@ -181,7 +181,7 @@ fn delete(
     Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()))
 }
 
-/// Returns a directive that replaces the given one and has no effect.
+/// Returns a revocation: a directive without effect, which cancels the operator's override in `status` by replacing it.
 fn revocation(status: &DirectiveStatus) -> DirectiveData {
     let fields = [
         ("action", Some(status.action.clone())),
@@ -191,7 +191,8 @@ fn revocation(status: &DirectiveStatus) -> DirectiveData {
     directive::revoked(fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
 }
 
-/// Resolves `CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`.
+/// Parses `target` (`CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`) into the cluster's settings and a service.
+/// With `has_kubeconfig` (the option `--kubeconfig`), an unknown cluster may be one that a Secret registers.
 fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
     let (name, service) = match target.split_once('/') {
         None => (target, None),
@@ -216,7 +217,7 @@ fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterC
     Ok((cluster, service))
 }
 
-/// Returns the object's name. Each target has one object, so a new directive replaces the previous one.
+/// Returns the name of the directive's ConfigMap. Each target has one name, so a new directive replaces the previous one.
 fn object_name(command: &DirectiveCommand, service: Option<&FederatedKey>) -> String {
     match service {
         None if matches!(command, DirectiveCommand::Release(_) | DirectiveCommand::Delete { release: true }) => {
@@ -228,7 +229,8 @@ fn object_name(command: &DirectiveCommand, service: Option<&FederatedKey>) -> St
     }
 }
 
-/// Returns the object's name for a host name. It has more than three labels, unlike the names for services.
+/// Returns the ConfigMap name for an override of `host`, such as `directive.host.example.com`. It has more than three
+/// labels, so it cannot collide with `directive.NAMESPACE.SERVICE`.
 fn host_object_name(host: &HostName) -> String {
     let name = match host.wildcard_parent() {
         Some(parent) => format!("directive.wildcard.host.{parent}"),
@@ -242,7 +244,7 @@ fn host_object_name(host: &HostName) -> String {
     format!("directive.hashed.host.{}", digest.concat())
 }
 
-/// Returns the fields of the directive, or `None` if it is to be deleted.
+/// Returns the content of the directive (operator's override) that `command` writes, or `None` if it deletes one.
 fn data(
     command: &DirectiveCommand,
     service: Option<&FederatedKey>,

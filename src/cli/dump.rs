@@ -7,7 +7,7 @@ use super::server::Server;
 use crate::daemon::Offline;
 use crate::report::dump::{Dump, DumpRequest, END};
 
-/// Returns the zone file, or one sentence that describes the error.
+/// Runs `signpost dump`: returns a zone as zone file text, from the running server or, if `offline`, from the files.
 pub fn run(path: &Path, dump: &DumpRequest, offline: bool) -> Result<String, String> {
     if offline {
         return dump_files(path, dump);

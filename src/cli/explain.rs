@@ -7,7 +7,7 @@ use super::server::Server;
 use crate::daemon::{Offline, location_lookup};
 use crate::report::explain::{ExplainRequest, Explanation, TableAnswer, random_seed};
 
-/// Returns the explanation, or one sentence that describes the error.
+/// Explains the answer to `query` by asking the server, or from the files if `offline`. `path` is the configuration file.
 pub fn run(path: &Path, query: ExplainRequest, offline: bool) -> Result<Explanation, String> {
     if offline {
         return explain_files(path, query);

@@ -19,8 +19,8 @@ pub struct KnownUid {
 }
 
 impl KnownUids {
-    /// Combines the UIDs of the running server with those in the snapshots of `clusters`. The server takes precedence,
-    /// because a snapshot can be older than its last reload.
+    /// Collects the expected UID of each cluster from `of_server` (reported by the running Signpost server) and from the
+    /// snapshot files of `clusters`. `of_server` takes precedence, because a snapshot can be out of date.
     pub fn collect<'c>(
         config: &Config,
         clusters: impl IntoIterator<Item = &'c Label>,
@@ -42,7 +42,7 @@ impl KnownUids {
         self.0.get(cluster.as_str())
     }
 
-    /// Describes the cluster that was found instead of `cluster`, with its name if it is known.
+    /// Returns the error text for an API server that has the UID `found` instead of the one `expected` for `cluster`.
     pub fn describe_mismatch(&self, cluster: &Label, found: &str, expected: &KnownUid) -> String {
         let owner = self.0.iter().find(|(name, known)| known.uid == found && *name != cluster.as_str());
         let owner = owner.map_or("another cluster", |(name, _)| name.as_str());

@@ -5,10 +5,10 @@ use serde::de::DeserializeOwned;
 use signpost_admin::client::{self, ClientError};
 use signpost_core::settings::Config;
 
-/// Maximum size of a response. The largest is a zone file, in which a service needs about 500 bytes.
+/// Maximum size in bytes of a response of the admin interface. A zone dump, the largest, needs about 500 per service.
 const MAX_RESPONSE: usize = 1 << 30;
 
-/// Running server of a configuration.
+/// Client for the admin interface of the running server, at the address in the configuration.
 pub struct Server<'c> {
     pub config: &'c Config,
     /// Option with which the command works without a server, such as `--offline`. Errors suggest it.
@@ -16,7 +16,7 @@ pub struct Server<'c> {
 }
 
 impl Server<'_> {
-    /// Requests a text. The fields of `parameters` become the query of the URL.
+    /// Sends a GET request for `path` to the admin interface and returns the body. `parameters` become the URL's query.
     pub fn text(&self, path: &str, parameters: impl Serialize) -> Result<String, String> {
         let hint = self.alternative.map(|option| format!(", or use {option}")).unwrap_or_default();
         let disabled = || format!("the configuration disables the admin address: set admin.address{hint}");
@@ -33,7 +33,7 @@ impl Server<'_> {
         if status.is_success() { Ok(body) } else { Err(body.trim().to_owned()) }
     }
 
-    /// Requests a value in JSON.
+    /// Sends a GET request for `path` to the admin interface and parses the JSON response.
     pub fn json<T: DeserializeOwned>(&self, path: &str, parameters: impl Serialize) -> Result<T, String> {
         serde_json::from_str(&self.text(path, parameters)?).map_err(invalid_response)
     }

@@ -26,7 +26,7 @@ pub struct FederateConfig {
     pub path: PathBuf,
     /// DNS zone of the federation.
     pub zone: Name,
-    /// Name of the federation, which is a label value of all objects in the members.
+    /// Name of the federation. It is the value of the label `signpost.dev/federation` on the copies in member clusters.
     pub name: String,
     /// API server with the federated objects.
     pub api: ClusterSource,
@@ -37,7 +37,7 @@ pub struct FederateConfig {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// Address for metrics, health checks and the status; `None`: disabled.
     pub admin: Option<SocketAddr>,
-    /// Names under which clients may reach this address, besides `localhost`: in lower case and without a final dot.
+    /// Host names that the admin server accepts besides `localhost`, in lower case and without a final dot.
     pub admin_hosts: Vec<String>,
     /// Name of this instance in the leader election; `None`: taken from the environment.
     pub identity: Option<String>,
@@ -50,7 +50,7 @@ pub struct FederateConfig {
 pub struct MemberConfig {
     pub name: Label,
     pub labels: BTreeMap<String, String>,
-    /// API server of the cluster; never manifests.
+    /// Access to the cluster's API server. Unlike for the DNS server, manifest files are not allowed as a source.
     pub source: ClusterSource,
 }
 
@@ -92,7 +92,7 @@ impl FederateConfig {
 }
 
 impl MemberConfig {
-    /// Reads a cluster, which must have another API server than the federation (`api`) and the other clusters.
+    /// Reads one member cluster. Its API server must differ from the federation API (`api`) and those of the other members.
     fn read(at: &Key<'_>, api: Option<&ClusterSource>, distinct: &mut DistinctClusters) -> MemberConfig {
         let name = distinct.read_name(at);
         let read_label = |(key, at): (&str, Key<'_>)| {

@@ -88,7 +88,7 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// Escapes control characters, which must not get from the file to a terminal.
+/// Escapes control characters, so that text quoted from the configuration file cannot manipulate a terminal.
 fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

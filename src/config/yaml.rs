@@ -15,7 +15,7 @@ use signpost_core::settings::document::{ConfigProblem, Node, Position, Value};
 /// Maximum size of a configuration file in bytes. A file with 1,024 clusters of 20 lines each has 600 kB.
 const MAX_CONFIG_SIZE: u64 = 1 << 20;
 
-/// Returns the tree of a file, or the reason why it cannot be read or parsed.
+/// Reads a YAML file into a tree of nodes, or returns the reason why it cannot be read or parsed.
 pub(super) fn read(path: &Path) -> Result<Node, ConfigProblem> {
     let problem = |position, message| ConfigProblem { position, key: String::new(), message };
     let mut octets = Vec::new();
@@ -67,12 +67,12 @@ fn syntax_problem(error: &Error, text: &str) -> ConfigProblem {
     ConfigProblem { position, key, message }
 }
 
-/// Converts a position of the parser; `None`: the parser does not know it.
+/// Converts the YAML parser's location to a line and column. Returns `None` if the parser does not know them.
 fn position(location: Location) -> Option<Position> {
     (location.line() > 0).then(|| Position { line: location.line(), column: location.column() })
 }
 
-/// Returns the position after `octets`, which are valid UTF-8.
+/// Returns the line and column just after the text `octets`, which is valid UTF-8.
 fn end_of(octets: &[u8]) -> Position {
     let text = String::from_utf8_lossy(octets);
     let line = text.matches('\n').count() as u64 + 1;
@@ -84,13 +84,13 @@ fn end_of(octets: &[u8]) -> Position {
 enum Yaml {
     Null,
     Text(String),
-    /// Number, or boolean (`None`). The parser does not pass on how it was written.
+    /// Number (`Some`) or boolean (`None`). The parser does not provide the original text of either.
     Literal(Option<f64>),
     List(Vec<Spanned<Yaml>>),
     Map(Vec<(Spanned<Yaml>, Spanned<Yaml>)>),
 }
 
-/// Converts a value of the file `source`, from which it takes the text of literals.
+/// Converts a parsed YAML value to a `Node`. `source` is the file's text, which has the spelling of numbers and booleans.
 fn to_node(yaml: Spanned<Yaml>, source: &str) -> Node {
     let span = yaml.defined.span();
     let written = || source.get(span.byte_offset()? as usize..)?.get(..span.byte_len()? as usize);

@@ -37,33 +37,33 @@ use crate::source::{SharedClusterId, SourceMessage};
 
 /// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
 pub const MAX_QUEUED_UPDATES: usize = 1_024;
-/// Maximum number of updates applied before their services are compiled. A service that several of them
-/// change is compiled once.
+/// Maximum number of cluster updates that are applied before the changed services are written to the record table. A
+/// service that several updates change is written once.
 const UPDATES_PER_BATCH: usize = 256;
-/// Pause between two turns of compiling when the answers are already correct without them.
+/// Pause between two steps of cleaning up the record table. Cleanup changes no answer, so it is not urgent.
 const TURN_PAUSE: Duration = Duration::from_millis(1);
-/// Time between two checks of the last contacts with all clusters.
+/// Time between two checks of how long ago each cluster's API server last responded.
 const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between two collections of metrics, as a multiple of the time that one takes. Clients of `/metrics` thus get
-/// at most a fifth of the time of the driver.
+/// Factor that limits how often metrics are collected: if a collection takes 10 ms, collections are at least 50 ms apart.
+/// Scrapes of `/metrics` thus use at most a fifth of the driver's time.
 const SCRAPE_PAUSE_FACTOR: u32 = 5;
 
-/// State machine of the server, with everything that its actions need.
+/// Task that feeds events to the server's state machine (`Control`) and performs the I/O that it requests.
 pub struct Driver {
     control: Control,
     started: Instant,
-    /// One handle for each configured cluster, by [`ClusterId`].
+    /// State shared with the task that reads each configured cluster, indexed by [`ClusterId`].
     handles: Vec<ClusterHandle>,
     health_tasks: HealthTasks,
     resolver: BalancerNameResolver,
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
-    /// Delayed actions for the vote reporter; `None`: they are performed at once.
+    /// Writes of this instance's health votes that are postponed during an upgrade; `None`: they are performed at once.
     held_reports: Option<Vec<Action>>,
 }
 
-/// State that a cluster's source and the driver share.
+/// State that the driver shares with the source (task that reads the objects) of one cluster.
 #[derive(Clone)]
 pub struct ClusterHandle {
     pub number: SharedClusterId,
@@ -106,7 +106,7 @@ impl Driver {
         (driver, client)
     }
 
-    /// Returns one handle for each configured cluster.
+    /// Returns, for each configured cluster, the state shared with the task that reads it.
     pub fn handles(&self) -> &[ClusterHandle] {
         &self.handles
     }
@@ -119,8 +119,8 @@ impl Driver {
         &self.status
     }
 
-    /// Applies updates until `stop` is cancelled. Returns the state and the queue, so that
-    /// [`reconfigure`](Self::reconfigure) can continue with them.
+    /// Applies cluster updates from the queue until `stop` is cancelled. Returns the driver and the queue, so that the
+    /// caller can [`reconfigure`](Self::reconfigure) the driver and run it again.
     pub async fn run(
         mut self,
         mut updates: mpsc::Receiver<SourceMessage>,
@@ -179,8 +179,8 @@ impl Driver {
         (self, updates)
     }
 
-    /// Answers requests without changing any state until `resume` is cancelled, and then continues with [`run`](Self::run).
-    /// Updates and results wait in their queues.
+    /// Serves only status and metrics requests until `resume` is cancelled, then continues with [`run`](Self::run). Cluster
+    /// updates and probe results wait in their queues.
     pub async fn run_paused(
         mut self,
         updates: mpsc::Receiver<SourceMessage>,
@@ -241,7 +241,7 @@ impl Driver {
         start + start.elapsed() * SCRAPE_PAUSE_FACTOR
     }
 
-    /// Compiles the services that the last events have changed, and a part of the backlog.
+    /// Writes recently changed services to the record table, and a part of the backlog from a cluster's full sync.
     async fn compile(&mut self) {
         self.handle(Event::Compile);
         while self.control.pending_work() == Some(PendingWork::Batch) {
@@ -350,7 +350,7 @@ impl Driver {
         self.handle(Event::Restored(cluster, restored));
     }
 
-    /// Restores only the directives of a snapshot, for a cluster whose other objects this process lists itself.
+    /// Restores only the directives (overrides such as drains) of a snapshot. This process lists the other objects itself.
     pub fn restore_directives(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let (config, kind) = (self.control.config().cluster(cluster), ObjectKind::Directive);
         if config.is_watched() && kind.is_read_from(config) {
@@ -360,15 +360,15 @@ impl Driver {
         }
     }
 
-    /// Applies the state of the predecessor, after all its clusters were restored.
+    /// Applies the remaining state of the replaced process, such as endpoint health, after its clusters were restored.
     pub fn take_over(&mut self, memory: ControlMemory) {
         self.handle(Event::HandedOver(Box::new(memory)));
         // The predecessor does not write its last changes to disk.
         self.status.dirty_clusters.add(self.control.config().clusters_with_ids().map(|(id, _)| id));
     }
 
-    /// Delays the vote reports until the end of [`run_paused`](Self::run_paused). Until then, a predecessor writes
-    /// the same Kubernetes objects.
+    /// Postpones writing this instance's health votes until the end of [`run_paused`](Self::run_paused). Until then, the
+    /// process that this one replaces writes the same Kubernetes objects.
     pub fn hold_reports(&mut self) {
         self.held_reports = Some(Vec::new());
     }
@@ -423,7 +423,7 @@ impl Driver {
     }
 }
 
-/// Waits until the next turn of compiling is due.
+/// Waits until the next batch of services should be written to the record table. Waits forever if `work` is `None`.
 async fn next_turn(work: Option<PendingWork>) {
     match work {
         Some(PendingWork::Batch | PendingWork::Backlog) => tokio::task::yield_now().await,

@@ -35,10 +35,11 @@ use crate::source::status::SyncPoint;
 
 /// Maximum time without progress while the state is sent. Restoring a cluster with 200,000 Services takes 5 s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time for which a successor keeps its answers unchanged while the predecessor stops.
+/// Maximum time for which the new process of an upgrade keeps its answers unchanged while the old process stops.
 const PREDECESSOR_STOP_TIMEOUT: Duration = LISTENER_STOP_TIMEOUT.saturating_mul(2);
 
-/// Clusters whose state the predecessor can send, and its discovered parts of the configuration.
+/// First message of the old process in an upgrade. It lists the clusters whose state the new process can take over, with
+/// their locations, and the settings of clusters that Secrets register.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Offer {
@@ -52,13 +53,14 @@ pub struct Offer {
 struct OfferedCluster {
     scope: ClusterScope,
     kubeconfig_digest: Option<u64>,
-    /// Region and availability zones, if they come from the nodes.
+    /// Region and availability zones of the cluster, if they were read from its Nodes instead of the configuration.
     place: Option<(Option<String>, Vec<String>)>,
-    /// See [`LastGoodObjects::to_list`](crate::source::manifests::LastGoodObjects::to_list).
+    /// Objects from the last valid version of each manifest file, as (file, kind, key). They stay if the file turns
+    /// invalid.
     last_good_objects: Vec<(String, String, ObjectKey)>,
 }
 
-/// [`Registration`] including its credentials. Only the successor can read the connection.
+/// [`Registration`] of a cluster as sent to the new process. It includes credentials; no other process can read them.
 #[derive(Serialize, Deserialize)]
 struct OfferedRegistration {
     kubeconfig: Option<String>,
@@ -67,12 +69,13 @@ struct OfferedRegistration {
 }
 
 impl Offer {
-    /// Reports whether the predecessor has this cluster, and the new configuration allows all its objects.
+    /// Reports whether the new process may take over the old process's objects of `cluster`. It may not if the new
+    /// configuration is narrower, for example because it allows fewer namespaces.
     pub fn covers(&self, cluster: &ClusterConfig) -> bool {
         self.clusters.get(&cluster.name).is_some_and(|offered| offered.scope.is_within(&ClusterScope::new(cluster)))
     }
 
-    /// Adds the registered clusters and discovered locations of the predecessor to a configuration.
+    /// Copies to `config` what the old process has discovered: clusters registered by Secrets, and the clusters' locations.
     pub fn add_discovered(&self, config: &mut Config, discovered: &DiscoveredPlaces, registrations: &Registrations) {
         let region = |name: &Option<String>| name.as_deref().map(|name| Region(name.into()));
         if let Some(offered) = self.registrations.as_ref().filter(|_| config.cluster_secrets.is_some()) {
@@ -95,14 +98,14 @@ impl Offer {
     }
 }
 
-/// Sends the offer, and waits until the successor requests the state. Blocks.
+/// Tells the new process which clusters' state is available (`offer`), and blocks until it requests that state.
 pub fn send_offer(mut stream: UnixStream, offer: &Offer) -> io::Result<()> {
     stream.set_write_timeout(Some(TRANSFER_TIMEOUT))?;
     write_line(&stream, offer)?;
     stream.read_exact(&mut [0])
 }
 
-/// Sends the names of the synced clusters, their snapshots, and the remaining state. The driver must be paused.
+/// Sends the new process the synced clusters' names and snapshots, then all other state. Cluster updates must be paused.
 pub async fn send_state(mut stream: UnixStream, inspector: InspectorClient) -> io::Result<()> {
     let synced = inspector.inspect(|state| {
         let clusters = state.control.config().clusters_with_ids();
@@ -122,24 +125,24 @@ pub async fn send_state(mut stream: UnixStream, inspector: InspectorClient) -> i
     run_blocking(move || write_line(&stream, &memory)).await
 }
 
-/// End of the connection in the successor.
+/// Connection over which the new process of an upgrade receives the state of the old one.
 pub struct StateReceiver {
     stream: BufReader<UnixStream>,
     pub offer: Offer,
 }
 
 impl StateReceiver {
-    /// Receives the offer. Blocks.
+    /// Reads the old process's first message, which lists the clusters whose state it can send. Blocks.
     pub fn new(stream: UnixStream) -> io::Result<StateReceiver> {
         stream.set_read_timeout(Some(TRANSFER_TIMEOUT))?;
         let mut stream = BufReader::new(stream);
         Ok(StateReceiver { offer: read_line(&mut stream)?, stream })
     }
 
-    /// Requests the state and passes it to the driver. Blocks.
+    /// Requests the state of the old process and loads it into `driver`, which maintains the record table. Blocks.
     ///
-    /// This process lists the clusters that are not `inherited` itself, and takes only their directives. It is an error if
-    /// such a cluster is not synced, because its names would disappear.
+    /// Objects are only taken over for the clusters in `inherited`. For other clusters, only operator directives are. This
+    /// process must already have listed those clusters itself; otherwise their names would disappear, so the call fails.
     fn receive(&mut self, driver: &mut Driver, config: &Config, inherited: &BTreeSet<Label>) -> io::Result<()> {
         self.stream.get_ref().write_all(b"\n")?;
         for name in read_line::<Vec<Label>>(&mut self.stream)? {
@@ -167,8 +170,8 @@ impl StateReceiver {
         self.check_predecessor_waits()
     }
 
-    /// Returns an error if the predecessor has closed the connection. It has then resumed, so the received state may be
-    /// outdated. The connection is non-blocking afterwards.
+    /// Checks that the old process is still paused for the upgrade. A closed connection means that it has cancelled the
+    /// upgrade, so the received state may be outdated. Leaves the connection non-blocking.
     fn check_predecessor_waits(&self) -> io::Result<()> {
         let mut stream = self.stream.get_ref();
         stream.set_nonblocking(true)?;
@@ -191,7 +194,7 @@ impl StateReceiver {
 }
 
 impl Daemon {
-    /// Returns the offer for a successor. Reloads and discovered changes wait while it starts, so the offer stays valid.
+    /// Returns the first message to the new process of an upgrade: the clusters whose state this process can hand over.
     pub(super) fn offer(&mut self) -> Offer {
         let region = |region: &Option<Region>| region.as_ref().map(|region| region.0.to_string());
         let clusters = self.config.clusters.iter().map(|cluster| {
@@ -228,8 +231,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Receives the state of the predecessor, if there is one, and starts the sources of its clusters. The driver is paused
-    /// afterwards.
+    /// Receives the state of the old process in an upgrade, if there is one, and starts reading the inherited clusters.
+    /// Their updates are not applied to answers until the old process has stopped.
     pub(super) async fn take_over_state(&mut self) -> Result<(), DaemonError> {
         let Some(mut receiver) = self.predecessor.as_mut().and_then(|predecessor| predecessor.state.take()) else {
             return Ok(());

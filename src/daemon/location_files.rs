@@ -43,9 +43,9 @@ const MAX_REPORTED_LINES: usize = 20;
 /// Result of reading all location files.
 pub struct LocationFilesReport {
     pub errors: Vec<LocationFileError>,
-    /// State of each file when it was read, in the order of [`files`].
+    /// File metadata by which a later change is detected, for each file when it was read, in the order of [`files`].
     stamps: Vec<Option<FileStamp>>,
-    /// Files that could not be used at all, in the same order.
+    /// For each location file, in the order of `files`: true if it could not be used at all.
     unusable: Vec<bool>,
     sample: LocationSample,
 }
@@ -70,13 +70,13 @@ pub enum LocationFileError {
 }
 
 impl LocationFileError {
-    /// Reports whether the file is valid, but without effect.
+    /// Reports whether this is only a warning: the geolocation database is valid, but gives no client a location.
     pub fn is_warning(&self) -> bool {
         matches!(self, LocationFileError::NoLocations { .. })
     }
 }
 
-/// Describes the records of a database, and what is missing.
+/// Explains why a geolocation database yields no locations: the keys that its sampled records have, and what is missing.
 fn describe_sample(sample: &RecordSample) -> String {
     /// Maximum number of keys that the message lists. The databases of all vendors have fewer.
     const MAX_LISTED: usize = 30;
@@ -96,7 +96,7 @@ fn describe_sample(sample: &RecordSample) -> String {
     }
 }
 
-/// Returns the place files, which have one prefix per line.
+/// Returns the paths of the place files: text files that give the location of one address prefix per line.
 fn place_files(config: &Config) -> impl Iterator<Item = &Path> {
     config.location.places.iter().filter_map(|place| match place {
         PlaceList::File(path) => Some(path.as_path()),
@@ -211,7 +211,7 @@ fn find_location(config: &Config, address: IpAddr) -> Option<LocationMatch> {
     })
 }
 
-/// Prefix with its location and the source of this information.
+/// Address prefix, its geographic location, and a description of the file or setting that states it.
 type SourcedLocation = (IpNet, GeoLocation, String);
 
 /// Returns the entry with the longest prefix that contains `address`. Of equal prefixes, the last one wins,
@@ -220,7 +220,7 @@ fn longest_match(entries: impl Iterator<Item = SourcedLocation>, address: IpAddr
     entries.filter(|(prefix, ..)| prefix.contains(&address)).max_by_key(|(prefix, ..)| prefix.prefix_len())
 }
 
-/// Returns the entries of the place files and of `location.places`.
+/// Returns the address prefixes with locations that the operator lists in files and in `location.places`.
 fn configured_places(config: &Config) -> impl Iterator<Item = SourcedLocation> {
     let files = place_files(config).flat_map(|path| {
         // An unreadable file was already reported when the map was compiled.
@@ -257,8 +257,8 @@ impl LocationFilesReport {
     }
 }
 
-/// Reports whether the nearest clusters to the region can be determined, by coordinates, configured distances
-/// or the name of the region.
+/// Reports whether clusters can be ranked by distance from `region`: it has coordinates, a configured distance, or a
+/// cluster in it.
 fn is_known(config: &Config, region: &Region) -> bool {
     let location = &config.location;
     let has_cluster = || config.clusters.iter().any(|cluster| cluster.region.as_ref() == Some(region));
@@ -267,8 +267,8 @@ fn is_known(config: &Config, region: &Region) -> bool {
     has_coordinates || has_cluster() || has_distance()
 }
 
-/// Returns the location of a network in a geolocation database. Regions that the configuration assigns to
-/// codes take precedence over the network's coordinates.
+/// Returns the location of a network that a geolocation database lists. The first that exists is used: the region
+/// configured for its AS number, the region for its country, its coordinates, the region for its continent.
 fn network_location(network: NetworkInfo<'_>, database: &Database) -> Option<GeoLocation> {
     let region = |region: &Region| GeoLocation { region: Some(region.clone()), ..GeoLocation::default() };
     let system = network.autonomous_system.and_then(|number| database.autonomous_systems.get(&number));
@@ -328,14 +328,14 @@ pub struct LocationFilesWatcher {
     config: Arc<Config>,
     geo_map_publisher: GeoMapPublisher,
     metrics: Arc<Metrics>,
-    /// State of the files when they were last read.
+    /// Metadata of each location file when it was last read. A difference shows that the file has changed.
     stamps: Vec<Option<FileStamp>>,
     unusable: Vec<bool>,
 }
 
 impl LocationFilesWatcher {
-    /// Continues from the published result of reading the files. Until the watcher stops, nothing else may
-    /// publish a geo map or replace the table.
+    /// Creates a watcher for the location files. `report` is the result of the last read, whose geo map must already be
+    /// published. While the watcher runs, no other code may publish a geo map or replace the record table.
     pub fn new(
         config: Arc<Config>,
         report: LocationFilesReport,

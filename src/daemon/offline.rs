@@ -16,8 +16,8 @@ use crate::report::Inspector;
 use crate::source::dispatch::{self, SourceContents};
 use crate::source::status::SourceStatus;
 
-/// State of all clusters with manifests. Clusters behind an API server have no services, nothing is probed, and no
-/// hostname is resolved.
+/// Server state built from files alone, for commands that run without a server. Only clusters that are read from manifests
+/// have services. Nothing is probed, and no hostname is resolved.
 pub struct Offline {
     pub config: Arc<Config>,
     pub zones: Arc<Vec<ZoneData>>,

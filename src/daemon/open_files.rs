@@ -3,10 +3,10 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Limit that the process requests from the kernel. Probes use half of it.
+/// Limit of open files that the process requests from the kernel. Health probes may use half of it.
 const MAX_OPEN_FILES: u64 = 32_768;
 
-/// Raises the soft limit, as far as the hard limit allows.
+/// Raises the soft limit of open files (`RLIMIT_NOFILE`) to `MAX_OPEN_FILES`, as far as the hard limit allows.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.unwrap_or(MAX_OPEN_FILES).min(MAX_OPEN_FILES);

@@ -30,10 +30,10 @@ use crate::metrics::Counters;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
-/// Number of due probes that are started or delayed before results are processed.
+/// Maximum number of due probes that the prober starts or postpones in a row before it processes finished ones.
 const MAX_ATTEMPTS: usize = 64;
 
-/// Results of all probes since the start, for metrics.
+/// Counters of the health probes that this process has run, for metrics.
 #[derive(Default)]
 pub struct ProbeCounters {
     pub succeeded: AtomicU64,
@@ -43,7 +43,7 @@ pub struct ProbeCounters {
     /// Current interval of the probes in milliseconds.
     pub interval: AtomicU64,
     delays: Counters<ProbeLimit>,
-    /// Total duration of all delays in microseconds.
+    /// Total time in microseconds by which rate and concurrency limits have delayed probes.
     delay_micros: AtomicU64,
 }
 
@@ -82,7 +82,7 @@ type RunningProbe = Pin<Box<dyn Future<Output = FinishedProbe> + Send>>;
 
 struct FinishedProbe {
     probe: Probe,
-    /// Cluster whose share of the limits the running probe has used.
+    /// Cluster whose endpoint was probed. The running probe used a part of that cluster's concurrency limit.
     requester: Requester,
     outcome: ProbeOutcome,
     start: Instant,
@@ -92,11 +92,12 @@ struct FinishedProbe {
 /// Recent probe results of one target, and the time of its next probe.
 struct ScheduledProbe {
     history: ProbeHistory,
-    /// `None` while a probe is running.
+    /// Time at which the target's next probe is due; `None` while a probe is running.
     next_start: Option<Instant>,
-    /// Clusters that ask for the probe.
+    /// Clusters that have an endpoint at this probe's target.
     requesters: Vec<Requester>,
-    /// Number of limits that the next probe has passed.
+    /// Number of rate limits, checked in a fixed order, in which the next probe has already reserved its turn. A probe that
+    /// was delayed skips these limits when it is tried again.
     passed_limits: usize,
 }
 
@@ -108,10 +109,10 @@ pub struct Prober {
     random: Random,
     /// Maximum number of running probes, which the limit of open files can reduce.
     max_running: usize,
-    /// Time from which the moments of the histories count.
+    /// Time at which the prober was created. Timestamps in the targets' probe histories are relative to it.
     started: Instant,
     probes: HashMap<Probe, ScheduledProbe>,
-    /// Number of targets with each address.
+    /// Number of probe targets per IP address. By default, targets that share an address are each probed less often.
     targets_by_address: HashMap<IpAddr, usize>,
     /// Start time of the next probe, for each target without a running probe.
     schedule: BTreeSet<(Instant, Probe)>,
@@ -120,7 +121,7 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// `seed` determines the random start times of the probes.
+    /// Creates a prober without targets. `seed` determines the random start times of the probes.
     pub fn new(
         config: HealthConfig,
         probe_fn: ProbeFn,
@@ -227,7 +228,7 @@ impl Prober {
         self.counters.interval.store(interval.max(min_interval).as_millis() as u64, Relaxed);
     }
 
-    /// Returns the timing of a target's probes. Limits can delay them.
+    /// Returns the interval, timeout and thresholds of a target's probes. Rate limits can delay probes beyond the interval.
     fn rules(&self, probe: &Probe) -> ProbeRules {
         let with_same_address = self.targets_by_address.get(&probe.address).copied().unwrap_or_default();
         self.config.probe_rules(probe, default_probe_interval(self.probes.len(), with_same_address))
@@ -276,8 +277,8 @@ impl Prober {
         }
     }
 
-    /// Counts the result of a probe and schedules the next one. Returns an update if the vote or the last
-    /// result changed.
+    /// Records the result of a probe and schedules the next one. Returns an update if the result differs from the previous
+    /// one, or if this instance's vote on the target's health changed.
     fn finish_probe(&mut self, finished: FinishedProbe) -> Option<ProbeUpdate> {
         let FinishedProbe { probe, requester, outcome: (connection, result), start, duration } = finished;
         self.limits.finish(&probe, &requester);

@@ -15,12 +15,12 @@ use crate::atomic_file::{self, FileReplacement};
 use crate::source::secrets::Registrations;
 use crate::source::status::ErrorReason;
 
-/// Name of the file in the state directory. Snapshots of clusters have another suffix, so no cluster can have
-/// this name.
+/// Name of the file in the state directory that lists the clusters registered by Secrets. Snapshot files have another
+/// suffix, so it cannot collide with one.
 const FILE_NAME: &str = "clusters.registered";
 const FORMAT: u32 = 1;
-/// Maximum size of the file in bytes, which is enough for the maximum number of clusters with the longest
-/// names.
+/// Maximum size in bytes of the state file that lists the registered clusters. It is enough for the maximum number of
+/// clusters with the longest names.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub fn restore_registrations(config: &mut Config, registrations: &Registrations)
     registrations.apply_to(config);
 }
 
-/// Stores the registered clusters for the next process.
+/// Writes the clusters that Secrets have registered to the state directory, so that they are known after a restart.
 pub fn store_registrations(config: &Config, registrations: &Registrations) {
     let (Some(directory), Some(_)) = (&config.state_directory, &config.cluster_secrets) else { return };
     let Some(registered) = registrations.without_credentials() else { return };

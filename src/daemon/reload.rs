@@ -24,7 +24,7 @@ use crate::source::secrets;
 use crate::source::secrets::Registrations;
 use crate::source::secrets::SecretError;
 
-/// Time until the next attempt after a discovered change could not be applied.
+/// Time until the next attempt after a change of registered clusters or node locations could not be applied.
 const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Valid new configuration, with the sockets and tasks that were prepared for it.
@@ -62,8 +62,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Applies changes of registered clusters and of locations that nodes report. Other clusters and the
-    /// listeners are not interrupted.
+    /// Applies changes that need no edit of the configuration file: clusters registered by Secrets, and cluster locations
+    /// read from Nodes. Unaffected clusters and the listeners are not interrupted.
     pub(super) async fn apply_discovered(&mut self) -> Result<(), DaemonError> {
         let mut config = (*self.config).clone();
         add_discovered(&mut config, &self.discovered, &self.registrations);
@@ -121,8 +121,8 @@ impl Daemon {
         Ok(PreparedReload { loaded, sources, secrets, bound })
     }
 
-    /// Reports whether the source of a cluster can keep running with the new configuration. The cluster's
-    /// number may change.
+    /// Reports whether the task that reads the cluster `name` can keep running with the new configuration. A change of the
+    /// cluster's `ClusterId` alone does not prevent this.
     fn keeps_source(&self, config: &Config, name: &Label) -> bool {
         let same_limits = source_limits(&config.limits) == source_limits(&self.config.limits);
         let (old, new) = (self.config.find_cluster(name), config.find_cluster(name));
@@ -174,8 +174,8 @@ impl Daemon {
         futures::future::join_all(stopping).await;
     }
 
-    /// Stops the snapshot writer and the sources that `config` changes or removes. Deletes the snapshots of
-    /// clusters that are no longer registered.
+    /// Stops the snapshot writer, and the tasks that read clusters which `config` changes or removes. Deletes the snapshots
+    /// of clusters that are no longer registered.
     async fn stop_changed_clusters(&mut self, config: &Arc<Config>) -> Result<(), DaemonError> {
         let changed: Vec<Label> =
             self.sources.names().filter(|name| !self.keeps_source(config, name)).cloned().collect();
@@ -188,8 +188,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Stops the driver, builds the record table for the new configuration, and starts the driver again with the
-    /// new sources. From then on, the new configuration is the current one.
+    /// Makes the new configuration current. Stops the driver (the task that applies cluster updates to the record table),
+    /// rebuilds the table, and restarts the driver with `sources`, the new tasks that read clusters.
     async fn rebuild_table(
         &mut self,
         loaded: LoadedConfig,
@@ -217,8 +217,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Serves the listeners that are not running, unless the server still waits for its clusters. `bound` are
-    /// those whose sockets are already open.
+    /// Starts the configured listeners that are not running yet, unless the server still waits for its clusters to sync.
+    /// `bound` are the listeners whose sockets are already open.
     fn start_new_listeners(&mut self, bound: Vec<(Listener, BoundListener)>) -> Result<(), DaemonError> {
         if self.sync_deadline.is_some() {
             return Ok(());
@@ -237,7 +237,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Watches other Secrets if `secrets` contains them, or none if the configuration has none.
+    /// Stops the watch on Secrets that register clusters, and starts one for `secrets`, if given. The old watch keeps
+    /// running if `secrets` is `None` and `config` still uses such Secrets.
     async fn replace_secrets_watcher(&mut self, secrets: Option<secrets::SecretSource>, config: &Config) {
         if secrets.is_none() && config.cluster_secrets.is_some() {
             return;
@@ -252,7 +253,7 @@ impl Daemon {
     }
 }
 
-/// Returns the changed keys that a reload cannot apply.
+/// Returns the configuration keys that changed but only take effect after a restart.
 fn keys_for_next_start(old: &Config, new: &Config) -> Vec<&'static str> {
     let keys = [
         ("admin.address", old.admin != new.admin),
@@ -270,8 +271,8 @@ fn socket_limits(limits: &Limits) -> (u16, u32, Duration) {
     (limits.udp_workers, limits.udp_receive_buffer, limits.tcp_idle)
 }
 
-/// Returns the limits of the objects that a source reads. Sources restart if they change, so that the next
-/// lists contain objects that the old limits excluded.
+/// Returns the limits on objects per cluster and endpoints per service. If they change, the tasks that read clusters
+/// restart, so that they list the objects that the old limits excluded.
 fn source_limits(limits: &Limits) -> (u32, u32) {
     (limits.objects_per_cluster, limits.endpoints_per_service)
 }
@@ -281,8 +282,8 @@ fn has_same_kubeconfig(old: &Config, new: &Config, source: &ClusterSource) -> bo
     old.kubeconfig_digests.get(source) == new.kubeconfig_digests.get(source)
 }
 
-/// Prepares the watch on Secrets that register clusters. Returns `None` if the configuration uses no such
-/// Secrets, or the same ones as `before` with the same credentials.
+/// Prepares a watch on the Secrets that register clusters. Returns `None` if no new watch is needed: `config` uses no such
+/// Secrets, or the previous configuration `before` already watches them with the same credentials.
 pub(super) async fn prepare_secrets(
     config: &Config,
     before: Option<&Config>,
@@ -302,7 +303,7 @@ pub(super) fn watch_secrets(secrets: secrets::SecretSource, registrations: &Arc<
     BackgroundTask::start(|stop| secrets::run(secrets, registrations.clone(), stop))
 }
 
-/// Adds registered clusters and the locations that nodes report to a configuration.
+/// Adds to `config` the clusters that Secrets register, and the cluster locations that were read from Nodes.
 fn add_discovered(config: &mut Config, discovered: &DiscoveredPlaces, registrations: &Registrations) {
     for (name, omission) in registrations.apply_to(config) {
         let error = SecretError::from(omission);
@@ -311,7 +312,7 @@ fn add_discovered(config: &mut Config, discovered: &DiscoveredPlaces, registrati
     discovered.apply_to(&mut config.clusters);
 }
 
-/// Reports whether the source of a cluster can keep running with the new configuration.
+/// Reports whether the task that reads a cluster's objects can keep running with the cluster's new configuration.
 fn is_same_source(old: &ClusterConfig, new: &ClusterConfig) -> bool {
     // A reload applies these settings without the source: the index and the table are built again.
     let ClusterConfig { region, availability_zones, network, client_cidrs, ingress, weight, .. } = old.clone();

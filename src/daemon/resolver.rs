@@ -21,8 +21,8 @@ use tokio::time::timeout;
 
 /// Timeout of a lookup including its retries.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time between the results of both address families. Some resolvers and firewalls drop queries for
-/// AAAA records, which must not delay the IPv4 addresses for long.
+/// Maximum wait for the second of the A and AAAA lookups after the first has finished. Some resolvers and firewalls drop
+/// AAAA queries, which must not delay the IPv4 addresses for long.
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Function that resolves a hostname.

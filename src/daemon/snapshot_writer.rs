@@ -31,14 +31,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after writing a snapshot, as a multiple of the time that the writing took. Writing uses at most 5 %
 /// of the time, even with a million services.
 const PAUSE_FACTOR: u32 = 20;
-/// Maximum number of services, routes or gateways in one request to the driver.
+/// Maximum number of services, routes or gateways that the snapshot writer reads from the server's state at once.
 const OBJECTS_PER_REQUEST: usize = 256;
 
 /// Clusters with changes since their last snapshot, and the results of writing snapshots.
 #[derive(Debug, Default)]
 pub struct DirtyClusters {
     clusters: Mutex<BTreeSet<ClusterId>>,
-    /// Notifies when clusters are added.
+    /// Notification that wakes the snapshot task when clusters are marked as changed.
     added: Notify,
     written: AtomicU64,
     failed: AtomicU64,
@@ -79,14 +79,14 @@ impl DirtyClusters {
     }
 }
 
-/// First part of a cluster's snapshot.
+/// Header and first lines of a cluster's snapshot file, and the list of what remains to be written in later steps.
 pub struct SnapshotStart {
     pub head: SnapshotHeader,
-    /// Encoded lines of everything except services, routes and gateways.
+    /// JSON lines of the snapshot file for everything except services, routes and gateways.
     pub lines: Vec<u8>,
-    /// Services whose lines follow in the next parts.
+    /// Services that later steps append to the snapshot file, a limited number at a time.
     pub services: Vec<ServiceKey>,
-    /// Kinds of routes and gateways whose lines follow those of the services.
+    /// Kinds of routes and gateways whose objects are appended to the snapshot file after the services.
     pub host_kinds: Vec<ObjectKind>,
 }
 
@@ -112,7 +112,7 @@ pub(super) fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Optio
     Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
 }
 
-/// Returns the snapshot lines of these routes or gateways.
+/// Encodes the routes or gateways `keys` of a cluster as JSON lines for its snapshot file.
 fn snapshot_host_lines(state: &Inspector<'_>, cluster: ClusterId, kind: ObjectKind, keys: &[ObjectKey]) -> Vec<u8> {
     let mut lines = Vec::new();
     let objects = keys.iter().filter_map(|key| state.control.index().host_object(cluster, kind, key));
@@ -120,7 +120,7 @@ fn snapshot_host_lines(state: &Inspector<'_>, cluster: ClusterId, kind: ObjectKi
     lines
 }
 
-/// Returns the snapshot lines of these services.
+/// Encodes the services `keys` of a cluster, with their EndpointSlices, as JSON lines for its snapshot file.
 fn snapshot_lines(state: &Inspector<'_>, cluster: ClusterId, keys: &[ServiceKey]) -> Vec<u8> {
     let mut lines = Vec::new();
     let services = keys.iter().filter_map(|key| state.control.index().service_objects(cluster, key));
@@ -217,7 +217,8 @@ impl SnapshotWriter {
     }
 }
 
-/// Writes all objects of a cluster to the draft that `begin` creates.
+/// Writes a cluster's objects to a new snapshot and returns it for the caller to finish. `begin` opens the output. `start`
+/// has the first lines and lists the remaining objects, which are fetched through `inspector`.
 pub async fn write_objects<W: Write + Send + 'static>(
     inspector: &InspectorClient,
     cluster: ClusterId,
@@ -240,7 +241,7 @@ pub async fn write_objects<W: Write + Send + 'static>(
     Ok(draft)
 }
 
-/// Appends the lines with which the driver has replied.
+/// Appends encoded objects to an unfinished snapshot. Fails if `lines` is `None`: the task that supplies them has ended.
 async fn append<W: Write + Send + 'static>(
     mut draft: SnapshotDraft<W>,
     lines: Option<Vec<u8>>,
@@ -259,7 +260,7 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T
 pub struct SnapshotTask {
     inspector: InspectorClient,
     dirty_clusters: Arc<DirtyClusters>,
-    /// `None` if the configuration has no state directory.
+    /// Stop token and join handle of the task; `None` if the configuration has no state directory.
     running: Option<(CancellationToken, JoinHandle<()>)>,
 }
 
@@ -276,8 +277,8 @@ impl SnapshotTask {
         self.running = Some((stop.clone(), tokio::spawn(writer.run(stop))));
     }
 
-    /// Deletes the snapshots of removed clusters, because other clusters may get their names later. The task
-    /// must not run.
+    /// Deletes the snapshots of removed clusters, because other clusters may get their names later. Call this only while
+    /// the snapshot task is stopped.
     pub fn delete_snapshots<'n>(&self, config: &Config, names: impl Iterator<Item = &'n Label>) {
         let Some(directory) = &config.state_directory else { return };
         for name in names {

@@ -11,18 +11,18 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Single-threaded runtimes for the sources. They stop when this value is dropped.
+/// Single-threaded runtimes for the sources (tasks that each read one cluster). They stop when this value is dropped.
 #[derive(Default)]
 pub struct SourceThreads {
     runtimes: Vec<Handle>,
-    /// Number of sources that have received a runtime.
+    /// Number of sources (tasks that read a cluster) that were assigned to a runtime so far.
     assigned: usize,
     stop: CancellationToken,
 }
 
 impl SourceThreads {
-    /// Returns the runtime for the next source. There are as many threads as cores, with equal numbers of
-    /// sources.
+    /// Returns the runtime on which the next task that reads a cluster should run. The tasks are spread evenly over at most
+    /// one thread per core.
     pub fn next(&mut self) -> Handle {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
         if self.runtimes.len() < cores {

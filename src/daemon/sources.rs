@@ -18,7 +18,7 @@ use crate::source::manifests::LastGoodObjects;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::{Feed, SourceMessage};
 
-/// Running sources, one for each cluster. A reload only restarts those that it affects.
+/// Running tasks that read the clusters' objects, one per cluster. A reload only restarts those that it affects.
 pub(super) struct Sources {
     tasks: JoinSet<Label>,
     threads: SourceThreads,
@@ -79,7 +79,7 @@ impl Sources {
         }
     }
 
-    /// Stops these sources and waits for them.
+    /// Stops the tasks that read the clusters `names`, and waits until they have ended.
     pub(super) async fn stop(&mut self, names: &[Label]) -> Result<(), DaemonError> {
         for name in names {
             if let Some(stop) = self.stops.get(name) {
@@ -96,7 +96,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Waits until any source ends and returns its name.
+    /// Waits until any task that reads a cluster ends, and returns its description for an error message.
     pub(super) async fn next_ended(&mut self) -> String {
         match self.tasks.join_next().await {
             Some(joined) => describe_ended_source(joined),
@@ -106,7 +106,7 @@ impl Sources {
     }
 }
 
-/// Prepares the sources of the clusters that `is_selected` selects.
+/// Prepares the sources (tasks that read a cluster's objects) of the clusters for which `is_selected` is true.
 pub(super) async fn prepare_sources(
     config: &Config,
     is_selected: impl Fn(&ClusterConfig) -> bool,
@@ -119,7 +119,7 @@ pub(super) async fn prepare_sources(
     Ok(prepared)
 }
 
-/// Returns the name of a source that has ended.
+/// Returns text for an error message about a cluster's reader task that ended: the cluster's name, or the panic.
 fn describe_ended_source(joined: Result<Label, JoinError>) -> String {
     match joined {
         Ok(name) => format!("the source of {name}"),

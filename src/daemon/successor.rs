@@ -19,12 +19,12 @@ use super::handover::{self, Offer, StateReceiver};
 use crate::net::hand_over::{HandoverChannel, InheritedSockets, SocketRole};
 use crate::report::InspectorClient;
 
-/// Argument for a successor. Its standard input is the connection to its predecessor.
+/// Command-line argument for a process that replaces a running server. Its standard input connects it to that server.
 pub const TAKE_OVER: &str = "--take-over";
 /// Maximum time for a successor to start, in addition to its wait for clusters to sync.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Command line of this process. The file at its path may be a newer program by now.
+/// Executable path and arguments of this process, used to start its successor. The file may be a newer version by now.
 #[derive(Debug, Clone)]
 pub struct Program {
     path: PathBuf,
@@ -32,8 +32,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Returns the command line of this process. Call it at the start, because the path of a replaced program
-    /// changes.
+    /// Returns the command line of this process. Call it at startup, because the path that the system reports for the
+    /// executable changes once the file is replaced.
     pub fn current() -> io::Result<Program> {
         let mut arguments = std::env::args_os();
         // The path as it was called can be a link that leads to a newer program. A program found through PATH
@@ -46,21 +46,21 @@ impl Program {
     }
 }
 
-/// Step that a successor has reached.
+/// Startup step reached by the successor, the process that takes over from this one.
 pub enum Progress {
-    /// It waits for [`Successor::send_state`].
+    /// The successor waits for this process's data of the clusters, which [`Successor::send_state`] sends.
     NeedsState,
-    /// It answers queries.
+    /// The successor answers queries.
     Ready,
 }
 
-/// Process that was started to take over from this one. Dropping this value closes the connection for the state. The
-/// successor may then change its answers.
+/// New process that was started to take over from this one. The new process applies no cluster updates to its answers until
+/// this value is dropped, which closes the connection `state`.
 pub struct Successor {
     child: Child,
-    /// Connection for the state.
+    /// Connection over which this process sends its state to the successor.
     state: UnixStream,
-    /// Task that sends the offer and waits for the request of the state; `None` once it has ended.
+    /// Task that tells the successor which state is available and waits for its request; `None` once it has ended.
     request: Option<JoinHandle<io::Result<()>>>,
     /// Task that sends the state.
     transfer: Option<JoinHandle<io::Result<()>>>,
@@ -101,7 +101,7 @@ impl Successor {
         Ok(Successor { child, state, request, transfer: None, ready: Some(ready), deadline })
     }
 
-    /// Starts to send the state that `inspector` reads.
+    /// Starts a task that reads the state of this process through `inspector` and sends it to the successor.
     pub fn send_state(&mut self, inspector: InspectorClient) {
         let stream = self.state.try_clone();
         self.transfer = Some(tokio::spawn(async move { handover::send_state(stream?, inspector).await }));
@@ -111,7 +111,7 @@ impl Successor {
         self.child.id()
     }
 
-    /// Waits for the next step of the successor. Returns the reason if it fails. The function is cancel safe.
+    /// Waits until the new process requests the state or is ready to answer. `Err` says why it failed. Cancel safe.
     pub async fn progress(&mut self) -> Result<Progress, String> {
         if let Some(request) = &mut self.request {
             let result = timeout_at(self.deadline, request).await;
@@ -161,12 +161,12 @@ impl Drop for Successor {
 /// Connection to the process that started this one.
 pub struct Predecessor {
     channel: HandoverChannel,
-    /// `None` once the state is received, or if the version of the predecessor sends none.
+    /// Receiver of the predecessor's state. `None`: already received, or the predecessor's version sends no state.
     pub state: Option<StateReceiver>,
 }
 
 impl Predecessor {
-    /// Receives the sockets and the offer of the predecessor from the standard input.
+    /// Receives the predecessor's sockets, and its offer (which state it can send), through the standard input.
     pub fn take_over() -> io::Result<(Predecessor, InheritedSockets)> {
         let channel = HandoverChannel::from(io::stdin().as_fd().try_clone_to_owned()?);
         let mut inherited = channel.take_over()?;

@@ -24,7 +24,7 @@ use crate::source::SourceMessage;
 /// answer.
 pub(super) const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Listener that answers queries.
+/// Running DNS listener, with the token that stops it.
 pub(super) struct ActiveListener {
     pub stop: CancellationToken,
     pub running: RunningListener,
@@ -44,7 +44,7 @@ pub(super) struct AdminTask {
     pub stop: CancellationToken,
     pub end: ServerEnd,
     pub address: SocketAddr,
-    /// Copy of the socket for a successor.
+    /// Duplicate of the admin server's listening socket, to hand over to the process that replaces this one.
     pub socket: Option<OwnedFd>,
 }
 
@@ -70,10 +70,10 @@ impl BackgroundTask {
     }
 }
 
-/// Task that applies cluster updates to the index and the table.
+/// Task that applies cluster updates to the index of Kubernetes objects and to the table of DNS answers.
 pub(super) struct DriverTask {
     pub stop: CancellationToken,
-    /// Ends the pause of a task that has started with one.
+    /// Token whose cancellation lets a task that was started paused begin to change answers.
     resume: CancellationToken,
     pub task: JoinHandle<(Driver, mpsc::Receiver<SourceMessage>)>,
 }
@@ -92,7 +92,7 @@ impl DriverTask {
         DriverTask { stop, resume, task }
     }
 
-    /// Ends the pause, if there is one.
+    /// Lets a task that was started paused begin to change answers. Has no effect on other tasks.
     pub(super) fn resume(&self) {
         self.resume.cancel();
     }

@@ -28,7 +28,8 @@ use crate::source::status::SourceStatus;
 
 /// Time between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// Pause between two writes of votes, for each ConfigMap of the report.
+/// Pause after writing changed health votes, if all votes fit into one ConfigMap (shard). With more ConfigMaps, the pause
+/// is multiplied by their number, up to `MAX_PAUSE`.
 const PAUSE_PER_SHARD: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for a write, shorter than the time until the next heartbeat.
@@ -36,14 +37,14 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay after the first failed write. It doubles with each further failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
-/// Time between two checks whether the cluster's source has confirmed the identity of the API server.
+/// Polling interval while waiting for the task that watches the cluster to verify the API server's identity.
 const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Identity of this instance as a voter, and the location of its reports.
+/// Identity under which this instance publishes its votes on endpoint health, and the place where it writes them.
 pub struct ReporterConfig {
-    /// Cluster that this instance votes for.
+    /// This instance's own cluster. The votes are written to its API server and count as that cluster's votes.
     pub cluster: settings::ClusterConfig,
-    /// Status of the source of `cluster`, which knows the identity of the cluster.
+    /// Status of the task that watches `cluster`. It provides the cluster's UID, which is checked before votes are written.
     pub source: Arc<SourceStatus>,
     pub namespace: Label,
     /// Name of this instance among the voters of its cluster.
@@ -77,7 +78,7 @@ struct ReportWriter {
     heartbeat: u64,
     /// Reason of the last logged error.
     logged_error: Option<ErrorReason>,
-    /// True after the log message about too many endpoints.
+    /// True once it was logged that the vote reports have no space for all endpoints.
     full_logged: bool,
 }
 
@@ -168,8 +169,8 @@ impl ReportWriter {
         Ok(())
     }
 
-    /// Checks that the API server has the UID that the cluster's source has accepted. In another cluster, the votes
-    /// would count for that cluster.
+    /// Checks that the API server belongs to the cluster that this instance watches, by its `kube-system` UID. Votes
+    /// written to another cluster by mistake would count as that cluster's votes.
     async fn verify_identity(&self, api: &ApiClient) -> Result<(), ApiError> {
         let got = match api.cluster_uid().await {
             // The permission is optional, as for the source.

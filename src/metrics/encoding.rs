@@ -36,7 +36,7 @@ pub fn text(scrape: Scrape, histograms: Vec<MetricFamily>) -> Result<String, pro
     TextEncoder::new().encode_to_string(&families)
 }
 
-/// Returns a copy of one or more histograms with the same name.
+/// Returns a metric family with the current values of the histograms in `members`, which differ in their labels.
 pub fn histogram(name: &str, help: &str, members: &[(Labels<'_>, &Histogram)]) -> MetricFamily {
     let metrics = members.iter().map(|(labels, histogram)| {
         let mut metric = labelled(labels.iter().copied());

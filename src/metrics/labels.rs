@@ -10,9 +10,9 @@ use signpost_core::wire::batch::DatagramDrop;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitAction {
     Dropped,
-    /// Sent in a short form, after which the client repeats its query.
+    /// Replaced by a truncated or BADCOOKIE response, so that a genuine client retries over TCP or with a cookie.
     Slipped,
-    /// Sent unchanged, because the limit only counts.
+    /// Sent unchanged, because the rate limit is in log-only mode.
     Sent,
 }
 
@@ -25,12 +25,12 @@ pub enum CloseReason {
     ConnectionLost,
     /// Timeout before the first complete message.
     FirstMessageTimeout,
-    /// Timeout within a later message.
+    /// Timeout while a message other than the connection's first was only partly received.
     MessageTimeout,
     IdleTimeout,
     /// Timeout while sending, because the peer does not read its answers.
     AnswersUnread,
-    /// Frame that is not a query.
+    /// Closed because the peer sent a message that is not a DNS query.
     NotAQuery,
     /// Missing or malformed PROXY header on the connection of a proxy.
     ProxyHeader,
@@ -48,9 +48,9 @@ pub enum CloseReason {
 /// Reason why the admin interface refused a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdminRefusal {
-    /// The `Host` header has an unknown name.
+    /// The `Host` header names a host that is not allowed for the admin interface.
     Host,
-    /// Another dump was in progress.
+    /// Another zone dump was in progress.
     Busy,
 }
 

@@ -26,7 +26,7 @@ struct ConnectionTable {
 #[derive(Default)]
 struct ConnectionState {
     next: u64,
-    /// Open connections with the clients that they are counted for.
+    /// Open connections by ID, each with the client whose per-client limit it counts against.
     open: HashMap<u64, (ClientKey, Arc<OpenConnection>)>,
     clients: HashMap<ClientKey, u32>,
     /// Connections of proxies that wait for their PROXY header, oldest first.
@@ -39,7 +39,7 @@ struct OpenConnection {
     evicted: CancellationToken,
 }
 
-/// Key by which the connections of a client are counted.
+/// Identity of a client for the per-client limit of TCP connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ClientKey {
     /// Single address. Used on internal listeners, where each resolver has its own address.
@@ -47,8 +47,8 @@ pub enum ClientKey {
     /// [Network](super::network_of) of the address. Used on external listeners, because a client with one address of
     /// the network usually controls all of them.
     Network(IpNet),
-    /// Proxy whose header names no client. Only the limit for all connections applies, because a proxy has many
-    /// clients.
+    /// Connection from a proxy whose PROXY header has no client address. The per-client limit does not apply, because a
+    /// proxy has many clients.
     Proxy,
 }
 
@@ -84,10 +84,11 @@ impl Connections {
         Some(permit)
     }
 
-    /// Admits a connection of a proxy, which waits outside of the table until [`ConnectionPermit::set_client`]. Its
-    /// client may have reached its limit, so it must neither evict others nor shorten their time-outs before that.
+    /// Admits a connection from a proxy as pending: it stays outside the table until [`ConnectionPermit::set_client`]. The
+    /// client is still unknown and may be at its limit, so the connection must not yet evict others or shorten their
+    /// time-outs.
     ///
-    /// The limit of the table also applies to waiting connections. Above it, the one that has waited longest is closed.
+    /// The limit of the table also applies to pending connections. Above it, the one that has waited longest is closed.
     pub fn admit_pending(&self) -> ConnectionPermit {
         let mut state = self.0.lock();
         if state.pending.len() >= self.0.limit {
@@ -105,14 +106,13 @@ impl Connections {
         ConnectionPermit { table: Arc::clone(&self.0), id: state.next, entry, crowded: self.0.crowded.subscribe() }
     }
 
-    /// Closes a connection to free a file descriptor: the oldest pending one, or else the one that has been idle
-    /// longest.
+    /// Closes a connection to free a file descriptor: the oldest that awaits its PROXY header, else the longest idle one.
     pub fn evict_one(&self) {
         let mut state = self.0.lock();
         if state.pending.is_empty() { state.evict_longest_idle() } else { state.evict_oldest_pending() }
     }
 
-    /// Returns the number of connections in the table, without pending ones.
+    /// Returns the number of open connections, without those that still wait for their PROXY header.
     pub fn open(&self) -> usize {
         self.0.lock().open.len()
     }
@@ -142,8 +142,8 @@ impl ConnectionTable {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Updates whether the table is crowded: above 80 %, until below 70 %. With a single threshold, one
-    /// client that reconnects could wake all waiting connections each time.
+    /// Updates the table's `crowded` state, which shortens time-outs. It begins above 80 % of the limit and ends below 70
+    /// %. With a single threshold, one reconnecting client could toggle the state and wake all connections each time.
     fn update_crowded(&self, open: usize) {
         self.crowded.send_if_modified(|crowded| {
             let now = if *crowded { open * 10 >= self.limit * 7 } else { open * 10 > self.limit * 8 };
@@ -206,7 +206,7 @@ impl ConnectionPermit {
         self.entry.last_active.store(self.table.now(), Relaxed);
     }
 
-    /// Returns the time-out for a wait, which is shorter if the table is crowded.
+    /// Returns the time-out to use: `normal`, but at most `crowded` while the connection table is nearly full.
     pub fn timeout(&mut self, normal: Duration, crowded: Duration) -> Duration {
         if *self.crowded.borrow_and_update() { normal.min(crowded) } else { normal }
     }

@@ -22,12 +22,12 @@ pub struct AnswerHandler {
     policy: ListenerPolicy,
     reader: TableReader,
     responder: Responder,
-    /// Limit for responses; `None` for internal views.
+    /// Response rate limiter; `None` on listeners with an internal view (for clients inside a cluster).
     limiter: Option<RateLimiter>,
     pub(super) counters: UdpCounters,
     /// Sampler of the query log; `None`: off.
     sampler: Option<Sampler>,
-    /// Proxies whose datagrams have PROXY headers; `None`: none.
+    /// Trusted proxies, whose datagrams start with a PROXY protocol header; `None`: the listener has no proxies.
     proxies: Option<DatagramProxies>,
 }
 
@@ -99,8 +99,8 @@ impl AnswerHandler {
     }
 }
 
-/// Reads each datagram that may be answered into the responder's slot with the same index. Returns one bit for each
-/// of these datagrams.
+/// Parses the received datagrams of `batch`; datagram N goes into query slot N of `responder`. Returns a mask in which bit
+/// N is set if datagram N was accepted and not dropped.
 #[inline(always)]
 fn read_queries(
     batch: &mut impl DatagramBatch,

@@ -15,7 +15,7 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of a message in bytes. Most messages have about a hundred bytes.
+/// Maximum size in bytes of a message between the old and the new process. Most have about a hundred bytes.
 const MAX_MESSAGE_SIZE: usize = 1024;
 
 /// Purpose of a socket that is handed over to the next process.
@@ -25,13 +25,13 @@ pub enum SocketRole {
     Udp,
     Tcp,
     Admin,
-    /// Attachment of an XDP program, with the address of one of its listeners.
+    /// Descriptor that keeps an XDP program attached. It is sent with the address of one DNS listener that uses it.
     XdpLink,
     /// Connection over which the next process receives the state of this one. Its address has no meaning.
     State,
 }
 
-/// Message between the two processes. A `Socket` message carries the socket itself.
+/// Message between the old and the new process during an upgrade. A `Socket` message carries the file descriptor.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum HandoverMessage {
@@ -69,7 +69,7 @@ impl InheritedSockets {
     }
 }
 
-/// One end of the connection between the two processes.
+/// One end of the Unix socket over which a process hands its listening sockets to its successor.
 #[derive(Debug)]
 pub struct HandoverChannel(OwnedFd);
 
@@ -86,7 +86,7 @@ impl From<HandoverChannel> for OwnedFd {
 }
 
 impl HandoverChannel {
-    /// Returns both ends. The socket type preserves message boundaries.
+    /// Creates a connected pair of channels, one for each process. The socket type preserves message boundaries.
     pub fn pair() -> io::Result<(HandoverChannel, HandoverChannel)> {
         let (one, other) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         Ok((HandoverChannel(one), HandoverChannel(other)))
@@ -102,7 +102,7 @@ impl HandoverChannel {
         self.send(&HandoverMessage::End, None)
     }
 
-    /// Receives all sockets.
+    /// Receives all sockets that the previous process hands over.
     pub fn take_over(&self) -> io::Result<InheritedSockets> {
         let mut inherited = InheritedSockets::default();
         loop {

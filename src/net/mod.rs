@@ -45,7 +45,7 @@ const BACKLOG: i32 = 1024;
 /// port, which may be in use for TCP.
 const MAX_PORT_ATTEMPTS: usize = 16;
 
-/// Parts of the server that every transport needs to answer queries.
+/// Shared state that the UDP and TCP listeners need to answer queries.
 #[derive(Clone)]
 pub struct Resources {
     pub reader: TableReader,
@@ -85,7 +85,7 @@ pub struct RunningListener {
     handed_over: Arc<AtomicBool>,
 }
 
-/// End of a listener's thread or task.
+/// Report that a listener's thread or task has ended, with its error if it failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskExit {
     /// Name, for example `udp 127.0.0.1:8053 worker 0` or `tcp 127.0.0.1:8053`.
@@ -264,7 +264,7 @@ struct WorkerThread {
 }
 
 impl WorkerThread {
-    /// Starts one of the `workers` of a listener.
+    /// Starts the thread of UDP worker `number`. `workers` is the listener's total number of workers.
     fn start(socket: udp::Socket, handler: AnswerHandler, number: usize, workers: usize) -> io::Result<WorkerThread> {
         let (worker, stopper) = udp::UdpWorker::new(socket, handler);
         let (sender, ended) = oneshot::channel();
@@ -276,7 +276,7 @@ impl WorkerThread {
         Ok(WorkerThread { thread, ended, stopper })
     }
 
-    /// Stops the worker at `stop`, and returns how it ended.
+    /// Waits for the worker to end, and stops it when `stop` is cancelled. Returns the worker's result.
     async fn supervise(self, stop: CancellationToken, handed_over: Arc<AtomicBool>) -> io::Result<()> {
         let WorkerThread { thread, mut ended, stopper } = self;
         let result = tokio::select! {
@@ -311,7 +311,7 @@ impl RunningListener {
         self.handed_over.store(true, Ordering::Relaxed);
     }
 
-    /// Waits for the next thread or task to end, which is an error before the stop. Returns `None` if all have ended.
+    /// Waits for the next thread or task to end, or returns `None` if all have. Before the stop, any end is a failure.
     pub async fn next_exit(&mut self) -> Option<TaskExit> {
         let joined = self.tasks.join_next().await?;
         Some(joined.unwrap_or_else(|error| TaskExit {

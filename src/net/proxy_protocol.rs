@@ -13,12 +13,12 @@ use signpost_core::wire::{ProxyHeader, ProxyHeaderError};
 use crate::metrics::{CloseReason, UdpCounters};
 use signpost_core::wire::batch::{BATCH, DatagramBatch, DatagramDrop};
 
-/// Addresses of the proxies. All their queries must have a header, and queries of other peers must not.
+/// Networks of the trusted proxies. Their queries must have a PROXY protocol header; those of other peers must not.
 #[derive(Clone)]
 pub struct Proxies(Arc<[IpNet]>);
 
 impl Proxies {
-    /// Returns `None` if the listener has no proxies. Its queries are then not examined for headers.
+    /// Creates the set of proxies, or returns `None` if `cidrs` is empty. Queries are then not examined for headers.
     pub fn new(cidrs: &Arc<[IpNet]>) -> Option<Proxies> {
         (!cidrs.is_empty()).then(|| Proxies(Arc::clone(cidrs)))
     }
@@ -50,10 +50,10 @@ impl Proxies {
     }
 }
 
-/// Proxies of a UDP worker's listener, and the changed source addresses of the current batch.
+/// PROXY protocol state of a UDP worker: the trusted proxies, and the source addresses replaced in the current batch.
 pub struct DatagramProxies {
     proxies: Proxies,
-    /// Address of the proxy by position in the batch. The capacity is that of a batch, so it never grows.
+    /// Index in the batch and original source (the proxy) of each rewritten datagram. Preallocated for a full batch.
     replaced: Vec<(usize, SocketAddr)>,
 }
 
@@ -92,7 +92,7 @@ impl DatagramProxies {
         }
     }
 
-    /// Restores the source addresses, so that the answers are sent to the proxies.
+    /// Sets each datagram's source back from the client's address to the proxy's, so that the answer goes to the proxy.
     pub fn restore_sources(&mut self, batch: &mut impl DatagramBatch) {
         for (index, proxy) in self.replaced.drain(..) {
             batch.replace(index, proxy, 0);

@@ -30,48 +30,48 @@ use signpost_core::table::{LimitExemption, PinnedTable, ResponseLimit, ResponseR
 
 use crate::metrics::{LimitAction, UdpCounters};
 
-/// Number of cache lines in the table, a power of two. The table has space for 131,072 buckets. A limited network
-/// needs three, so it takes more than 8 million queries per second to fill the table at the default limit.
+/// Size of the hash table of token buckets, in cache lines of 8 buckets; a power of two. It is so large that an attacker
+/// needs over 8 million queries per second to fill the table at the default rate limit.
 const LINES: usize = 16_384;
 /// Number of buckets in a cache line. A bucket can only be in the line that its key selects.
 const BUCKETS_PER_LINE: usize = 8;
-/// On average, one response in this many is counted while no network is above the limit.
+/// Sampling rate: while no network is near the limit, only one in this many responses is counted, on average.
 const SAMPLING: u32 = 8;
-/// Time in ticks for which every response is counted after a network was *busy*, which means that its first bucket was
-/// empty.
+/// Time in ticks (about 1 µs) for which every response is counted, instead of a sample, after a client network came near
+/// the rate limit.
 const BUSY_PERIOD: u32 = 2 * ResponseLimit::TICKS_PER_SECOND;
-/// Binary logarithm of the number of octets that cost one token in the bucket for all responses to a network. This
-/// bucket stops attackers who query many names. Normal answers have about 100 octets.
+/// Base-2 logarithm of the number of response octets that cost one token (1,024). This price applies to the token bucket
+/// that limits the total volume sent to a client network, which stops attackers who query many different names.
 const OCTETS_PER_TOKEN_LOG2: u32 = 10;
 
 /// Response rate limit of one UDP worker.
 pub struct RateLimiter {
-    /// Table of all workers.
+    /// Hash table of token buckets, shared by all workers.
     lines: Arc<[BucketLine; LINES]>,
     /// Random key of the hash for networks, so that attackers cannot choose networks with the same bucket.
     seed: u64,
     hasher: FixedState,
-    /// Time of the current batch in ticks of about a microsecond. The number wraps around.
+    /// Time at which the current batch of queries started, in ticks of about 1 µs. The value wraps around.
     now: u32,
-    /// Number of responses until the next one that is counted. It is random, because the queries of an attacker and of
-    /// others can alternate in a fixed pattern.
+    /// Number of responses that pass unchecked before the next one is counted for the rate limit. The number is random, so
+    /// that the sampling cannot keep missing an attacker whose queries arrive in a regular pattern.
     until_counted: u32,
     /// Generator for `until_counted`.
     random: Random,
-    /// Limit for the current batch.
+    /// Allowed response rate per client network, read from the record table for each batch of queries.
     rate: ResponseRate,
-    /// Longest plausible time in ticks until a bucket is full. A later time has wrapped around, so that bucket is full
-    /// already. The limit exceeds the capacity, because other workers may have read the clock later.
+    /// Farthest that a bucket's `full_at` can lie in the future, in ticks. The clock wraps around, so a time that seems
+    /// later is really in the past. The value is the time to refill a bucket, plus 1 s for workers with a later `now`.
     horizon: u32,
-    /// Number of responses that each counted one represents: [`SAMPLING`], or 1 while a network is busy.
+    /// Sampling factor: one in this many responses is counted. [`SAMPLING`], or 1 while a network is near the limit.
     sampling: u32,
-    /// Last time in ticks at which a network was busy.
+    /// Last time, in ticks of about 1 µs, at which a client network had emptied its token bucket.
     busy_at: u32,
-    /// Number of limited responses until the next one that is not dropped.
+    /// Number of rate-limited responses to drop before the next one is sent in a short form ("slip").
     until_slip: u32,
 }
 
-/// One cache line.
+/// Token buckets that share one cache line.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct BucketLine([Bucket; BUCKETS_PER_LINE]);
@@ -81,11 +81,11 @@ struct BucketLine([Bucket; BUCKETS_PER_LINE]);
 struct Bucket {
     /// Upper half of the hash of the bucket's key.
     tag: AtomicU32,
-    /// Time in ticks at which the bucket is full again, with overflow.
+    /// Time at which the bucket is full again, in ticks of about 1 µs. The value wraps around.
     full_at: AtomicU32,
 }
 
-/// Group of a network's responses that share one token bucket while the network is near the limit.
+/// Responses to one client network that share a token bucket: those of one class (such as one name), or all.
 #[derive(Hash)]
 enum Scope<'a> {
     Class(ResponseClass<'a>),
@@ -139,8 +139,8 @@ impl RateLimiter {
         }
     }
 
-    /// Returns the action for a response after the limit was applied. Call it directly after
-    /// [`Responder::answer_slot`], with its result and the same arguments.
+    /// Applies the rate limit to one response and returns the resulting action: send, send shortened, or drop. Call it
+    /// directly after [`Responder::answer_slot`], with its result and the same arguments.
     #[inline(always)]
     pub fn apply(
         &mut self,
@@ -158,7 +158,7 @@ impl RateLimiter {
         self.count(action, responder, index, table, buffer, counters)
     }
 
-    /// Counts a response for its network, and limits it if the network is busy.
+    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty.
     #[inline(never)]
     fn count(
         &mut self,
@@ -192,7 +192,7 @@ impl RateLimiter {
         self.limit_busy_network(network, (length, outcome), responder, index, table, buffer, counters)
     }
 
-    /// Limits a response to a network whose bucket is empty.
+    /// Decides whether to send, shorten or drop a response to a client network that is near or above the rate limit.
     #[inline(never)]
     #[expect(clippy::too_many_arguments, reason = "the arguments of `apply`")]
     fn limit_busy_network(
@@ -244,7 +244,7 @@ impl RateLimiter {
         ResponseAction::Send { length, outcome }
     }
 
-    /// Takes `cost` ticks from the bucket with this key, or returns false if it does not contain so many.
+    /// Takes tokens from the bucket of `key`, or returns false if too few are left. `cost` is the time to refill them.
     fn take(&self, key: u64, cost: u32, counters: &mut UdpCounters) -> bool {
         let take = |full_at| {
             let used = used(full_at, self.now, self.horizon) + cost;
@@ -253,7 +253,7 @@ impl RateLimiter {
         self.bucket(key, counters).full_at.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
-    /// Returns the bucket with this key. A new key replaces the fullest bucket of its line, which loses the least.
+    /// Returns the token bucket of `key`. If the key has no bucket yet, it takes over the least used one in its cache line.
     #[inline(always)]
     fn bucket(&self, key: u64, counters: &mut UdpCounters) -> &Bucket {
         let (line, tag) = (&self.lines[key as usize % LINES], (key >> 32) as u32);
@@ -263,8 +263,8 @@ impl RateLimiter {
         }
     }
 
-    /// Replaces the fullest bucket by a new one, which is full. If two workers do this at the same time, one key loses its
-    /// bucket until its next response.
+    /// Gives the fullest (least used) token bucket of `line` to the key with `tag`, and refills it. If two workers do this
+    /// at the same time, one key loses its bucket until its next response.
     #[inline(never)]
     fn replace_fullest<'l>(&self, line: &'l BucketLine, tag: u32, counters: &mut UdpCounters) -> &'l Bucket {
         let with_use = line.0.iter().map(|bucket| (used(bucket.full_at.load(Relaxed), self.now, self.horizon), bucket));
@@ -278,7 +278,8 @@ impl RateLimiter {
     }
 }
 
-/// Returns the used part of a bucket's capacity in ticks.
+/// Returns how much of a token bucket is used up, as the number of clock ticks from `now` until it is full at `full_at`. A
+/// distance above `horizon` means that `full_at` is in the past, so the result is 0.
 #[inline(always)]
 fn used(full_at: u32, now: u32, horizon: u32) -> u32 {
     let until_full = full_at.wrapping_sub(now);
@@ -287,7 +288,7 @@ fn used(full_at: u32, now: u32, horizon: u32) -> u32 {
     if until_full <= horizon { until_full } else { 0 }
 }
 
-/// Returns the number of the address's network: IPv4 /24, or IPv6 /56. The owner of one address of such a network usually
+/// Returns a numeric ID of the address's network: IPv4 /24, or IPv6 /56. The owner of one address of such a network usually
 /// controls all of them.
 #[inline(always)]
 fn network_number(address: &IpAddr) -> u64 {
@@ -298,7 +299,8 @@ fn network_number(address: &IpAddr) -> u64 {
     }
 }
 
-/// Returns the network with the number that [`Metrics::limited_responses`](crate::metrics::Metrics::limited_responses) reports.
+/// Converts a network's numeric ID, as reported by
+/// [`Metrics::limited_responses`](crate::metrics::Metrics::limited_responses), back into the network.
 pub fn network_with_number(number: u64) -> IpNet {
     match number >> 63 {
         1 => IpNet::new_assert(Ipv4Addr::from_bits((number << 8) as u32).into(), 24),

@@ -35,15 +35,15 @@ pub struct StreamTiming {
     /// Maximum time between the first and the last octet of a message. The first message of a connection has
     /// its own limit.
     pub message: Duration,
-    /// Upper limit of `first_message` and `message` while the connection table is crowded.
+    /// Upper limit of `first_message` and `message` while the number of open connections is near its limit.
     pub message_crowded: Duration,
-    /// Time between two messages.
+    /// Maximum idle time between two messages on a connection.
     pub idle: Duration,
-    /// Maximum time between two messages while the connection table is crowded.
+    /// Maximum time between two messages while the number of open connections is near its limit.
     pub idle_crowded: Duration,
     /// Maximum time for sending all waiting answers: up to 64 KiB and one more answer.
     pub write: Duration,
-    /// Time for sending all waiting answers after the stop.
+    /// Maximum time for sending the remaining answers once the listener is told to stop.
     pub stop: Duration,
 }
 
@@ -73,7 +73,7 @@ pub struct TcpService {
     pub connections: Connections,
     pub metrics: Arc<Metrics>,
     pub responders: ResponderPool,
-    /// True if a successor process has the listening socket. Connections then finish their queries after the stop.
+    /// True if a successor process has taken over the listening socket. Open connections then finish their queries on stop.
     pub handed_over: Arc<AtomicBool>,
 }
 
@@ -86,9 +86,10 @@ impl TcpService {
 /// Pause after an error of accept(2), usually because of the limit of file descriptors. Connections that
 /// close meanwhile free some.
 const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of connections from the backlog that are still served after the stop.
+/// Maximum number of connections that are still accepted from the kernel's backlog when the listener stops.
 const MAX_ACCEPTS_AT_STOP: usize = 128;
-/// Time for reading queries that arrived before the stop. The runtime detects them at its next poll of the kernel.
+/// Maximum wait for a connection's last read when its listener stops. Queries may already be in the kernel's buffer, but
+/// Tokio notices them only when it next polls the socket.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Accepts connections until `stop`, and returns when all have ended.
@@ -158,7 +159,7 @@ fn report_panic(ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Returns the key by which the connections of this client are counted.
+/// Returns the identity under which this client's connections count towards the per-client limit.
 fn client_key(service: &TcpService, client: IpAddr) -> ClientKey {
     if service.policy.view.is_internal() {
         ClientKey::Address(client)

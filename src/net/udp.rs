@@ -21,8 +21,8 @@ use crate::net::datagram::AnswerHandler;
 
 /// Minimum number of datagrams in a batch after which the worker expects more datagrams soon.
 const BUSY_BATCH: usize = 4;
-/// Number of non-blocking attempts to receive after a large batch, before the thread sleeps. A failed attempt
-/// costs about a tenth of a sleep and wake-up, so all of them cost at most about as much as they can save.
+/// Number of non-blocking receive calls after a large batch, before the thread sleeps. An empty call costs about a tenth of
+/// a sleep and wake-up, so the calls together cost no more than the sleep that they may avoid.
 const RECEIVE_ATTEMPTS: usize = 8;
 /// Maximum number of batches that are still answered after the stop: 8,192 datagrams.
 const MAX_BATCHES_AT_STOP: usize = 256;
@@ -69,7 +69,7 @@ impl Drop for Stopper {
 pub trait Handler {
     /// Reads the [`received`](DatagramBatch::received) datagrams and queues answers. They are sent when this returns.
     fn handle(&mut self, batch: &mut Batch);
-    /// Returns the counters for failures of the loop.
+    /// Returns the counters in which the UDP worker records its failures.
     fn counters(&mut self) -> &mut UdpCounters;
 }
 
@@ -78,7 +78,7 @@ pub struct UdpWorker<H = AnswerHandler> {
     socket: Arc<Socket>,
     stopping: Arc<AtomicBool>,
     handler: H,
-    /// Number of handled batches, with overflow.
+    /// Number of batches that this worker has handled. It wraps around.
     batches: u32,
 }
 

@@ -20,7 +20,7 @@ pub struct RecentChange {
     pub time: String,
     pub kind: ChangeKind,
     pub cluster: Option<String>,
-    /// `NAMESPACE/SERVICE` or a host name.
+    /// Service that the change concerns, if any: `NAMESPACE/SERVICE` or a host name.
     pub service: Option<String>,
     pub text: String,
 }
@@ -41,7 +41,7 @@ pub struct ChangesAfter {
     pub after: u64,
 }
 
-/// Log of the last 500 changes. The driver appends to it, and the admin server reads it.
+/// Log of the last 500 changes. The task that applies cluster updates appends to it; the admin server reads it.
 #[derive(Debug, Default)]
 pub struct ChangeLog(Mutex<ChangeLogState>);
 

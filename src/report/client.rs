@@ -48,22 +48,22 @@ pub enum ExplainError {
     Answer(String),
 }
 
-/// Client that queries the table directly.
+/// Simulated DNS client that queries the record table directly, without a network.
 pub(super) struct TableClient {
     pub config: Arc<Config>,
     pub client: Client,
-    /// Address, cluster and subnet of all queries, with the name and type of the last one.
+    /// Simulated client's address, cluster and client subnet, with the name and type of its latest query.
     pub request: ExplainRequest,
     reader: TableReader,
     responder: Responder,
     buffer: Vec<u8>,
 }
 
-/// Query as the table sees it.
+/// Query with the context in which the record table answers it, such as its zone and client subnet.
 pub(super) struct TableQuery<'a> {
     pub table: &'a PinnedTable<'a>,
     pub question: &'a wire::Question,
-    /// `None`: the name is in no zone.
+    /// Zone that contains the queried name; `None`: the name is in no zone.
     pub zone: Option<&'a Zone>,
     pub view: View,
     /// Address of the client subnet, if the listener uses it.
@@ -128,11 +128,10 @@ fn internal_view(config: &Config, request: &ExplainRequest) -> Result<Option<Clu
     }
 }
 
-/// Returns the client as the matching listener would see it. `cluster` is the cluster with the requested
-/// internal view.
+/// Builds the simulated client for an explained query: its address, and the policy of a listener that would serve it. With
+/// `cluster`, the client is inside that cluster.
 ///
-/// For the external view, a listener with that view is preferred to one that selects the view by source
-/// address.
+/// Without `cluster`, the policy comes from a listener with the view `external`, or else from one with `bySource`.
 fn client(config: &Config, request: &ExplainRequest, cluster: Option<ClusterId>) -> Client {
     let fixed = |view| config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::Fixed(view));
     let by_source = || config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::BySource);

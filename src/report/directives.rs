@@ -25,27 +25,27 @@ pub struct DirectivesRequest {
     pub service: Option<String>,
 }
 
-/// Directives of one cluster.
+/// Directives (operator instructions, such as a drain) of one cluster, as the running server sees them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterDirectives {
-    /// All clusters of the running server, including registered ones. If the requested one is not among them,
-    /// the fields after `uids` are empty.
+    /// Names of all clusters of the running server, including those registered by Secrets. If the requested cluster is not
+    /// among them, only this field and `uids` are filled in.
     pub clusters: Vec<String>,
     /// UIDs of the namespaces `kube-system` that the server knows, by the name of their cluster.
     #[serde(default)]
     pub uids: BTreeMap<String, String>,
     /// False if the server does not read directives of this cluster.
     pub is_read: bool,
-    /// Namespace in the cluster from which they are read. `None`: they are read from manifests.
+    /// Namespace from which the cluster's directives are read. `None`: they are read from manifest files.
     pub namespace: Option<String>,
-    /// The API server denies access to them.
+    /// True if the API server denies access to the directives.
     pub is_denied: bool,
-    /// `None`: the request names no service, or the cluster's services are not known yet.
+    /// Service that the request names. `None`: it names none, or the cluster's services are not known yet.
     pub service: Option<ServiceTarget>,
-    /// Directives in the order of their names, including those that are over.
+    /// Directives in the order of their names, including those that have ended.
     pub directives: Vec<NamedDirective>,
-    /// Answers reflect all of these directives.
+    /// True if DNS answers already reflect all of these directives.
     pub is_applied: bool,
 }
 
@@ -53,20 +53,20 @@ pub struct ClusterDirectives {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceTarget {
-    /// Clusters that export the service, or have a host name whose only backend it is. For a host name: clusters that
-    /// serve it.
+    /// Clusters in which a directive for this target would affect answers. For a Service, they export it or route a host
+    /// name only to it. For a host name, they serve that name.
     pub exported_by: Vec<String>,
-    /// Services of the same namespace if no cluster exports the service. If there are none, all namespaces. For a
-    /// host name: the other host names.
+    /// Names to suggest if no cluster exports the requested service: the exported services of its namespace, or else all
+    /// namespaces with exported services. If a host name was requested: the other host names.
     pub alternatives: Vec<String>,
-    /// Ignored claims of the cluster on the host name, each with its route and the reason.
+    /// Routes of the cluster that ask for the host name but are ignored, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored_claims: Vec<String>,
-    /// Directives drain the service in all clusters that are ready, so the answers still contain them.
+    /// True if directives drain the service in all ready clusters. Answers then still contain these clusters.
     pub fails_open: bool,
 }
 
-/// Directive with the name of its object.
+/// Directive (operator instruction, such as a drain) with the name of the ConfigMap that contains it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NamedDirective {
     pub name: String,
@@ -83,9 +83,9 @@ pub struct DirectiveStatus {
     pub service: Option<String>,
     /// `drain`, `force-up`, `force-down` or `release`.
     pub action: String,
-    /// `scheduled`, `shifting`, `active` or `over`.
+    /// Progress: `scheduled` (not begun), `shifting` (traffic moves gradually), `active` or `over` (ended).
     pub phase: String,
-    /// Time (RFC 3339).
+    /// Time at which the directive takes effect (RFC 3339).
     pub from: Option<String>,
     pub until: Option<String>,
     pub reason: String,
@@ -190,7 +190,8 @@ fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey)
     target
 }
 
-/// Reports whether a Service is the only backend of a host name, so that its directives apply to the name.
+/// Reports whether some host name routes only to the Service `key` in `cluster`. Directives for that Service then also
+/// apply to the host name.
 fn is_behind_host(state: &Inspector<'_>, cluster: ClusterId, key: &ServiceKey) -> bool {
     let index = state.control.index();
     let hosts = index.hosts_of_service(cluster, key).filter_map(|host| index.service(&host.into()));
@@ -198,7 +199,8 @@ fn is_behind_host(state: &Inspector<'_>, cluster: ClusterId, key: &ServiceKey) -
     backends.any(|backend| matches!(backend.routed_services(), [only] if only == key))
 }
 
-/// Returns the exported services in the namespace of `key`, or else the namespaces that have some.
+/// Returns names to suggest for the unknown service `key`: the exported services in the same namespace. If there are none,
+/// returns the namespaces that have exported services.
 fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
     let (mut names, mut namespaces) = (BTreeSet::new(), BTreeSet::new());
     state.control.index().all_services().for_each(|service| {
@@ -215,7 +217,7 @@ fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
     names.into_iter().take(MAX_ALTERNATIVES).collect()
 }
 
-/// Returns the host names that are served. The wildcards that cover `host` come first, so the limit never drops them.
+/// Returns served host names to suggest instead of `host`. Matching wildcards come first, as the list may be cut short.
 fn other_hosts(state: &Inspector<'_>, host: &HostName) -> Vec<String> {
     let mut keys = service_keys(state, ServiceScope::Exported);
     keys.retain(|key| key.as_host().is_some());

@@ -33,9 +33,9 @@ use super::{ReportSources, SERVICES_PER_REQUEST};
 /// Record of a private type (RFC 6895 section 3.1) without data. It keeps a name without other records in
 /// existence, so that a server that loads the file answers NODATA and not NXDOMAIN.
 const PLACEHOLDER: &str = "TYPE65280 \\# 0";
-/// TTL in seconds. It has no effect, because clients do not query the type.
+/// TTL of placeholder records in seconds. It has no effect, because clients do not query their type.
 const PLACEHOLDER_TTL: u32 = 60;
-/// Prefix of the last line. A file without this line is incomplete.
+/// Prefix of the last line of an exported zone file. An export without this line is incomplete.
 pub const END: &str = "; end: ";
 
 /// Zone to export, and the client whose view the file shows.
@@ -96,14 +96,14 @@ pub struct Dump {
     schema: Schema,
     /// Part of service names after `SERVICE.NAMESPACE`, with the final dot. `None`: the zone has no such names.
     suffix: Option<String>,
-    /// Types of the zone file's records by their names. These records are written first.
+    /// Record types that the configured zone file has at each owner name. These records are written first.
     static_types: BTreeMap<String, Vec<u16>>,
     has_wildcards: bool,
-    /// Names whose aliases for ACME challenges are written. `None`: the zone has no such aliases.
+    /// Names whose `_acme-challenge` CNAME has already been written. `None`: the zone has no such CNAMEs.
     challenged_names: Option<BTreeSet<String>>,
-    /// Namespace of the current service, and whether one of its services was exported.
+    /// Namespace whose services are being written, and whether any of them has been written to the zone file.
     namespace: Option<(Label, bool)>,
-    /// Exported names.
+    /// Number of names exported so far.
     names: u64,
 }
 
@@ -198,7 +198,7 @@ impl Dump {
         out
     }
 
-    /// Finishes the last namespace and returns the last line.
+    /// Ends the zone file. Returns any pending record of the last namespace, and the line that marks the file complete.
     pub fn end(mut self) -> String {
         let mut out = String::new();
         self.end_namespace(&mut out);
@@ -206,8 +206,8 @@ impl Dump {
         out
     }
 
-    /// Writes a placeholder for a namespace whose services are all invisible in this view. Its name exists
-    /// (RFC 8020).
+    /// Finishes the current namespace. If its DNS name exists but no service below it was written, this writes a
+    /// placeholder record. Otherwise, a server that loads the file would answer NXDOMAIN for the name (RFC 8020).
     fn end_namespace(&mut self, out: &mut String) {
         if let (Some((namespace, false)), Some(suffix)) = (self.namespace.take(), &self.suffix) {
             let owner = format!("{namespace}.{suffix}");
@@ -255,8 +255,8 @@ impl Dump {
         }
     }
 
-    /// Writes the records at a name of this kind, if it exists because of a service. If a wildcard answers instead,
-    /// the name must not be in the file, which has the wildcard.
+    /// Writes the records at `owner`, a service-derived name of the given `kind`, and returns the targets of its SRV
+    /// records. Returns `None` if the name does not exist or is only answered by a wildcard, which the dump already has.
     fn write_service_name(&mut self, out: &mut String, owner: &str, kind: ServiceName) -> Option<BTreeSet<String>> {
         let types = ServiceRecordType::at(kind).map(ServiceRecordType::mnemonic);
         let is_covered = self.has_wildcards && !self.is_service_name(owner);
@@ -268,8 +268,8 @@ impl Dump {
         let _ = writeln!(out, "{owner} {PLACEHOLDER_TTL} IN {PLACEHOLDER}");
     }
 
-    /// Writes the records of these types at a name, except those of the zone file. Returns the targets of its SRV
-    /// records, or `None` if the name does not exist.
+    /// Writes the records of `types` at `owner` to `out`, except those from the configured zone file, which are written
+    /// earlier. Returns the targets of the SRV records, or `None` if the name does not exist.
     fn write_name(
         &mut self,
         out: &mut String,
@@ -338,14 +338,14 @@ impl Dump {
         }
     }
 
-    /// Writes the HTTPS and SVCB records that have names of their own below `owner`.
+    /// Writes the service's HTTPS and SVCB records at names below `owner`, such as `_8443._https.OWNER`.
     fn write_bindings(&mut self, out: &mut String, owner: &str, service: &FederatedService) {
         for name in binding_prefixes(service).iter().map(|prefix| format!("{prefix}.{owner}")) {
             self.write_service_name(out, &name, ServiceName::Binding);
         }
     }
 
-    /// Writes the ACME aliases of an existing name and of its ancestors in the zone, unless they are written already.
+    /// Writes the `_acme-challenge` CNAMEs of an existing name and of its ancestors in the zone, each only once.
     fn write_challenges(&mut self, out: &mut String, owner: &str) {
         let Some(challenged) = &mut self.challenged_names else { return };
         let apex = self.apex.to_string();
@@ -389,7 +389,7 @@ fn is_at(record: &Record, owner: &str) -> bool {
     record.name.to_string() == owner
 }
 
-/// Returns the labels in front of the service's name at which its bindings have records (RFC 9460 sections 2.3 and 9.1).
+/// Returns the prefixes, such as `_8443._https`, under which a service has HTTPS or SVCB records (RFC 9460 2.3 and 9.1).
 fn binding_prefixes(service: &FederatedService) -> BTreeSet<String> {
     let prefix = |ServiceBinding { scheme, port, .. }: &ServiceBinding| match scheme.as_str() {
         HTTPS_SCHEME => (*port != HTTPS_PORT).then(|| format!("_{port}._{scheme}")),

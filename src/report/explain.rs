@@ -30,7 +30,7 @@ use super::client::{TableClient, TableQuery};
 use super::message::{rcode, record_text};
 use super::{Inspector, ReportSources, describe_view, notes};
 
-/// Time limit for the driver. After that, the explanation has only the data of the record table.
+/// Time limit for reading the server's state. After that, the explanation has only the data of the record table.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answer to a query, with the reasons for it.
@@ -38,13 +38,13 @@ const DRIVER_TIMEOUT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     pub question: ExplainRequest,
-    /// `external`, or `internal to CLUSTER`.
+    /// Client's view, which selects the addresses that it gets: `external`, or `internal to CLUSTER`.
     pub view: String,
     /// Setting or address that determined the view.
     pub view_reason: String,
     /// Location of the client. `None` in an internal view, where the client is at the location of its cluster.
     pub location: Option<ClientLocation>,
-    /// `None`: the name is in no zone of this server.
+    /// Zone that contains the queried name. `None`: the name is in no zone of this server.
     pub zone: Option<String>,
     pub service: Option<ExplainedService>,
     /// Clusters that have the service but do not export it.
@@ -73,7 +73,7 @@ pub struct ClientLocation {
     /// Origin of `address` in the query: `client subnet` or `client address`.
     pub address_source: String,
     pub address: IpAddr,
-    /// `None`: the location of the address is unknown.
+    /// Entry of the location data that contains the address. `None`: the location is unknown.
     pub matched: Option<LocationMatch>,
     /// True if all clusters are equally near to the client.
     pub is_equidistant: bool,
@@ -87,7 +87,7 @@ pub struct ClientLocation {
 pub struct LocationMatch {
     pub prefix: IpNet,
     pub region: Option<String>,
-    /// Configuration key or file with the entry.
+    /// Origin of this prefix's location: the configuration key or the file that lists it.
     pub source: String,
     /// Coordinates in degrees north and east, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,20 +102,20 @@ pub type LocationLookup = Arc<dyn Fn(&Arc<Config>, IpAddr) -> Option<LocationMat
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExplainedService {
-    /// `SERVICE.NAMESPACE`, or the text of `host`.
+    /// Name of the service as `SERVICE.NAMESPACE`, or the matched host name if `host` is set.
     pub name: String,
-    /// Host name or wildcard that answers. `None`: a service answers.
+    /// Host name or wildcard that matched the query. `None`: the query is for a service's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
-    /// Seconds.
+    /// TTL of the service's records in seconds.
     pub ttl: u32,
     /// Address families for which the service's own name has records.
     pub families: Vec<String>,
-    /// True if the service's own name has no AAAA records although there are IPv6 addresses, because an available
-    /// cluster has only IPv4 (`families: common`).
+    /// True if the setting `families: common` suppresses the AAAA records of the service's name. It does so while one of
+    /// the service's available clusters has only IPv4 addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withholds_ipv6: bool,
-    /// Candidates in the order of their bands. Omitted ones are last.
+    /// Backends of the service, from the most to the least preferred. Those omitted from answers are last.
     pub candidates: Vec<ExplainedCandidate>,
     #[serde(flatten)]
     pub details: ServiceDetails,
@@ -147,7 +147,7 @@ pub async fn explain(sources: &ReportSources, request: ExplainRequest) -> Result
 /// Answer to a query, and the data of the record table from which it was made.
 pub struct TableAnswer {
     config: Arc<Config>,
-    /// Explanation without the service and the notes.
+    /// Part of the explanation that is already complete. `explain` adds the service's details and the notes.
     basics: Explanation,
     message: Message,
     service: Option<ServiceExplanation>,
@@ -199,7 +199,7 @@ impl TableAnswer {
         Ok(TableAnswer { config, basics, message, service, origin })
     }
 
-    /// Explains the answer. Without `state`, the explanation lacks notes, objects, loads and health.
+    /// Builds the explanation of the answer. Without the server's `state`, it lacks notes, objects, loads and health.
     pub fn explain(&self, state: Option<&Inspector<'_>>) -> Explanation {
         let mut explanation = self.basics.clone();
         let name = format!("{}.", explanation.question.name.trim_end_matches('.')).to_ascii_lowercase();
@@ -275,22 +275,22 @@ impl AnswerText {
     }
 }
 
-/// Returns a sentence for each part of a service that is missing from answers. The table of candidates explains
-/// undeclared addresses.
+/// Returns sentences that tell the operator which parts of a service are missing from answers, and why. Addresses that the
+/// configuration forbids get no sentence, because the explanation already shows them with their backends.
 fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<String> {
     let is_shown =
         |category: Category| category.is_skip() || category.is_omission() && category != Category::UndeclaredAddress;
     notes.iter().filter(|note| is_shown(note.category())).map(|note| notes::sentence(state, key, note)).collect()
 }
 
-/// Returns the key in the two labels before `suffix`.
+/// Returns the key of the service for a name that ends in `SERVICE.NAMESPACE` and then `suffix`.
 fn service_key(name: &str, suffix: &str) -> Option<FederatedKey> {
     let mut labels = name.strip_suffix(suffix)?.rsplit('.').map(|label| Label::parse(label).ok());
     Some(ServiceKey { namespace: labels.next()??, name: labels.next()?? }.into())
 }
 
-/// Returns the host names whose routes could answer for `name`, best first: the name without leading labels such as
-/// `_443._https`, and the wildcards above it. A route without host names can be meant for any name that `is_missing`.
+/// Returns the host names under which a route could serve `name`, best match first: `a.b` and `*.b` for `_443._https.a.b`.
+/// If `is_missing` (nothing serves the name), `*` is added. Problems of routes without a host name are stored under it.
 fn claimable_names(name: &str, is_missing: bool) -> impl Iterator<Item = FederatedKey> {
     let suffixes = |name| successors(Some(name), |name: &&str| Some(name.split_once('.')?.1));
     let name = suffixes(name).find(|name| !name.starts_with('_')).unwrap_or_default();

@@ -143,8 +143,8 @@ pub(super) fn hints(binding: &SVCB) -> impl Iterator<Item = IpAddr> {
     })
 }
 
-/// Formats the data as in zone files (RFC 9460 section 2.1). Hickory ends lists with a comma, which that format does not
-/// allow. Returns `None` if a parameter is of another kind than those of generated records, or needs escapes.
+/// Formats SVCB or HTTPS data as in zone files (RFC 9460 section 2.1); Hickory's own output has invalid trailing commas.
+/// Returns `None` if a parameter needs escapes or is of a kind that Signpost never generates.
 fn binding_text(binding: &SVCB) -> Option<String> {
     let is_plain = |id: &String| id.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-./".contains(&octet));
     let mut parts = vec![binding.svc_priority.to_string(), binding.target_name.to_string()];

@@ -8,8 +8,8 @@ use signpost_core::table::{is_exported_to, missing_export};
 
 use super::Inspector;
 
-/// Returns all notes on a service or host name. `backends` are those in the index. `schema` is the schema of the zone in
-/// question; with `None`, an export to any zone counts.
+/// Returns the reasons why answers omit parts of the service or host name `key`. `backends` has its data per cluster. A
+/// cluster that does not export it to zones of the type `schema` (with `None`: to any zone) yields such a reason.
 pub(super) fn of_service(
     state: &Inspector<'_>,
     key: &FederatedKey,
@@ -32,7 +32,7 @@ pub(super) fn of_service(
     notes
 }
 
-/// Returns the reasons why a cluster does not export a Service, or not its current version.
+/// Returns the reasons why `cluster` does not export the Service `key`, or why an older version of it is still served.
 fn of_source(
     state: &Inspector<'_>,
     id: ClusterId,
@@ -57,12 +57,12 @@ fn of_source(
     not_exported.into_iter().chain(state.source(id).conditions().service_note(&object, backend.is_some()))
 }
 
-/// Returns the first of the notes that concerns this cluster and has one of the categories.
+/// Returns the first of `notes` (reasons why answers omit something) that concerns `cluster` and is in `categories`.
 pub(super) fn find<'n>(notes: &'n [Note], cluster: ClusterId, categories: &[Category]) -> Option<&'n Note> {
     notes.iter().find(|note| note.cluster == Some(cluster) && categories.contains(&note.category()))
 }
 
-/// Returns the complete sentence for a note of the service `key`. For a host name, it always names a route.
+/// Formats a reason why answers omit a part of `key` as a sentence. If `key` is a host name, the sentence names its route.
 pub fn sentence(state: &Inspector<'_>, key: &FederatedKey, note: &Note) -> String {
     let sentence = note_sentence(state.control.config(), key, note);
     if key.as_host().is_none() || note.subject.is_some() {
@@ -76,8 +76,8 @@ pub fn sentence(state: &Inspector<'_>, key: &FederatedKey, note: &Note) -> Strin
     }
 }
 
-/// Returns a sentence for each current problem of a cluster's source and of its data. `missing` are the reasons for
-/// missing kinds of objects.
+/// Returns a sentence for each current problem with reading a cluster or with its objects. `missing` explains which needed
+/// kinds of objects its API server lacks or forbids.
 pub(super) fn cluster_problems(state: &Inspector<'_>, id: ClusterId, missing: Vec<Reason>) -> Vec<String> {
     let conditions = state.source(id).conditions();
     let mut problems = super::strings(conditions.read_failures());
@@ -88,7 +88,7 @@ pub(super) fn cluster_problems(state: &Inspector<'_>, id: ClusterId, missing: Ve
     problems
 }
 
-/// Returns one sentence about the ignored claims of each cluster, by its ID. One pass over the notes serves all clusters.
+/// Returns for each cluster, indexed by ID, a sentence about its routes whose host names are ignored, if it has any.
 pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
     let mut clusters: Vec<Option<(String, usize)>> = vec![None; state.sources.len()];
     for (key, note) in state.control.notes().select(Category::is_claim_problem) {
@@ -101,7 +101,7 @@ pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
     clusters.into_iter().map(|cluster| cluster.map(|(first, more)| and_more(first, more))).collect()
 }
 
-/// Returns a sentence for each reason why routes of the clusters may be unknown.
+/// Returns a sentence for each reason why this server may not have read all routes of the clusters.
 pub(super) fn unknown_routes(state: &Inspector<'_>) -> Vec<String> {
     let mut sentences = Vec::new();
     for (id, cluster) in state.control.config().clusters_with_ids() {

@@ -13,12 +13,12 @@ use crate::net::rate_limit::network_with_number;
 
 /// Time between two calls of [`LimitReports::check`].
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum time between two warnings.
+/// Minimum time between two log warnings about rate-limited responses.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time for which the status shows that responses were limited.
 const PROBLEM_DURATION: Duration = Duration::from_secs(300);
 
-/// Observer of the responses above the rate limit.
+/// Monitor that reports rate-limited responses in the log and in the server's status.
 pub struct LimitReports {
     metrics: Arc<Metrics>,
     state: Mutex<ReportState>,

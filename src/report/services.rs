@@ -61,11 +61,11 @@ pub enum ServiceState {
     Down,
     /// Endpoints are all unready, or there is no address.
     NotReady,
-    /// External addresses are partly suspect or down.
+    /// Some external addresses fail their health probes or are down.
     Suspect,
-    /// Listed after all clusters that are not overloaded.
+    /// Listed in answers after all clusters that are not overloaded.
     Overloaded,
-    /// Omitted from answers because of a directive.
+    /// An operator has drained the cluster or service, so answers omit it.
     Drained,
     /// A part of the answers lists other clusters first, because of load or a gradual drain.
     Shedding,
@@ -115,18 +115,18 @@ pub struct ServicePage {
     pub total: usize,
     /// Services that match the filter.
     pub matching: usize,
-    /// `matching` covers all services. False: the time limit was reached.
+    /// True if `matching` covers all services; false if the search reached its time limit.
     pub complete: bool,
     pub services: Vec<ServiceSummary>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServiceSummary {
-    /// `None`: `name` is a host name.
+    /// Namespace of the service. `None`: `name` is a host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     pub name: String,
-    /// Overlaps of a host name with the zone file, each in one sentence.
+    /// For a host name: one sentence for each case in which the zone file replaces or occludes its records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omissions: Vec<String>,
     /// Worst state among the clusters.
@@ -140,8 +140,8 @@ pub struct ServiceSummary {
 pub struct BackendSummary {
     pub cluster: String,
     pub state: ServiceState,
-    /// Reason why the cluster does not export the service, or has no external address for it. For a host name also
-    /// the reason why it is not ready, or why a claim is ignored.
+    /// Explanation of why the cluster does not export the service or has no external address for it. For a host name, it
+    /// may instead say why the backend is not ready, or why a route that uses the name is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// `loadBalancer`, or `clusterOnly` for a service that is visible only inside its cluster.
@@ -154,14 +154,14 @@ pub struct BackendSummary {
     pub inside: Vec<IpAddr>,
     /// Ready pods of a headless service. `None`: not headless.
     pub pods: Option<usize>,
-    /// Number of probed external endpoints that are up. The next three fields count the other verdicts.
+    /// Number of external endpoints that health checks consider up. `suspect`, `down` and `unknown` count the others.
     pub up: usize,
     pub suspect: usize,
     pub down: usize,
     pub unknown: usize,
-    /// Published load, from 0 to 1.
+    /// Utilisation that the cluster reports for this backend, from 0 to 1.
     pub load: Option<f64>,
-    /// Percentage of the answers that list other clusters first.
+    /// Percentage of answers that list other clusters before this one, to take load off it.
     pub shed_percent: u8,
 }
 
@@ -169,12 +169,12 @@ fn has_host_zones(config: &Config) -> bool {
     config.zones.iter().any(|zone| zone.schema == Schema::Hosts)
 }
 
-/// Reports whether Services are shown. They are not if they only matter as backends of routes.
+/// Reports whether service lists include Kubernetes Services. They do not if the zones serve only host names of routes.
 pub fn lists_services(config: &Config) -> bool {
     !has_host_zones(config) || config.zones.iter().any(|zone| matches!(zone.schema, Schema::Federation | Schema::Mcs))
 }
 
-/// Services that a list contains.
+/// Selection of the services that a list contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceScope {
     /// Services that a cluster exports or may export, and host names in the zones.
@@ -290,7 +290,7 @@ pub(super) fn service_keys(state: &Inspector<'_>, scope: ServiceScope) -> Vec<Fe
     keys
 }
 
-/// Returns the summaries in the order of the keys, without deleted services.
+/// Returns a status summary for each service in `keys`, in the same order. Services that no longer exist are skipped.
 fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary> {
     let mut summaries = Vec::with_capacity(keys.len());
     state.control.index().services(keys, |key, service| summaries.extend(summarize(state, key, service)));

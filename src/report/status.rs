@@ -40,7 +40,7 @@ pub struct ServerStatus {
     /// Services, namespaces and host names with records in the table, summed over all zones.
     pub names: u64,
     pub clusters: Vec<ClusterStatus>,
-    /// `None`: probes are off.
+    /// Summary of the health probes. `None`: probes are off.
     pub health: Option<HealthSummary>,
     pub directives: Vec<DirectiveStatus>,
     /// Status of `signpost federate`. `None`: the configuration has no address for it.
@@ -68,9 +68,9 @@ pub struct ListenerStatus {
 pub struct ClusterStatus {
     pub name: String,
     pub state: SyncState,
-    /// Time when the snapshot in use was written (RFC 3339). `None`: the data is from the API server.
+    /// Write time (RFC 3339) of the disk snapshot that the data comes from. `None`: the data is from the API server.
     pub snapshot_time: Option<String>,
-    /// Time since the last event or bookmark. `None`: no contact since the start.
+    /// Time since the last watch event or bookmark. `None`: no contact since this process started.
     pub contact_age_seconds: Option<f64>,
     pub region: Option<String>,
     pub availability_zones: Vec<String>,
@@ -79,19 +79,20 @@ pub struct ClusterStatus {
     pub longitude: Option<f64>,
     /// A directive drains the whole cluster.
     pub drained: bool,
-    /// No probed address of the cluster works. `problems` says whether they are removed, and why not.
+    /// True if all probed addresses of the cluster fail. Answers may still contain them; `problems` then gives the reason.
     #[serde(default)]
     pub failed: bool,
-    /// The cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.
+    /// True if the cluster missed the deadline for its first sync. Until that deadline, unknown names get SERVFAIL, because
+    /// the cluster might have them. Afterwards they get NXDOMAIN.
     #[serde(default)]
     pub absent: bool,
-    /// The API server has sent nothing for 60 s. The cluster comes last in its bands.
+    /// True if the API server has sent nothing for 60 s. The cluster then comes last among equally preferred ones.
     #[serde(default)]
     pub unresponsive: bool,
-    /// Services that are read, including those that only ServiceExports or routes may refer to.
+    /// Number of Services read from the cluster, including those kept only for ServiceExports or routes to refer to.
     pub services: u64,
     pub endpoint_slices: u64,
-    /// Routes and Ingresses. `None`: no zone has the schema `hosts`.
+    /// Number of Gateway API routes and Ingresses. `None`: no zone is configured to serve their host names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<u64>,
     /// Current problems, each in one sentence. A problem disappears with its cause.
@@ -99,7 +100,7 @@ pub struct ClusterStatus {
     /// Facts that need no action but can explain missing names, each in one sentence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// `None`: the cluster does not vote.
+    /// Signpost instances that vote on endpoint health for this cluster. `None`: the cluster does not vote.
     pub voter: Option<VoterReplicas>,
 }
 
@@ -114,35 +115,35 @@ pub enum SyncState {
     NotSynced,
 }
 
-/// Instances of a voting cluster, by whether their reports count.
+/// Numbers of a cluster's Signpost instances: those whose health votes are counted, and those whose votes are ignored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterReplicas {
     pub counted: u64,
     pub ignored: u64,
-    /// Time since the last change of a heartbeat. `None`: none was received.
+    /// Time since any of these instances last renewed its heartbeat Lease. `None`: no heartbeat was received.
     pub heartbeat_age_seconds: Option<f64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthSummary {
-    /// `local` or `majority`.
+    /// Rule for deciding that an endpoint is down: `local` (this instance alone) or `majority` (of voting clusters).
     pub quorum: String,
     pub up: u64,
     pub unknown: u64,
     pub suspect: u64,
     pub down: u64,
-    /// The instance distrusts its probes, because too many fail, and removes nothing.
+    /// True if so many probes fail that this instance assumes it is cut off. It then removes no address from answers.
     pub isolated: bool,
-    /// The circuit breaker has paused removals.
+    /// True if too many endpoints failed at once, so that the circuit breaker has paused their removal from answers.
     pub frozen: bool,
-    /// The reports of this instance are counted by other clusters. `None`: it decides alone.
+    /// True if other clusters count this instance's health votes. `None`: it decides alone, without voting.
     pub own_report_counted: Option<bool>,
 }
 
 impl ServerStatus {
-    /// Reads the status. The caller adds `not_ready` and `federation`, which the driver does not know.
+    /// Builds the status from `state`. The caller fills in `not_ready` and `federation`, which `state` does not have.
     pub fn new(state: &Inspector<'_>) -> ServerStatus {
         let (config, now) = (state.control.config(), state.now);
         let voters = state.control.health().map(HealthMonitor::voters).unwrap_or_default();
@@ -180,8 +181,8 @@ impl ServerStatus {
         }
     }
 
-    /// Reports whether the server answers although it has no data from any cluster. `/readyz` ends this wait
-    /// after `limits.syncWait`.
+    /// Reports whether the server answers queries although it has no data from any cluster yet. `/readyz` waits for data
+    /// only until `limits.syncWait` has passed.
     pub fn has_no_data(&self) -> bool {
         !self.clusters.is_empty() && self.clusters.iter().all(|cluster| cluster.state == SyncState::NotSynced)
     }
@@ -357,7 +358,7 @@ impl fmt::Display for HealthSummary {
 struct ClusterFailures {
     /// True if the cluster has addresses that are removed or suspect, and none that works.
     has_failed: bool,
-    /// Sentences about the failing addresses, one for each effect and reason.
+    /// Messages about failing addresses: one for those removed from answers, and one for each reason to keep serving some.
     problems: Vec<String>,
     /// Sentence about the addresses that were never reached. This is normal for private networks and without IPv6.
     note: Option<String>,
@@ -391,7 +392,7 @@ impl ClusterFailures {
     }
 }
 
-/// Returns the place of a failing address in answers, and the reason why it is not removed.
+/// Describes how a failing address is ranked in answers, and why it is not removed from them.
 pub(super) fn describe_kept(reason: KeptReason) -> String {
     let because = match reason {
         KeptReason::NeverReached => {

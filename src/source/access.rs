@@ -26,7 +26,7 @@ pub async fn client(name: &str, source: &ClusterSource, timing: Timing) -> Resul
     ApiClient::new(name, locate(name, source)?, timing).await
 }
 
-/// Returns a client whose credential plugin has run.
+/// Builds an API client for `source` and runs its credential plugin, if any. `name` identifies it in messages.
 pub async fn open(name: &str, source: &ClusterSource, timing: Timing) -> Result<ApiClient, ApiError> {
     let api = client(name, source, timing).await.map_err(|error| ApiError::Credentials(error.to_string()))?;
     api.fetch_first_credential().await;
@@ -52,8 +52,8 @@ impl KubeContext {
         Some(KubeContext { name, cluster })
     }
 
-    /// Returns another cluster whose name this context has, such as oregon for `kind-oregon`. Returns `None` if the
-    /// context also has the name `own`.
+    /// Detects a likely mix-up: returns the cluster that this context seems to be named after, such as oregon for
+    /// `kind-oregon`. Returns `None` if the context also matches `own`, the name of the cluster that uses it.
     pub fn other_namesake<'c>(&self, own: &Label, clusters: &'c [ClusterConfig]) -> Option<&'c Label> {
         let namesakes = [&self.name, &self.cluster].map(|text| {
             let names = clusters.iter().map(|cluster| &cluster.name);

@@ -9,14 +9,14 @@ use signpost_core::model::Reason;
 
 use super::convert::Converted;
 
-/// Maximum number of invalid objects of a kind that are stored.
+/// Maximum number of invalid objects per kind whose problems are remembered for the status.
 const MAX_INVALID: usize = 1_000;
-/// Maximum number of Services that are stored because the cluster does not export them. They need about 1 MB.
+/// Maximum number of unexported Services that are remembered with the reason. They need about 1 MB.
 const MAX_UNEXPORTED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub struct Conditions {
-    /// Messages of current errors, by what cannot be read.
+    /// Message of each current read error, keyed by what cannot be read, such as a kind of object.
     errors: BTreeMap<&'static str, String>,
     /// Invalid objects, and objects of which a part is ignored, each with its first problem.
     invalid: BTreeMap<ObjectKind, BTreeMap<ObjectKey, Reason>>,
@@ -25,7 +25,7 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Sets the error because of which `subject` cannot be read, or removes it.
+    /// Records why `subject`, such as a kind of object, cannot be read. `None` clears the error.
     pub fn set_error(&mut self, subject: &'static str, message: Option<String>) {
         match message {
             Some(message) => drop(self.errors.insert(subject, message)),
@@ -33,12 +33,12 @@ impl Conditions {
         }
     }
 
-    /// Sets the errors of `other`. The conditions of objects stay.
+    /// Replaces the read errors with those of `other`. The problems of single objects are unchanged.
     pub fn copy_errors(&mut self, other: &Conditions) {
         self.errors.clone_from(&other.errors);
     }
 
-    /// Adds the condition of an object in a new list.
+    /// Records the problem of a listed object, if it is invalid, partly ignored or an unexported Service.
     pub fn add(&mut self, kind: ObjectKind, converted: &Converted) {
         match converted {
             Converted::Object { object, omitted } => {
@@ -68,7 +68,7 @@ impl Conditions {
         }
     }
 
-    /// Replaces the condition of a changed object.
+    /// Replaces the recorded problem of a changed object with that of its new version, if any.
     pub fn update(&mut self, kind: ObjectKind, converted: &Converted) {
         // Nearly all objects are valid, and their keys are not needed then.
         if self.has_objects(kind) {
@@ -83,7 +83,7 @@ impl Conditions {
         self.add(kind, converted);
     }
 
-    /// Removes the condition of a deleted object.
+    /// Removes the recorded problem of a deleted object.
     pub fn remove(&mut self, kind: ObjectKind, key: &ObjectKey) {
         if let Some(objects) = self.invalid.get_mut(&kind) {
             objects.remove(&stored_key(kind, key.clone()));
@@ -98,7 +98,7 @@ impl Conditions {
             || (kind == ObjectKind::Service && !self.unexported.is_empty())
     }
 
-    /// Replaces the conditions of all objects of a kind with those of a new list.
+    /// Replaces the recorded problems of all objects of a kind with those in `listed`, collected from a new list.
     pub fn replace(&mut self, kind: ObjectKind, listed: &mut Conditions) {
         self.invalid.insert(kind, listed.invalid.remove(&kind).unwrap_or_default());
         if kind == ObjectKind::Service {
@@ -106,12 +106,12 @@ impl Conditions {
         }
     }
 
-    /// Returns the messages of current errors, by what cannot be read.
+    /// Returns the current read errors as pairs of what cannot be read and the message.
     pub fn errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.errors.iter().map(|(subject, message)| (*subject, message.as_str()))
     }
 
-    /// Returns one reason for each message of the current errors. An outage usually has the same message for all kinds.
+    /// Returns the current read errors, merging those with the same message. An outage usually affects all kinds alike.
     pub fn read_failures(&self) -> Vec<Reason> {
         let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         self.errors().for_each(|(kind, message)| kinds.entry(message).or_default().push(kind));
@@ -127,8 +127,8 @@ impl Conditions {
         self.invalid.iter().flat_map(|(kind, objects)| objects.iter().map(|(key, reason)| (*kind, key, reason)))
     }
 
-    /// Returns the reason why the current version of a Service is not used, if the cluster has it. `is_indexed` is true if
-    /// the index has an earlier version.
+    /// Returns why the current version of a Service is not served: it is invalid or not exported. `is_indexed` is true if
+    /// an earlier version is still stored and served.
     pub fn service_note(&self, key: &ObjectKey, is_indexed: bool) -> Option<Reason> {
         match self.invalid.get(&ObjectKind::Service).and_then(|services| services.get(key)) {
             Some(Reason::Invalid(reason)) if is_indexed => Some(Reason::LastValidVersion(reason.clone())),
@@ -137,7 +137,7 @@ impl Conditions {
         }
     }
 
-    /// Returns the Services for which [`Conditions::service_note`] has a reason.
+    /// Returns the Services whose current version is not served, see [`Conditions::service_note`].
     pub fn unexported_services(&self) -> impl Iterator<Item = &ObjectKey> {
         let invalid = self.invalid.get(&ObjectKind::Service).into_iter().flatten();
         let ignored = invalid.filter(|(_, reason)| matches!(reason, Reason::Invalid(_)));
@@ -145,8 +145,8 @@ impl Conditions {
     }
 }
 
-/// Returns the key under which an object is stored. [`Object::key`](signpost_core::index::Object::key) has no namespace
-/// for votes, but their deletions have one.
+/// Returns the key under which an object's problem is stored. Objects with health votes are stored without their namespace,
+/// because their deletions are looked up by [`Object::key`](signpost_core::index::Object::key), which has none.
 fn stored_key(kind: ObjectKind, key: ObjectKey) -> ObjectKey {
     if kind.is_vote() { ObjectKey { namespace: "".into(), ..key } } else { key }
 }

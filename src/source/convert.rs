@@ -104,7 +104,7 @@ pub fn supports_protobuf(kind: ObjectKind) -> bool {
     matches!(kind, ObjectKind::Service | ObjectKind::EndpointSlice)
 }
 
-/// Converts an object that could not be decoded. Problems in namespaces that are not exported are not reported.
+/// Returns the result for an object that could not be decoded: `Malformed`, or `NotExported` in an excluded namespace.
 fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig) -> Converted {
     match key {
         Some(key) if !cluster.namespaces.allows(&key.namespace) => Converted::NotExported(key, Reason::OtherNamespace),
@@ -136,7 +136,7 @@ impl From<Reason> for Rejection {
 }
 
 impl Conversion<'_> {
-    /// Applies the rules that all kinds share, and then `convert`, the function of the kind.
+    /// Converts `raw` with the kind-specific function `convert`, unless its namespace is excluded or it is being deleted.
     fn run<R: RawKind>(
         &mut self,
         raw: R,

@@ -26,7 +26,7 @@ use super::conditions::Conditions;
 use super::manifests::{self, DirectoryContents, LocatedProblem};
 use super::{Feed, kube};
 
-/// Source that is ready to start. A reload prepares all new sources before it stops an old one.
+/// Data source of a cluster (API server or manifests), ready to start. A reload prepares all before it stops old ones.
 pub enum PreparedSource {
     Manifests(PathBuf),
     Kube(Box<ApiClient>),
@@ -46,7 +46,7 @@ impl PreparedSource {
         })
     }
 
-    /// Reports whether the source receives large responses in many parts, which is faster on a single thread.
+    /// Reports whether the source should run on a single-threaded runtime, where it receives large API responses faster.
     pub fn prefers_single_thread(&self) -> bool {
         match self {
             PreparedSource::Kube(_) => true,
@@ -67,7 +67,7 @@ impl PreparedSource {
     }
 }
 
-/// State that outlives the sources when a reload restarts them.
+/// State of the clusters' data sources that is kept when a reload restarts them.
 #[derive(Default)]
 pub struct RetainedState {
     identities: Arc<Identities>,
@@ -89,7 +89,7 @@ impl RetainedState {
     }
 }
 
-/// Reads a cluster once, for commands that work without a server. Returns `None` if it has an API server.
+/// Reads a cluster's manifests once, for commands that run without the daemon; `None` if its source is an API server.
 pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceContents> {
     match &cluster.source {
         ClusterSource::Manifests { directory } => {
@@ -109,13 +109,13 @@ pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceConte
 /// Result of [`read_once`].
 #[derive(Debug, Default)]
 pub struct SourceContents {
-    /// Place that was read, for messages.
+    /// Description of where the objects were read from, for messages.
     pub origin: String,
     pub objects: BTreeMap<ObjectKind, Vec<Object>>,
-    /// Problems for `signpost explain`, and Services that are not exported.
+    /// Findings about the objects that `signpost explain` shows: their problems, and the Services that are not exported.
     pub conditions: Conditions,
     pub problems: Vec<SourceProblem>,
-    /// Number of problems beyond the source's limit for `problems`.
+    /// Number of further problems that did not fit into `problems`.
     pub more_problems: u64,
 }
 

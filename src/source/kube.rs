@@ -68,7 +68,7 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     tokio::join!(join_all(reflectors), forward_requests, nodes::follow_place(cluster));
 }
 
-/// Returns the objects of a kind in all namespaces, in the preferred version of its API group.
+/// Returns the API collection (list endpoint) of a kind in all namespaces, in the preferred version of its API group.
 pub fn collection(kind: ObjectKind) -> Collection<'static> {
     let spec = kind.spec();
     Collection {

@@ -57,7 +57,8 @@ pub struct DirectoryContents {
 }
 
 impl DirectoryContents {
-    /// Returns the first problem that is not a condition of a single object, such as a syntax error.
+    /// Returns the first problem that concerns a file rather than one object's fields, such as a syntax error or a
+    /// duplicate.
     fn first_file_problem(&self) -> Option<String> {
         let is_of_file = |problem: &&LocatedProblem| match problem.problem {
             Reason::Duplicate { .. } | Reason::Limit { .. } => true,
@@ -72,12 +73,12 @@ impl DirectoryContents {
     }
 }
 
-/// Objects of a file by their validity.
+/// Objects of one manifest file, grouped by whether they are valid.
 #[derive(Debug, Default)]
 struct FileObjects {
     valid: BTreeSet<(ObjectKind, ObjectKey)>,
     malformed: BTreeSet<(ObjectKind, ObjectKey)>,
-    /// True if the file has a part whose objects cannot be identified.
+    /// True if the file or one of its documents cannot be read or parsed, so that it may contain further objects.
     incomplete: bool,
 }
 
@@ -94,7 +95,7 @@ pub struct LocatedProblem {
     pub line: Option<u64>,
 }
 
-/// Reads a directory. Problems are part of the result.
+/// Reads the Kubernetes objects in a directory of manifest files. It never fails: the result lists all problems.
 pub fn read(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {
     for _ in 0..MAX_ATTEMPTS {
         let contents = read_attempt(directory, cluster, limits);
@@ -129,7 +130,7 @@ struct DirectoryReader<'a> {
     contents: DirectoryContents,
     /// Number of objects by kind.
     counts: [u64; ObjectKind::ALL.len()],
-    /// First definition of each object.
+    /// Location of the first definition of each object, to detect duplicates.
     seen: HashMap<(ObjectKind, ObjectKey), DocumentLocation>,
 }
 

@@ -47,19 +47,19 @@ pub mod status;
 
 pub use stamp::FileStamp;
 
-/// Returns the namespace in the cluster from which directives are read, or `None` for manifests, of which all
-/// namespaces are read.
+/// Returns the namespace from which a cluster's directives (operator's overrides, such as drains) are read. Returns `None`
+/// for a cluster that is read from manifest files, where directives may be in any namespace.
 pub fn directive_namespace(cluster: &settings::ClusterConfig) -> Option<&Label> {
     cluster.directive_namespace.as_ref().filter(|_| cluster.source.is_api_server())
 }
 
-/// Update of a cluster's objects, as sent to the task that publishes answers. The cluster is always that of
-/// the source, never one that an object names.
+/// Message from a task that reads a cluster to the task that publishes answers: the cluster's ID and the changed objects.
+/// The ID comes from the reading task, never from an object, so that one cluster cannot speak for another.
 pub type SourceMessage = (SharedClusterId, Update);
 
-/// Current ID of a source's cluster. Adding or removing registered clusters changes the IDs of others while
-/// their sources keep running. A message therefore belongs to the cluster that has the ID when the message is
-/// received, not when it is sent.
+/// Current ID of the cluster that a source (reader task) reads. IDs shift when registered clusters are added or removed,
+/// while the sources keep running. Updates therefore carry this shared value, and the receiver reads the ID when it
+/// receives them.
 #[derive(Debug, Clone)]
 pub struct SharedClusterId(Arc<AtomicU16>);
 
@@ -72,7 +72,7 @@ impl SharedClusterId {
         ClusterId(self.0.load(Ordering::Acquire))
     }
 
-    /// Changes the ID. Call it only while no messages are being received.
+    /// Changes the cluster's ID. Call it only while no task is taking cluster updates from the queue.
     pub fn set(&self, id: ClusterId) {
         self.0.store(id.0, Ordering::Release);
     }
@@ -84,9 +84,9 @@ pub struct Feed {
     pub config: Arc<settings::ClusterConfig>,
     pub updates: mpsc::Sender<SourceMessage>,
     pub status: Arc<status::SourceStatus>,
-    /// Request by the application for a new complete list.
+    /// Signal that asks the task that reads the cluster to list all of the cluster's objects again.
     pub relist: Arc<Notify>,
-    /// Receives the region and zones that the source finds on the nodes.
+    /// Destination for the region and availability zones that are found on the cluster's Nodes.
     pub discovered: Arc<places::DiscoveredPlaces>,
     pub stop: CancellationToken,
     pub limits: Arc<settings::Limits>,

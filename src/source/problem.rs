@@ -13,7 +13,7 @@ pub const MAX_VALUE_LENGTH: usize = 80;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     category: Category,
-    /// Part of the sentence that follows the value.
+    /// Description of the fault, which follows the field and its value in the error message.
     text: Cow<'static, str>,
 }
 
@@ -22,12 +22,12 @@ const fn fault(category: Category, text: &'static str) -> Fault {
 }
 
 impl Fault {
-    /// Creates a fault whose text is not constant.
+    /// Creates a fault (description of an invalid value) with a text that is built at run time.
     pub fn new(category: Category, text: String) -> Fault {
         Fault { category, text: text.into() }
     }
 
-    /// Returns the reason for a field with this fault. `path` has the form `spec.ports[0].port`.
+    /// Returns the diagnostic that the field at `path` (such as `spec.ports[0].port`) has a `value` with this fault.
     pub fn at(&self, path: impl Into<String>, value: impl fmt::Display) -> Reason {
         let message = format!("{:?} {}", clip(&value.to_string(), MAX_VALUE_LENGTH), self.text);
         Reason::Field { path: path.into(), message, category: self.category }

@@ -77,7 +77,7 @@ impl JsonObject<'_> {
     }
 }
 
-/// Returns the key of an object that may be invalid otherwise.
+/// Returns only the namespace and name of an encoded object, even if its other fields are invalid.
 pub fn key_of(object: &EncodedObject) -> Option<ObjectKey> {
     to_key(object.name()?)
 }
@@ -123,7 +123,7 @@ pub trait RawKind: DeserializeOwned {
     fn metadata(&self) -> &RawMeta;
 }
 
-/// Object with the usual three parts.
+/// Kubernetes object with `metadata`, `spec` and `status`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct RawObject<Spec: Default = IgnoredAny, Status: Default = IgnoredAny> {
@@ -178,7 +178,7 @@ pub struct RawMeta {
     annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// Point in time: a message in Protocol Buffers, and a text such as `2026-01-31T23:59:59Z` in JSON.
+/// Kubernetes timestamp. Protocol Buffers encode it as a message, JSON as text such as `2026-01-31T23:59:59Z`.
 #[derive(Message, Deserialize)]
 #[serde(from = "String")]
 struct RawTime {
@@ -236,12 +236,12 @@ impl RawMeta {
         self.annotations_below(ANNOTATION_PREFIX).find(|annotation| annotation.name == name)
     }
 
-    /// Returns Signpost's annotations except `signpost.dev/export`, which selects the object and sets nothing.
+    /// Returns the `signpost.dev/` annotations that configure answers, which is all except `signpost.dev/export`.
     pub fn settings(&self) -> impl Iterator<Item = Annotation<'_>> {
         self.annotations_below(ANNOTATION_PREFIX).filter(|annotation| annotation.name != "export").take(MAX_ANNOTATIONS)
     }
 
-    /// Returns the annotation of ExternalDNS with this name after the prefix.
+    /// Returns the ExternalDNS annotation `name`, such as `ttl` for `external-dns.kubernetes.io/ttl`.
     pub fn external_dns(&self, name: &str) -> Option<Annotation<'_>> {
         let mut annotations = EXTERNAL_DNS_PREFIXES.into_iter().flat_map(|prefix| self.annotations_below(prefix));
         annotations.find(|annotation| annotation.name == name)
@@ -270,7 +270,7 @@ fn annotations<'de, D: Deserializer<'de>>(raw: D) -> Result<BTreeMap<String, Vec
 /// Visitor for labels and annotations. Another program's entry with a wrong type, such as `port: 80` in a manifest, must
 /// not make the object invalid. Such values are converted to texts.
 struct TextMap<V> {
-    /// Function that reports whether the value of a key must be a string.
+    /// Function that reports whether a non-string value of this key is an error instead of being converted to text.
     is_checked: fn(&str) -> bool,
     value: PhantomData<V>,
 }

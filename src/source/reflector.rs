@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::status::SourceStatus;
 
-/// Delay until the HTTP client can reuse the connection of a finished response. A new connection could lead
-/// to another API server behind a load balancer, whose progress says nothing about this server's watches.
+/// Pause after reading the current resourceVersion, so that the next watch reuses that HTTP connection. A new one could
+/// reach another API server behind a load balancer, which may be at a different resourceVersion.
 const CONNECTION_REUSE_DELAY: Duration = Duration::from_millis(10);
 
 /// List and watch loop of one kind. It passes the objects to a [`Store`].
@@ -32,7 +32,7 @@ pub struct Reflector<'a, S> {
     /// True if the next list is requested without pages, because a continue token has expired.
     skips_pages: bool,
     relist_at: Instant,
-    /// True if the resourceVersions of the scopes are valid for watches.
+    /// True if the known resourceVersions of all watched namespaces are valid, so that watches can start without a list.
     can_watch: bool,
 }
 
@@ -44,10 +44,10 @@ pub trait Store {
     /// Adds an object to a list. An error makes the whole list invalid.
     fn collect(&self, list: &mut Self::List, object: &EncodedObject) -> Result<(), String>;
 
-    /// Completes a list after its last object. The reflector may still reject the list afterwards.
+    /// Post-processes or validates `list` after its last object was added. The reflector may still reject it afterwards.
     async fn complete(&self, list: &mut Self::List) -> Result<(), ApiError>;
 
-    /// Replaces all objects. `is_resync` is false for a routine list while the watch works.
+    /// Replaces all stored objects with `list`. `is_resync` is true unless the list is only a periodic refresh.
     async fn replace(&self, list: Self::List, is_resync: bool);
 
     /// Applies an event about an added or modified object.
@@ -70,7 +70,7 @@ pub trait Store {
         Ok(())
     }
 
-    /// Reports whether a failed list only means that the cluster lacks the kind, and handles this case.
+    /// Returns true if a list's error only means that an optional kind is unavailable. The store then treats it as empty.
     async fn accept_absence(&self, _error: &ApiError) -> bool {
         false
     }
@@ -84,7 +84,7 @@ pub struct Connection {
     pub api: ApiClient,
     status: Arc<SourceStatus>,
     backoff: Mutex<Backoff>,
-    /// Number of scopes so far. The backoff distinguishes them by their numbers.
+    /// Next ID for a watch of one kind or namespace. `backoff` uses these IDs to tell the watches apart.
     scope_count: AtomicUsize,
     relist_requests: watch::Sender<()>,
 }
@@ -232,7 +232,8 @@ impl<'a, S: Store> Reflector<'a, S> {
         }
     }
 
-    /// Checks that the lists of the scopes are not older than the known state, unless the cluster was restored.
+    /// Returns an error if a new list is older than data received before. `versions` has the list's resourceVersion for
+    /// each watched namespace. Repeatedly older lists are accepted, because they suggest a restored backup.
     fn check_versions(&mut self, versions: &[String]) -> Result<(), ApiError> {
         // Every scope counts its older lists, so no error may end the loop early.
         let results: Vec<_> = self.scopes.iter_mut().zip(versions).map(|(s, got)| s.version.check_list(got)).collect();
@@ -250,7 +251,7 @@ impl<'a, S: Store> Reflector<'a, S> {
     }
 }
 
-/// State that all scopes of a reflector share.
+/// State shared by all watches of a reflector, which has one per namespace or one for the whole cluster.
 struct Context<'a, S> {
     connection: &'a Connection,
     store: &'a S,
@@ -268,7 +269,10 @@ impl<'a, S: Store> Context<'a, S> {
         self.last_error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts and reports an error of the session `generation`. Returns the delay before the next attempt.
+    /// Counts and reports a failed request of the watch with the ID `scope`. Returns the delay before the next attempt.
+    ///
+    /// If a new connection or new credentials may help, the API client renews them. `generation` tells the client which of
+    /// its connections the request used.
     async fn handle_error(&self, scope: usize, error: &ApiError, generation: u64) -> Duration {
         let (connection, reason) = (self.connection, error.reason());
         connection.status.count_error(reason);
@@ -280,13 +284,14 @@ impl<'a, S: Store> Context<'a, S> {
         delay
     }
 
-    /// Records an event or a bookmark.
+    /// Records that the watch with the ID `scope` works, because it has received an event or a bookmark.
     fn record_event(&self, scope: usize) {
         self.connection.backoff().record_contact(scope);
         self.record_success(|_| true);
     }
 
-    /// Records a successful request other than a watch. An error about empty watches stays until an event arrives.
+    /// Records that a request other than a watch succeeded, and clears the last error. The error `Silent` (a watch
+    /// delivered nothing) stays, because this success does not prove that watches work.
     fn record_response(&self) {
         self.record_success(|reason| *reason != ErrorReason::Silent);
     }
@@ -301,17 +306,17 @@ impl<'a, S: Store> Context<'a, S> {
 
 /// Separately watched part of a kind: one namespace, or the whole cluster.
 struct Scope<'a> {
-    /// Number of the scope in the backoff.
+    /// ID under which the shared retry backoff tracks the failures of this watch.
     id: usize,
     namespace: Option<&'a Label>,
     version: KnownVersion,
     last_contact: Instant,
-    /// True if the API server's resourceVersion was already newer than the one from which the current watch started.
-    /// The watch must then deliver at least a bookmark.
+    /// True if the current watch must deliver an event or a bookmark, or else counts as broken. It is set when the API
+    /// server is known to have a newer resourceVersion than the one at which the watch starts.
     expects_event: bool,
 }
 
-/// Furthest state that one watch has reached.
+/// Progress of one watch request, from being sent to delivering a changed object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WatchProgress {
     Requested,
@@ -329,8 +334,8 @@ impl<'a> Scope<'a> {
         (self.version, self.last_contact, self.expects_event) = (KnownVersion::new(version), Instant::now(), false);
     }
 
-    /// Repeats watches until an error requires a new list. Returns the number of the scope, the error, and the
-    /// generation of the session in which it occurred.
+    /// Repeats watches until an error requires a new list. Returns this scope's ID, the error, and the number of the API
+    /// client's session (connection and credentials) in which it occurred.
     async fn watch_until_lost(&mut self, context: &Context<'a, impl Store>) -> (usize, ApiError, u64) {
         let (connection, timing) = (context.connection, context.connection.api.timing());
         loop {

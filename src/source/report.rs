@@ -23,9 +23,9 @@ use super::problem::Fault;
 pub const KEY: &str = "report.json";
 /// Annotation of an instance's Lease with the name of the cluster that it votes for. `signpost diagnose` reads it.
 pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
-/// Version that is written, and the only one that is accepted.
+/// Format version of the vote reports that are written, and the only one that is accepted.
 pub(super) const VERSION: u32 = 1;
-/// Maximum size of a report in bytes.
+/// Maximum size in bytes of the JSON of a health vote report in one ConfigMap.
 pub const MAX_REPORT_SIZE: usize = 256 << 10;
 
 #[derive(Serialize, Deserialize)]

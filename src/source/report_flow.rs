@@ -12,21 +12,21 @@ use signpost_core::index::{Object, Update};
 use signpost_core::model::votes::ReportContent;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-/// Unit of [`ReportFlow::space`] in bytes.
+/// Number of bytes that one permit of [`ReportFlow::space`] stands for.
 const UNIT: usize = 1 << 10;
-/// Maximum size of the decoded reports that the receiver has not applied yet, in units.
+/// Maximum total size in KiB of the vote reports that are decoded but not yet applied by the task that counts votes.
 const MAX_IN_FLIGHT: u32 = 32 << 10;
 
-/// State that the source of a cluster and the counting task share.
+/// Flow control for health vote reports between the task that reads a cluster and the task that counts the votes.
 #[derive(Debug)]
 pub struct ReportFlow {
-    /// Free space for reports that are decoded but not applied.
+    /// Memory budget, one permit per KiB, for vote reports that are decoded but not yet counted.
     space: Semaphore,
-    /// Names of the running replicas.
+    /// Names of the Signpost replicas known to be running. Their reports are decoded in preference to others.
     selected: Mutex<BTreeSet<Arc<str>>>,
-    /// Requests a new list of the reports.
+    /// Signal that tells the cluster's reader to list the vote reports from the API server again.
     requested: Notify,
-    /// Number of reports and heartbeats that were not decoded or not sent.
+    /// Number of vote reports and heartbeats that were skipped to limit memory use.
     skipped: AtomicU64,
 }
 
@@ -49,7 +49,7 @@ pub fn report_size(object: &Object) -> usize {
     }
 }
 
-/// Returns the size of the reports in an update, in units. A longer update takes all of the space.
+/// Returns the size of the vote reports in an update, in KiB, capped at `MAX_IN_FLIGHT` so that any update fits.
 fn size(update: &Update) -> u32 {
     let bytes = match update {
         Update::Apply(object) => report_size(object),
@@ -60,13 +60,13 @@ fn size(update: &Update) -> u32 {
 }
 
 impl ReportFlow {
-    /// Waits until there is space for the reports of an update. Forget the permit after the update was sent,
-    /// because the receiver frees the space.
+    /// Waits until the vote reports in `update` fit into the memory budget, and reserves their size. After sending the
+    /// update, call `forget` on the permit. `receive` releases the reservation, so dropping the permit would do so twice.
     pub async fn reserve(&self, update: &Update) -> SemaphorePermit<'_> {
         self.space.acquire_many(size(update)).await.expect("the semaphore is never closed")
     }
 
-    /// Applies an update of votes with `apply`, and frees its space.
+    /// Applies an update of votes with `apply`, and releases the memory budget that `reserve` took for it.
     pub fn receive<T>(&self, update: Update, apply: impl FnOnce(Update) -> T) -> T {
         let size = size(&update);
         let result = apply(update);
@@ -74,7 +74,7 @@ impl ReportFlow {
         result
     }
 
-    /// Sets the running replicas.
+    /// Sets the names of the Signpost replicas known to be running, whose vote reports are decoded in preference.
     pub fn select(&self, replicas: BTreeSet<Arc<str>>) {
         *self.selected.lock().unwrap_or_else(PoisonError::into_inner) = replicas;
     }
@@ -83,7 +83,7 @@ impl ReportFlow {
         self.selected.lock().unwrap_or_else(PoisonError::into_inner).contains(replica)
     }
 
-    /// Requests a new list of the reports, because the report of a running replica is missing.
+    /// Asks the cluster's reader to list the vote reports again, because that of a running Signpost replica is missing.
     pub fn request(&self) {
         self.requested.notify_one();
     }

@@ -24,18 +24,19 @@ mod registrations;
 mod validation;
 
 const SECRETS: Collection<'_> = Collection { label: Some(LABEL), ..Collection::new("v1", "Secret", "secrets") };
-/// Name of the API client in messages about its credentials, after the word "cluster".
+/// Stand-in for a cluster name in errors about the API server that stores the Secrets that register clusters. These errors
+/// say "cluster NAME", which then reads "cluster of clusterSecrets".
 const CLIENT_NAME: &str = "of clusterSecrets";
 /// Maximum number of Secrets that are stored. It exceeds the number of clusters, because some Secrets may be
 /// invalid.
 const MAX_SECRETS: usize = 2 * MAX_CLUSTERS;
 
-/// Registration from a Secret, or the reason why the Secret is rejected.
+/// Name and settings of the cluster that a Secret registers, or the reason why the Secret is rejected.
 pub type SecretResult = Result<(Label, Registration), SecretError>;
-/// Contents of a list of Secrets, by the names of the Secrets.
+/// Result of parsing each listed Secret that registers a cluster, by the name of the Secret.
 pub type SecretList = BTreeMap<String, SecretResult>;
 
-/// Source of the Secrets with valid credentials. Its API server has not been contacted yet.
+/// Reader of the Secrets that register clusters. Its credentials are loaded, but no request has been sent yet.
 pub struct SecretSource {
     api: ApiClient,
     config: ClusterSecrets,
@@ -47,7 +48,7 @@ pub async fn prepare(config: &ClusterSecrets) -> Result<SecretSource, AccessErro
     Ok(SecretSource { api, config: config.clone() })
 }
 
-/// Lists the Secrets once, for commands that end afterwards.
+/// Lists the Secrets that register clusters once, without a watch, for one-shot commands.
 pub async fn list_once(config: &ClusterSecrets) -> Result<SecretList, ApiError> {
     let api = access::open(CLIENT_NAME, &config.source, Timing::default()).await?;
     let registrations = Registrations::new(std::time::Instant::now());
@@ -73,14 +74,14 @@ pub async fn run(
     stop.run_until_cancelled(reflector.run()).await;
 }
 
-/// Receiver of the Secrets. It publishes their clusters in [`Registrations`].
+/// Store for the listed and watched Secrets that register clusters. It publishes these clusters in [`Registrations`].
 struct SecretStore<'a> {
     config: &'a ClusterSecrets,
     registrations: &'a Registrations,
     known: Mutex<KnownSecrets>,
-    /// Notification that deletions are held until a list confirms them.
+    /// Signals that many Secrets were deleted at once. Their clusters stay registered until a new list confirms the loss.
     deletions_held: Notify,
-    /// Origin of the times in `known.losses`.
+    /// Creation time of this store. The times at which Secrets were deleted are recorded relative to it.
     started: Instant,
 }
 
@@ -92,7 +93,7 @@ struct KnownSecrets {
 /// State of one Secret.
 #[derive(Default)]
 struct SecretState {
-    /// Latest valid registration. It stays in use while the Secret is invalid.
+    /// Cluster name and settings from the Secret's last valid version. They stay in use while the Secret is invalid.
     registration: Option<(Label, Registration)>,
     problem: Option<SecretError>,
 }
@@ -134,7 +135,7 @@ impl<'a> SecretStore<'a> {
         }
     }
 
-    /// Logs the deletions that are held, if any, and schedules the list that confirms them.
+    /// Warns if many Secrets were deleted at once and their clusters are still kept. Schedules a relist to confirm it.
     fn report_held_deletions(&self, known: &KnownSecrets) {
         let Some((held, _)) = known.losses.held() else { return };
         self.deletions_held.notify_one();

@@ -22,12 +22,12 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
-    /// Returns the stamp, or `None` if the metadata cannot be read.
+    /// Returns the metadata of the file at `path`, or `None` if it cannot be read.
     pub fn read(path: &Path) -> Option<FileStamp> {
         fs::metadata(path).ok().as_ref().map(FileStamp::from)
     }
 
-    /// Reports whether every change after `now` results in a different stamp.
+    /// Reports whether the file's times are old enough that any change after `now` results in different metadata.
     pub(super) fn is_reliable(&self, now: SystemTime) -> bool {
         let Ok(now) = now.duration_since(UNIX_EPOCH) else { return false };
         let last = u64::try_from(self.modified.0.max(self.changed.0)).unwrap_or(0);

@@ -31,14 +31,14 @@ pub struct SourceStatus {
     forbidden: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
     sync_point: Mutex<SyncPoint>,
-    /// Sync point of an earlier process. The first source removes it.
+    /// Cluster UID and resourceVersions saved by an earlier process. The first source that starts takes them.
     restored: Mutex<Option<SyncPoint>>,
-    /// Namespace of the directives that the source last listed; `None`: no API server has been asked yet.
+    /// Namespace from which operator directives were last listed; `None`: no API server has been asked yet.
     directive_namespace: Mutex<Option<DirectiveNamespace>>,
     reports: ReportFlow,
 }
 
-/// Identity of a cluster, and the latest state that was received from it.
+/// UID of a cluster and the latest resourceVersions received from it, from which watches can resume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SyncPoint {
     /// UID of the namespace `kube-system`, which identifies the cluster.
@@ -68,7 +68,7 @@ impl SourceStatus {
         }
     }
 
-    /// Returns the state of the vote reports that the source reads.
+    /// Returns the flow control for the health vote reports that are read from this cluster.
     pub fn reports(&self) -> &ReportFlow {
         &self.reports
     }
@@ -82,26 +82,26 @@ impl SourceStatus {
         self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes everything that an earlier source of the cluster has reported, which may have had another
-    /// configuration. Counters continue.
+    /// Clears the problems and missing kinds that an earlier source of the cluster reported, because its configuration may
+    /// have differed. Counters are not reset.
     pub fn start_source(&self) {
         *self.conditions() = Conditions::default();
         ObjectKind::ALL.into_iter().for_each(|kind| self.set_missing(kind, false));
     }
 
-    /// Returns a copy for the snapshot.
+    /// Returns the cluster's UID and latest resourceVersions, to be saved in the snapshot.
     pub fn sync_point(&self) -> SyncPoint {
         self.lock_sync_point().clone()
     }
 
-    /// Sets the sync point of an earlier process, from which the next source continues.
+    /// Sets the cluster UID and resourceVersions saved by an earlier process, from which the next source resumes.
     pub fn restore_sync_point(&self, sync_point: SyncPoint) {
         *self.lock_sync_point() = sync_point.clone();
         *self.restored.lock().unwrap_or_else(PoisonError::into_inner) = Some(sync_point);
     }
 
-    /// Returns the restored sync point to the first source. Later sources start without one: they exist
-    /// because the configuration has changed, and may therefore refer to another cluster or to older data.
+    /// Returns the cluster UID and resourceVersions that an earlier process has saved, so that watches can resume. Later
+    /// calls return empty values: they follow a configuration change, after which the cluster may be a different one.
     pub fn take_restored_sync_point(&self) -> SyncPoint {
         let restored = self.restored.lock().unwrap_or_else(PoisonError::into_inner).take();
         if restored.is_none() {
@@ -130,7 +130,7 @@ impl SourceStatus {
         version.clone_into(known);
     }
 
-    /// Sets the namespace of the directives. Call it before the directives are sent.
+    /// Records the namespace from which operator directives were listed. Call it before passing on these directives.
     pub fn set_directive_namespace(&self, namespace: DirectiveNamespace) {
         *self.directive_namespace.lock().unwrap_or_else(PoisonError::into_inner) = Some(namespace);
     }
@@ -154,7 +154,7 @@ impl SourceStatus {
         stored.checked_sub(1).map(|millis| Moment(Duration::from_millis(millis)))
     }
 
-    /// Counts a complete list.
+    /// Counts a completed list of objects.
     pub fn count_list(&self) {
         self.lists.fetch_add(1, Ordering::Relaxed);
     }
@@ -189,7 +189,7 @@ impl SourceStatus {
         self.missing[kind as usize].store(true, Ordering::Relaxed);
     }
 
-    /// Reports whether the reason of [`SourceStatus::is_missing`] is a missing permission (HTTP status 403).
+    /// Reports whether the API server denies access to this kind (HTTP 403), a case of [`SourceStatus::is_missing`].
     pub fn is_forbidden(&self, kind: ObjectKind) -> bool {
         self.forbidden[kind as usize].load(Ordering::Relaxed)
     }
@@ -198,7 +198,7 @@ impl SourceStatus {
         self.missing[kind as usize].load(Ordering::Relaxed)
     }
 
-    /// Returns the reasons why the cluster misses kinds of objects that it needs. Optional kinds have none.
+    /// Returns a reason for each needed kind of object that the API server lacks or forbids. Optional kinds are skipped.
     pub fn missing_kinds(&self, cluster: &ClusterConfig) -> Vec<Reason> {
         let (mut reasons, mut forbidden, mut not_installed) = (Vec::new(), Vec::new(), Vec::new());
         for kind in ObjectKind::ALL.into_iter().filter(|kind| self.is_missing(*kind)) {

@@ -19,7 +19,7 @@ const MAX_REQUEST: usize = 16 * 1024;
 const CONNECTION_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of connections. A new one closes the oldest, so that slow clients cannot block the kubelet's probes.
 const MAX_CONNECTIONS: usize = 64;
-/// Time for open requests after the stop.
+/// Time that open requests get to finish after the server is told to stop.
 const STOP_TIME: Duration = Duration::from_secs(1);
 /// Pause after a failed accept. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -16,10 +16,10 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 
-/// Characters of a refused name in the response.
+/// Maximum number of characters of a refused host name that the error response repeats.
 const MAX_SHOWN: usize = 100;
 
-/// Accepted names, besides `localhost` and IP addresses.
+/// Names that the `Host` header of a request may contain, besides `localhost` and IP addresses.
 pub struct AllowedHosts(Box<dyn Fn(&str) -> bool + Send + Sync>);
 
 /// Request for another server, according to its `Host` header.
@@ -32,12 +32,12 @@ impl AllowedHosts {
         AllowedHosts::from_fn(move |name| names.iter().any(|known| known == name))
     }
 
-    /// Asks `accepts` for each request. It gets the name in lower case and without a final dot.
+    /// Accepts the host names for which `accepts` returns true. It gets each name in lower case, without a final dot.
     pub fn from_fn(accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> AllowedHosts {
         AllowedHosts(Box::new(accepts))
     }
 
-    /// Adds the check to all routes. `on_refusal` is called for each refused request.
+    /// Adds the check of the `Host` header to all routes. `on_refusal` is called for each refused request.
     pub fn protect(self: Arc<Self>, router: Router, on_refusal: impl Fn() + Clone + Send + Sync + 'static) -> Router {
         router.layer(from_fn(move |request: Request, next: Next| {
             let checked = self.check(request.uri(), request.headers());
@@ -64,7 +64,7 @@ impl AllowedHosts {
         }
     }
 
-    /// Checks a host with an optional port.
+    /// Reports whether requests for this host, which may include a port, are accepted.
     fn allows(&self, host: &str) -> bool {
         if host.is_empty() {
             return true;

@@ -28,10 +28,10 @@ pub use self::connections::AdminLimits;
 pub use self::hosts::AllowedHosts;
 pub use self::liveness::Liveness;
 
-/// Threads for the computations of one server. Further computations wait.
+/// Maximum number of threads for CPU-heavy work of one admin server (see `compute`). Further work waits.
 const MAX_COMPUTATIONS: usize = 4;
 
-/// Result of a server that has ended. It is an error if the server panicked.
+/// Receiver for the result of the admin server, which arrives when it ends. It is an error if the server panicked.
 pub type ServerEnd = oneshot::Receiver<io::Result<()>>;
 
 /// Starts the server on its own thread. It ends some time after `stop` was cancelled: open requests have up to
@@ -72,7 +72,7 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
     }
 }
 
-/// Runs the rest of a request on `runtime`. It ends early if the client goes away.
+/// Runs the future `response` on `runtime` and returns its result. It is cancelled if the client disconnects.
 pub async fn run_on(runtime: &Handle, response: impl Future<Output = Response> + Send + 'static) -> Response {
     match AbortOnDropHandle::new(runtime.spawn(response)).await {
         Ok(response) => response,

@@ -9,13 +9,13 @@ use axum::response::{IntoResponse, Response};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-/// Time between two signs of life.
+/// Interval at which a task on the monitored runtime records that it still runs (a sign of life).
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Time without a sign of life after which the process is considered blocked. It is longer than any pause on a loaded
 /// machine.
 const BLOCKED_AFTER: Duration = Duration::from_secs(60);
 
-/// Detects that all threads of a runtime are blocked. The server has its own thread, so it would not notice this.
+/// Detector for a runtime whose threads are all blocked. The admin server has its own thread and would not notice this.
 #[derive(Debug, Clone)]
 pub struct Liveness {
     start: Instant,
@@ -24,7 +24,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Starts a task on `runtime` that gives the signs of life.
+    /// Starts to monitor `runtime`, with a task on it that regularly records the time as a sign of life.
     pub fn of(runtime: &Handle) -> Liveness {
         let liveness = Liveness { start: Instant::now(), last: Arc::default() };
         let Liveness { start, last } = liveness.clone();

@@ -54,7 +54,7 @@ pub enum Transport {
     Tcp,
 }
 
-/// Generator of answers with its buffers. Each worker thread has its own generator.
+/// Generator of DNS responses, with the buffers that it reuses between queries. Each worker thread has its own.
 pub struct Responder {
     slots: Box<[QuerySlot]>,
     /// Parsed question of a query that the fast path cannot answer.
@@ -81,9 +81,9 @@ pub struct QuerySlot {
     service: NamePart,
     /// Closest enclosing zone of the name.
     zone: ZoneIndex,
-    /// Hash of the service's name, with which the record table is searched.
+    /// Hash of the service's name, which is the key for the lookup in the record table.
     hash: NameHash,
-    /// Progress of the lookup of the client's location.
+    /// Progress of looking up the client's location, which is done in steps so that memory can be prefetched.
     lookup_progress: Option<LookupProgress>,
     /// First address of the client subnet, if the listener uses it. It then determines the location instead
     /// of the client's address.
@@ -99,14 +99,14 @@ const _: () = assert!(size_of::<QuerySlot>() == 256);
 enum ReadStage {
     /// Only the message's length and its client are known. The full path has to parse the message.
     Received,
-    /// Zone, service name and EDNS data are known.
+    /// Zone, service name and EDNS data are known, but the fast path cannot answer the query.
     Parsed,
     /// Zone, service name and EDNS data are known, and the fast path can answer the query.
     FastPath,
 }
 
 impl Responder {
-    /// Creates a responder for single queries. `seed` initialises the random order of equally good addresses.
+    /// Creates a responder for one query at a time. `seed` initialises the random order of equally good addresses.
     pub fn new(seed: u64) -> Responder {
         Responder::with_slots(seed, 1)
     }
@@ -194,8 +194,8 @@ impl Responder {
         self.slots[index].zone_label
     }
 
-    /// Prefetches memory for answering. This is the second step, after all queries of the batch were read,
-    /// with the same table.
+    /// Prefetches the table data that answers the query in slot `index` into the CPU cache. Call it after all queries of
+    /// the batch were read, with the same `table`.
     #[inline(always)]
     pub fn prefetch(&mut self, index: usize, table: &PinnedTable<'_>) {
         let slot = &mut self.slots[index];
@@ -207,8 +207,8 @@ impl Responder {
         }
     }
 
-    /// Answers the query in a slot. This is the last step. `buffer` and `table` are the same as in
-    /// [`read`](Responder::read).
+    /// Answers the query at position `index` of a batch, after [`read`](Responder::read) has parsed it. `buffer` and
+    /// `table` must be the same as in that call.
     #[inline(always)]
     pub fn answer_slot(&mut self, index: usize, table: &PinnedTable<'_>, buffer: &mut [u8]) -> ResponseAction {
         let slot = &self.slots[index];
@@ -244,8 +244,8 @@ impl Responder {
         self.answer_full_path(index, table, entry, buffer)
     }
 
-    /// Answers a query on the fast path for a service that is not ready in all clusters. The ready clusters must have
-    /// the same weight and ports. A separate function keeps the code for most queries short.
+    /// Answers the query in slot `index` on the fast path, for a service (`entry`) that is unready in some clusters.
+    /// Returns `None` if the fast path cannot answer, for example because the ready clusters differ in weight or ports.
     #[inline(never)]
     fn answer_among_ready(
         &mut self,
@@ -273,8 +273,8 @@ impl Responder {
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
 
-    /// Writes the cookies into an answer of the fast path, which has space for them at its end. `cookie` has those of
-    /// the query. Returns true if the query's server cookie is valid.
+    /// Writes the DNS cookie option into the space reserved at the end of a fast-path answer of `length` octets. `cookie`
+    /// has the query's cookies. Returns true if the query's server cookie is valid.
     #[inline(always)]
     fn finish_cookie(
         &self,
@@ -298,8 +298,8 @@ impl Responder {
         &self.slots[index].client.address
     }
 
-    /// Returns the class in which the response rate limit counts the response in a slot. Call it directly after
-    /// [`answer_slot`](Responder::answer_slot).
+    /// Returns how rate limiting groups the response in slot `index`: by queried name, as NXDOMAIN of its zone, or as an
+    /// error. Call it directly after [`answer_slot`](Responder::answer_slot).
     pub fn response_class(&self, index: usize, rcode: RcodeClass) -> ResponseClass<'_> {
         let slot = &self.slots[index];
         match rcode {
@@ -323,9 +323,9 @@ impl Responder {
         }
     }
 
-    /// Replaces the response in a slot by a short one, after which a client with a genuine address repeats its query:
-    /// BADCOOKIE with a valid cookie if the query has a cookie, otherwise a truncated response. Call it directly after
-    /// [`answer_slot`](Responder::answer_slot). `length` is the length of the replaced response.
+    /// Replaces a rate-limited response of `length` octets with a short one that makes a genuine client retry. The new
+    /// response is BADCOOKIE if the query has a cookie, and otherwise has the TC bit. Returns its length and response code.
+    /// Call it directly after [`answer_slot`](Responder::answer_slot).
     #[cold]
     pub fn shorten(&mut self, index: usize, buffer: &mut [u8], length: u16) -> (u16, RcodeClass) {
         let slot = &self.slots[index];
@@ -390,7 +390,7 @@ impl QuerySlot {
         table.prefetch_slot(self.hash);
     }
 
-    /// Returns the cookies of the query in `buffer`, which an answer overwrites.
+    /// Copies the query's DNS cookies out of `buffer`. Call it before the answer overwrites the query.
     #[inline(always)]
     fn cookie(&self, buffer: &[u8]) -> Option<QueryCookie> {
         self.plain.edns.as_ref()?.cookie.map(|position| position.read(buffer))

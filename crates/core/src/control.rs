@@ -66,16 +66,16 @@ use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule, QuorumCon
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
 use crate::zonefile::ZoneData;
 
-/// Maximum number of exceeded limits that are logged.
+/// Maximum number of different warnings about clusters or services that exceed a size limit.
 const MAX_LIMIT_WARNINGS: usize = 100;
-/// Size of released votes in bytes from which free memory goes back to the system.
+/// Freed memory is returned to the OS when a cluster's stored health votes shrink by this many bytes.
 const MIN_TRIMMED_SIZE: usize = 1 << 20;
 
 /// State of all clusters, and the only writer of the record table.
 pub struct Control {
-    /// Time of the current event.
+    /// Monotonic time of the event that is being handled.
     now: Moment,
-    /// Last reading of the wall clock, with the time of the reading.
+    /// Last reading of the wall clock, and the monotonic time at which it was read.
     wall_clock: (Timestamp, Moment),
     hash_seed: u64,
     index: Index,
@@ -85,13 +85,13 @@ pub struct Control {
     overrides: Overrides,
     compilation: Compilation,
     publisher: Publisher,
-    /// Exceeded limits that were logged.
+    /// Size limits that a cluster has exceeded and that were already logged, so that each warning appears once.
     limit_warnings: BTreeSet<(ClusterId, LimitExceeded)>,
     /// Actions that the current event has caused so far.
     actions: Vec<Action>,
 }
 
-/// Facts about the process, which the core cannot find out itself.
+/// Inputs from the operating system. The caller supplies them, because this crate does no I/O.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
     /// Secret random number. It prevents an attacker from choosing names that collide in the index.
@@ -102,7 +102,7 @@ pub struct Environment {
 }
 
 impl Control {
-    /// Creates the state for the configuration of `publisher`. The first event also returns the actions of the start.
+    /// Creates the state for the configuration of `publisher`. Start-up actions are returned with the first event.
     pub fn new(publisher: Publisher, environment: Environment) -> Control {
         let Environment { hash_seed, started, replica } = environment;
         let config = publisher.config().clone();
@@ -164,13 +164,13 @@ impl Control {
         std::mem::take(&mut self.actions)
     }
 
-    /// Returns the verdicts, probe results and votes that a successor of this process needs.
+    /// Returns the health state (up or down decisions, probe results and votes) to hand over to the next process.
     pub fn health_memory(&self, now: Moment) -> HealthMemory {
         self.health().map(|health| health.tracker().memory(now)).unwrap_or_default()
     }
 
-    /// Continues with the [`health_memory`](Control::health_memory) of the previous process, whose services need not be
-    /// known yet. The next [`Event::Compile`] changes the answers.
+    /// Restores the health state that the previous process saved with [`health_memory`](Control::health_memory). Its
+    /// services need not be known yet. Answers change with the next [`Event::Compile`].
     pub fn restore_health(&mut self, memory: HealthMemory, now: Moment) {
         self.update_health(|health| health.restore(memory, now));
     }
@@ -192,7 +192,7 @@ impl Control {
         self.request_relists();
     }
 
-    /// Changes the health monitor, if there is one, and queues the services that `update` returns.
+    /// Runs `update` on the health monitor, if any. The table entries of the services that it returns are rebuilt later.
     fn update_health(&mut self, update: impl FnOnce(&mut HealthMonitor) -> Vec<FederatedKey>) {
         let services = self.overrides.health.as_mut().map(update);
         self.queue_services(services.unwrap_or_default(), None);
@@ -215,7 +215,7 @@ impl Control {
     }
 }
 
-/// Updates of clusters. Each kind of object goes to the index, the loads, the votes or the directives.
+/// Handling of updates from clusters. By its kind, an object changes the index, load reports, health votes or directives.
 impl Control {
     fn apply_update(&mut self, cluster: ClusterId, update: Update) {
         let kind = update.kind();
@@ -235,7 +235,7 @@ impl Control {
         yield_if_due();
     }
 
-    /// Applies an update to the index. Readiness and large losses are written to the table immediately.
+    /// Applies a cluster's update to the object index. Readiness changes and mass deletions affect answers at once.
     fn apply_to_index(&mut self, cluster: ClusterId, update: Update) {
         self.log_service_change(cluster, &update);
         let changes = self.index.apply(cluster, update, self.now);
@@ -245,7 +245,7 @@ impl Control {
         self.queue_changes(changes);
     }
 
-    /// Ends the grace periods and holds of the index that are over.
+    /// Ends the grace periods that have expired. During them, services keep their last readiness or addresses.
     fn tick_index(&mut self) {
         let changes = self.index.tick(self.now);
         self.config().clone().clusters_with_ids().for_each(|(cluster, _)| self.check_held_readiness(cluster));
@@ -259,9 +259,11 @@ impl Control {
         }
     }
 
-    /// Writes changes of readiness to the table without compiling the services. A long list is compiled
-    /// instead, so that other updates do not wait for it. While something is drained, all changes are
-    /// compiled, because readiness then decides whether a service fails open.
+    /// Writes the readiness changes in `changes` directly to the record table. Returns the changes that need a rebuild of
+    /// their table entries instead.
+    ///
+    /// A large number of readiness changes is left to the rebuild, so that other updates do not wait. The same applies
+    /// during a drain, when readiness decides whether answers fall back to a drained cluster.
     fn set_ready(&mut self, cluster: ClusterId, mut changes: IndexChanges) -> IndexChanges {
         if changes.readiness.len() > SERVICES_PER_TURN || self.overrides.directives.has_drains() {
             return changes.merge_readiness();
@@ -287,8 +289,8 @@ impl Control {
         self.apply_shedding_changes(changed);
     }
 
-    /// Updates the shed shares in the table. If many services change, it queues them for compilation
-    /// instead, so that other updates do not wait for all of them.
+    /// Updates the record table after the load of `subjects` has changed how often answers prefer other clusters. A few
+    /// services are updated in place. Many are queued for a rebuild instead, so that other updates do not wait.
     fn apply_shedding_changes(&mut self, subjects: Vec<LoadSubject>) {
         let Control { publisher, overrides, index, .. } = self;
         let is_long = subjects.len() > SERVICES_PER_TURN;
@@ -363,7 +365,7 @@ impl Control {
         }
     }
 
-    /// Logs the exceeded limits of a cluster and its services, once for each.
+    /// Logs a warning that a cluster or one of its services exceeds a size limit, unless it was logged before.
     fn warn_of_limit(&mut self, cluster: ClusterId, exceeded: LimitExceeded) {
         self.actions.push(Action::CountExceededLimit(cluster));
         for exceeded in self.index.exceeded_limits(cluster).chain([exceeded]) {
@@ -416,7 +418,7 @@ impl Control {
         self.apply_directive_changes(changes);
     }
 
-    /// Updates the table after changes of directives, and queues the affected services.
+    /// Applies changed operator directives, such as drains, to the table, and schedules rebuilds of affected services.
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
         let DirectiveChanges { changed_subjects, shifted_clusters, lost, exceeded_limit: _ } = changes;
         for (cluster, key) in lost {
@@ -473,8 +475,8 @@ impl Control {
         self.update_breaker_release();
     }
 
-    /// Applies `release` directives to the health monitor. An instance obeys directives of its own cluster;
-    /// without a quorum, it obeys those of all clusters.
+    /// Tells the health monitor whether an operator's `release` directive lifts the limit on removing failed addresses from
+    /// answers. If clusters vote on health, only directives in this instance's own cluster count; otherwise all do.
     fn update_breaker_release(&mut self) {
         let config = self.publisher.config();
         let own = config.health.as_ref().and_then(|health| match &health.quorum {
@@ -508,10 +510,10 @@ impl Control {
     }
 }
 
-/// State of whole clusters: synced, restored from a snapshot, unresponsive, or with mass losses.
+/// Tracking of each cluster's state: synced, restored from a snapshot, unresponsive, or missing most of its services.
 impl Control {
-    /// Marks a cluster as synced if the index has all its objects. Call it only after its services are in the table,
-    /// because unknown names can then become NXDOMAIN.
+    /// Tells the record table that a cluster is completely loaded, provided that the index has all its objects. Unknown
+    /// names can then get NXDOMAIN, so the cluster's services must already be in the table.
     fn publish_sync_state(&mut self, cluster: ClusterId) {
         if self.index.is_synced(cluster) {
             self.clusters[cluster.index()].is_synced = true;
@@ -545,7 +547,7 @@ impl Control {
         info!(cluster = %self.cluster_name(cluster), services, slices, %written, "restored from snapshot");
     }
 
-    /// Records that the cluster's source has listed a kind. The list of the last kind ends the use of a snapshot.
+    /// Records that all objects of a kind were listed. Once this holds for all kinds, no data from the snapshot is left.
     fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind) {
         let restored = &mut self.clusters[cluster.index()].restored_kinds;
         let is_last = *restored == [kind];
@@ -556,7 +558,7 @@ impl Control {
         }
     }
 
-    /// Updates the rank of a cluster according to its last contact. Before the first one, the time counts from the start.
+    /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise.
     fn check_responsiveness(&mut self, cluster: ClusterId, last_contact: Option<Moment>) {
         // An unsynced cluster has no state to distrust.
         let is_unresponsive = self.now >= self.cluster(cluster).unresponsive_from(last_contact)
@@ -577,7 +579,7 @@ impl Control {
         self.notify(ChangeKind::Cluster, cluster, None, change);
     }
 
-    /// Updates the rank of a cluster after a change of its objects.
+    /// Updates the flag that ranks a cluster last in answers because most of its services became unready at once.
     fn check_held_readiness(&mut self, cluster: ClusterId) {
         let held = self.index.held_readiness(cluster);
         let is_unready = held > 0;
@@ -604,7 +606,7 @@ impl Control {
         self.index.held_deletions().iter().map(|held| self.cluster(held.cluster).next_relist(held)).min()
     }
 
-    /// Requests a new list for each kind with held deletions, when one is due.
+    /// Asks clusters to list their objects again, if that is due. The list confirms or cancels postponed mass deletions.
     fn request_relists(&mut self) {
         let all = self.index.held_deletions();
         for (id, state) in (0..).map(ClusterId).zip(&mut self.clusters) {
@@ -632,14 +634,14 @@ impl Control {
     }
 }
 
-/// Compilation of changed services into the table.
+/// Methods that rebuild (compile) the record table entries of changed services.
 impl Control {
-    /// Returns `None` if the table contains all changes.
+    /// Returns how urgently changed services need their table entries rebuilt, or `None` if the table is up to date.
     pub fn pending_work(&self) -> Option<PendingWork> {
         self.compilation.pending_work()
     }
 
-    /// Queues services for compilation. `synced` is a cluster that is synced once they are compiled.
+    /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
     fn queue_services(&mut self, services: Vec<FederatedKey>, synced: Option<ClusterId>) {
         if services.len() > SERVICES_PER_TURN {
             self.publisher.reserve(services.len());
@@ -656,7 +658,7 @@ impl Control {
         }
     }
 
-    /// Compiles a part of the batch. If that completes the batch, a part of the backlog follows.
+    /// Rebuilds the table entries of a limited number of changed services. Small updates go before large ones.
     fn compile_turn(&mut self) {
         let Compilation { batch, dirty_clusters, .. } = &mut self.compilation;
         self.actions.extend(std::mem::take(dirty_clusters).into_iter().map(Action::SaveSnapshot));
@@ -702,8 +704,9 @@ impl Control {
         }
     }
 
-    /// Writes the remaining services of a cluster that lost most of them to the table. Answers are then
-    /// correct before all lost services are compiled. Some usually remain, such as the API server's own Service.
+    /// Hides the services that a cluster has lost in a mass deletion, without waiting for their table entries to be
+    /// rebuilt. It gives the table the short list of the cluster's remaining services; answers omit the cluster for all
+    /// others.
     fn set_surviving_services(&mut self, cluster: ClusterId, changes: &IndexChanges) {
         let (services, _) = self.index.counts(cluster);
         // The list cannot contain host names.
@@ -722,7 +725,7 @@ impl Control {
         }
     }
 
-    /// Removes the hostnames of services that no cluster has any more, for example after a cluster was removed.
+    /// Stops resolving the load balancer hostnames of services that no cluster has any more, as after a cluster's removal.
     fn forget_hostnames(&mut self) {
         // The services of an unsynced cluster may return, and the addresses of their hostnames are still useful.
         if !self.clusters.iter().all(|cluster| cluster.is_synced) {
@@ -779,8 +782,8 @@ impl Control {
         }));
     }
 
-    /// Returns the state of a cluster of the new configuration. Its objects move to `index` if the new configuration allows
-    /// all of them.
+    /// Carries a cluster's state over to the new `config`, in which it has this `id`, and returns that state. Its objects
+    /// move to the new `index`, unless `config` excludes some of them; then none move.
     fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> TrackedCluster {
         let (old, cluster) = (self.publisher.config(), config.cluster(id));
         let mut state = TrackedCluster::default();
@@ -836,8 +839,8 @@ impl Control {
 
 /// Handover to a successor process.
 impl Control {
-    /// Returns the state for [`Event::HandedOver`] in the next process. `last_contact` returns
-    /// the value of [`Event::Contact`].
+    /// Returns the state that the next process receives as [`Event::HandedOver`]. `last_contact` returns the time of a
+    /// cluster's last watch event or bookmark, as in [`Event::Contact`].
     pub fn memory(&self, last_contact: impl Fn(ClusterId) -> Option<Moment>, now: Moment) -> ControlMemory {
         let cluster_memory = |id: ClusterId| {
             let state = self.cluster(id);
@@ -876,7 +879,8 @@ impl Control {
         self.compile_all();
     }
 
-    /// Adds the directives of the predecessor. The next list ends those that were deleted, unless their namespace is gone.
+    /// Applies the directives (operator instructions such as drains) that the previous process knew. It then requests a new
+    /// list from the cluster, to find the directives that were deleted in the meantime.
     fn inherit_directives(
         &mut self,
         cluster: ClusterId,
@@ -912,9 +916,9 @@ impl Control {
     }
 }
 
-/// Shortcuts for drivers whose input does not change: commands without a server, and test cases. They perform no actions.
+/// Shortcuts for callers with fixed input: offline commands and tests. The resulting I/O actions are not performed.
 impl Control {
-    /// Replaces all objects of a cluster with the first lists of its source.
+    /// Replaces all objects of a cluster with `objects`, as if they had just been listed from its API server.
     pub fn set_objects(&mut self, cluster: ClusterId, mut objects: Vec<Object>) {
         let mut kinds = self.config().cluster(cluster).kinds();
         // EndpointSlices come first, because Services without them are held back.
@@ -925,7 +929,7 @@ impl Control {
         }
     }
 
-    /// Compiles all changes. Loads get their final effect at once, as if they had been constant for a long time.
+    /// Brings the record table up to date with all changes. Reported loads take full effect at once, without smoothing.
     pub fn settle(&mut self) {
         // Compilation finds the loads in annotations.
         self.compile_all();
@@ -961,12 +965,12 @@ impl Control {
         &self.overrides.hostnames
     }
 
-    /// Returns `None` if nothing is probed.
+    /// Returns the health monitor, or `None` if health checks are off.
     pub fn health(&self) -> Option<&HealthMonitor> {
         self.overrides.health.as_ref()
     }
 
-    /// Reports whether the cluster is not synced and its time limit has ended.
+    /// Reports whether the cluster has not synced within its time limit, so that answers no longer wait for it.
     pub fn is_absent(&self, cluster: ClusterId) -> bool {
         !self.index.is_synced(cluster) && self.unsynced.is_absent(self.cluster_name(cluster))
     }
@@ -1005,7 +1009,7 @@ impl Control {
         reasons
     }
 
-    /// Reports whether no answer can contain the endpoints of a Service, which is only read for zones with host names.
+    /// Reports whether a Service is watched only because routes may point to it. Its endpoints then appear in no answer.
     fn is_only_backend(&self, cluster: ClusterId, key: &ServiceKey) -> bool {
         let service = || self.index.service_objects(cluster, key).and_then(|objects| objects.service);
         self.config().cluster(cluster).hosts
@@ -1050,12 +1054,12 @@ fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
 /// Shortcuts for test cases. They set state directly that would otherwise need a long series of events.
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
-    /// Sets the verdict on an address for all services that are compiled from now on.
+    /// Sets the health of an address. It applies to all table entries that are built from now on.
     pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::health::Health) {
         self.overrides.assumed_health.insert(address, health);
     }
 
-    /// Replaces the limits for vote reports, so that small reports can exceed them.
+    /// Replaces the size limits for health votes, so that a test can exceed them with little data.
     #[cfg(test)]
     pub fn set_report_limits(&mut self, limits: crate::health::ReportLimits) {
         let health = self.overrides.health.as_mut().expect("the configuration has health checks");
@@ -1065,7 +1069,7 @@ impl Control {
         });
     }
 
-    /// Ranks a cluster as after a mass loss of readiness.
+    /// Lists a cluster last in answers, as if most of its services had become unready at once.
     pub fn assume_mass_unready(&mut self, cluster: ClusterId) {
         self.publisher.set_mass_unready(cluster, true);
     }

@@ -28,21 +28,21 @@ use crate::pacing::yield_if_due;
 const SHED_FROM: u16 = 7_000;
 /// Load at which all answers list other clusters first, in ten-thousandths of the capacity.
 const SHED_ALL: u16 = 9_500;
-/// Load at which an overloaded candidate recovers immediately, in ten-thousandths of the capacity.
+/// Load at which an overloaded cluster or backend stops being sorted last, in ten-thousandths of the capacity.
 const RECOVERED_AT: u16 = 8_500;
 /// Value of a fraction that stands for all answers. Fractions are counted in ten-thousandths.
 const ALL_ANSWERS: u16 = 10_000;
-/// Maximum number of states that one call of [`tick`](LoadTracker::tick) updates.
+/// Maximum number of clusters and backends whose shedding one call of [`tick`](LoadTracker::tick) updates.
 const MAX_STATES_PER_TICK: usize = 256;
 /// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
 const MAX_STEP: u16 = 1_000;
 /// Smallest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
 const MIN_STEP: u16 = 100;
-/// Damping of the control loop. In each TTL, the fraction of shed answers moves by its distance from the target divided
-/// by this number, within [`MIN_STEP`] and [`MAX_STEP`].
+/// Divisor that slows down changes of the share of answers that prefer other clusters. In each TTL, the share moves an
+/// eighth of the way to its target, limited by [`MIN_STEP`] and [`MAX_STEP`].
 const STEP_DIVISOR: u16 = 8;
 
-/// Effect of a candidate's load on answers. The default has no effect.
+/// Effect of the load of a candidate (a cluster that has the service) on its order in answers. The default has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shedding {
     /// Fraction of the answers that list other candidates first, in 255ths.
@@ -56,7 +56,7 @@ impl Shedding {
     /// fraction.
     pub const OVERLOADED: u16 = 1 << 8;
 
-    /// Returns the fraction and the overload flag in one number.
+    /// Packs `fraction` into the lower eight bits of a number, and `overloaded` into the next bit.
     #[inline]
     pub fn to_bits(self) -> u16 {
         u16::from(self.fraction) | if self.overloaded { Shedding::OVERLOADED } else { 0 }
@@ -79,7 +79,7 @@ impl Shedding {
     }
 }
 
-/// Owner of a published load.
+/// Cluster, or service in a cluster, whose utilisation (load) is reported to Signpost.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LoadSubject {
     /// Load of a whole cluster.
@@ -89,12 +89,12 @@ pub enum LoadSubject {
 }
 
 impl LoadSubject {
-    /// Returns the backend of `service` in a cluster, or the whole cluster.
+    /// Returns the subject for the load of `service` in `cluster`, or for that of the whole cluster if `service` is `None`.
     pub fn new(cluster: ClusterId, service: Option<FederatedKey>) -> LoadSubject {
         service.map_or(LoadSubject::Cluster(cluster), |key| LoadSubject::Service(cluster, key))
     }
 
-    /// Returns the arguments of [`new`](LoadSubject::new).
+    /// Returns the cluster and the service; the service is `None` for the load of a whole cluster.
     pub fn into_parts(self) -> (ClusterId, Option<FederatedKey>) {
         match self {
             LoadSubject::Cluster(cluster) => (cluster, None),
@@ -103,7 +103,7 @@ impl LoadSubject {
     }
 }
 
-/// Origin of a published load.
+/// Place in which a cluster reports a load (the used part of its capacity).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoadSource {
     /// Annotation of the Service object. It is valid until the annotation changes.
@@ -112,17 +112,17 @@ pub enum LoadSource {
     Object { until: Moment },
 }
 
-/// Loads that clusters publish, and the resulting fractions of answers that list other clusters first.
+/// Loads that clusters publish, and the resulting share of clients that each busy cluster passes to others.
 #[derive(Debug)]
 pub struct LoadTracker {
     rules: SheddingRules,
     states: LoadStates,
-    /// Times at which the shedding of a cluster or backend changes without a new load.
+    /// Schedule of updates: the times at which a cluster's or backend's shedding changes even if no new load is reported.
     due: BTreeSet<(Moment, LoadSubject)>,
     counts: SheddingCounts,
 }
 
-/// Numbers of clusters and backends whose load affects answers.
+/// Numbers of clusters and backends whose reported load makes answers list other clusters first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SheddingCounts {
     pub shedding: usize,
@@ -149,10 +149,10 @@ pub struct SheddingRules {
     pub ttl: Duration,
     /// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
     pub max_step: u16,
-    /// Divisor of the remaining distance to the target. The quotient is the change per TTL, unless it exceeds
-    /// a limit.
+    /// Divisor that slows down changes of the share of answers that prefer other clusters. With 8, for example, the share
+    /// moves an eighth of the way to its target in each TTL.
     pub step_divisor: u16,
-    /// Load at which an overloaded candidate recovers, in ten-thousandths of the capacity.
+    /// Load at which an overloaded cluster or backend stops being sorted last, in ten-thousandths of the capacity.
     pub recovered_at: u16,
 }
 
@@ -162,24 +162,24 @@ impl SheddingRules {
     }
 }
 
-/// Published load of one cluster or backend, and the resulting shedding.
+/// Load that one cluster or backend reports, and the resulting fraction of answers that list other clusters first.
 #[derive(Debug, Default)]
 struct LoadState {
-    /// Load from the annotation.
+    /// Load that the annotation of the Service reports.
     annotation: Option<Load>,
-    /// Load from an object and the end of its validity.
+    /// Load that a ServiceLoad or ClusterLoad object reports, and the time at which it expires.
     object: Option<(Load, Moment)>,
     /// Fraction of answers that list other clusters first, in ten-thousandths.
     fraction: u16,
-    /// True from a load of at least [`SHED_ALL`] until the load falls to the rules' `recovered_at`.
+    /// True once the load has reached [`SHED_ALL`] (95 %). It stays true until the load falls to `recovered_at`.
     at_capacity: bool,
-    /// Time before which the fraction does not change again.
+    /// Earliest time of the next change of `fraction`. The effect of a change only shows once cached answers expire.
     fixed_until: Moment,
     /// Time under which this state is listed in [`LoadTracker::due`] for its next update.
     due: Option<Moment>,
 }
 
-/// Published load and shedding of one cluster or backend with remaining times, for the next process.
+/// Reported load and shedding state of one cluster or backend, saved for a restart. Times are stored as remaining times.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LoadMemory {
@@ -192,8 +192,8 @@ pub struct LoadMemory {
     fixed_for: Duration,
 }
 
-/// Load states by cluster and by service. Most services publish no load, and for them one lookup covers all
-/// clusters.
+/// Reported loads and their effect on answers, for whole clusters and for single services. A service's states are stored
+/// together, so one lookup shows that no cluster reports a load for it, which is the usual case.
 #[derive(Debug, Default)]
 struct LoadStates {
     clusters: BTreeMap<ClusterId, LoadState>,
@@ -295,7 +295,7 @@ impl LoadTracker {
         loads
     }
 
-    /// Returns all loads and shed fractions with their clusters, for the next process.
+    /// Returns the reported loads and shedding states of all clusters and backends, to be saved for a restart.
     pub fn memory(&self, now: Moment) -> impl Iterator<Item = (ClusterId, LoadMemory)> {
         self.states.subjects().filter_map(move |subject| {
             let &LoadState { annotation, object, fraction, at_capacity, fixed_until, due: _ } =
@@ -306,7 +306,7 @@ impl LoadTracker {
         })
     }
 
-    /// Replaces a load and its shed fraction with those of an earlier process. Returns their owner.
+    /// Restores a load and shedding state that was saved before a restart. Returns the cluster or backend that has it.
     pub fn restore(&mut self, cluster: ClusterId, memory: LoadMemory, now: Moment) -> LoadSubject {
         let LoadMemory { service, annotation, object, fraction, at_capacity, fixed_for } = memory;
         let subject = LoadSubject::new(cluster, service);
@@ -319,12 +319,12 @@ impl LoadTracker {
         subject
     }
 
-    /// Reports whether no cluster has a published load or remaining shedding for the service.
+    /// Reports whether the service is free of load data: no cluster reports a load for it or still diverts its clients.
     pub fn has_no_load(&self, service: &FederatedKey) -> bool {
         !self.states.services.contains_key(service)
     }
 
-    /// Records a published load; `None` removes it. Reports whether the shedding changes immediately.
+    /// Records the load that a cluster or backend reports; `None` removes it. Returns true if its shedding changes now.
     pub fn record(&mut self, subject: &LoadSubject, load: Option<Load>, source: LoadSource, now: Moment) -> bool {
         if load.is_none() && self.states.get(subject).is_none() {
             return false;
@@ -368,7 +368,7 @@ impl LoadTracker {
         self.states.get(subject).map(LoadState::shedding).unwrap_or_default()
     }
 
-    /// Returns the shedding of one cluster's backend of a service.
+    /// Returns how the load of `service` in `cluster` affects the order of that cluster in answers.
     pub fn service_shedding(&self, cluster: ClusterId, service: &FederatedKey) -> Shedding {
         self.states.get_service(cluster, service).map(LoadState::shedding).unwrap_or_default()
     }
@@ -377,18 +377,18 @@ impl LoadTracker {
         self.counts
     }
 
-    /// Returns the published load that is valid now.
+    /// Returns the load that the cluster or backend reports; `None` if there is none or it has expired.
     pub fn load(&self, subject: &LoadSubject, now: Moment) -> Option<Load> {
         self.states.get(subject)?.load(now)
     }
 
-    /// Returns the published load that is valid now, with its origin.
+    /// Returns the unexpired load that the cluster or backend reports, and whether an annotation or an object has it.
     pub fn published(&self, subject: &LoadSubject, now: Moment) -> Option<(Load, LoadSource)> {
         self.states.get(subject)?.published(now)
     }
 
-    /// Sets each fraction of shed answers to its target immediately, as if the loads had been constant for a
-    /// long time. Returns the clusters and backends whose shedding changed.
+    /// Skips the gradual adjustment: the fraction of answers that list other clusters first jumps to its target for the
+    /// current load. Returns the clusters and backends for which this changes the answers.
     pub fn converge(&mut self, now: Moment) -> Vec<LoadSubject> {
         let usual = self.rules;
         self.rules = SheddingRules { max_step: ALL_ANSWERS, step_divisor: 1, ..usual };
@@ -468,7 +468,7 @@ impl LoadState {
     }
 }
 
-/// Returns the target fraction for a constant load: 0 up to [`SHED_FROM`], all answers from [`SHED_ALL`].
+/// Returns the fraction of answers that should list other clusters first at `load`: 0 up to `SHED_FROM`, all at `SHED_ALL`.
 fn target_fraction(load: u16) -> u16 {
     let above = u32::from(load.clamp(SHED_FROM, SHED_ALL) - SHED_FROM);
     (above * u32::from(ALL_ANSWERS) / u32::from(SHED_ALL - SHED_FROM)) as u16

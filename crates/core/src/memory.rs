@@ -41,8 +41,8 @@ pub fn prefer_huge_pages<T>(memory: &mut [MaybeUninit<T>]) {
     let _ = memory;
 }
 
-/// Returns the values, and advises the kernel to move them to huge pages (Linux 6.1). The allocator often
-/// returns memory that was in use before, and such memory does not become huge pages otherwise.
+/// Converts `values` to a boxed slice, and asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move
+/// is needed because the allocator often reuses memory that already consists of normal pages.
 pub fn into_huge_pages<T>(values: Vec<T>) -> Box<[T]> {
     let mut values = values.into_boxed_slice();
     #[cfg(not(any(loom, miri)))]

@@ -46,7 +46,7 @@ impl Scrape {
         *family.values.entry(label_values(labels)).or_default() += value;
     }
 
-    /// Returns the value with exactly these labels.
+    /// Returns the value of the metric `name` that has exactly these labels.
     pub fn get(&self, name: &str, labels: Labels<'_>) -> Option<f64> {
         self.0.get(name)?.values.get(&label_values(labels)).copied()
     }

@@ -193,10 +193,10 @@ impl From<Load> for u16 {
 /// Ready endpoint of a headless Service. It has a DNS name of its own: `HOSTNAME.CLUSTER.SERVICE.NAMESPACE.ZONE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
-    /// Hostname of the endpoint, or its address with dashes.
+    /// First label of the pod's DNS name: the endpoint's `hostname`, or else its address with dashes (`10-0-0-1`).
     pub hostname: Label,
     pub addresses: Vec<IpAddr>,
-    /// Ports, which most pods of a Service share.
+    /// Ports of this pod. The list is shared, because most pods of a Service have the same ports.
     pub ports: Arc<[Port]>,
 }
 
@@ -207,12 +207,12 @@ pub struct ClusterBackend {
     pub cluster: ClusterId,
     pub exposure: Exposure,
     pub cluster_address: ClusterAddress,
-    /// Addresses of the load balancer in the object's order.
+    /// IP addresses of the load balancer, in the order of `status.loadBalancer.ingress`.
     pub ingress: Vec<IpAddr>,
     /// Names of load balancers that have no IP address in the Service object. DNS lookups add their addresses
     /// to `ingress`.
     pub hostnames: Vec<Arc<str>>,
-    /// Limit for the TTL of answers in seconds; `None`: `ingress` has no address from a DNS lookup.
+    /// Upper limit in seconds for the TTL of answers, from the DNS lookups of `hostnames`. `None` if none was resolved.
     pub max_ttl: Option<u32>,
     pub ports: Vec<Port>,
     /// True if the backend can take traffic. Normally, this requires an endpoint with the conditions `ready` and
@@ -222,7 +222,7 @@ pub struct ClusterBackend {
     pub unready_ports: Vec<Port>,
     /// Ready endpoints of a headless backend, ordered by hostname; empty for other backends.
     pub pods: Vec<Pod>,
-    /// True if zones with the schema `federation` contain the backend.
+    /// True if the configuration exports the backend to the zones with Signpost's own naming (`schema: federation`).
     pub exported: bool,
     /// Creation time of its ServiceExport, as in [`ServiceExport::created_at`]; `None`: it has no ServiceExport.
     pub export_created_at: Option<u64>,
@@ -233,9 +233,9 @@ pub struct ClusterBackend {
     pub overrides: AnnotationOverrides,
     /// Settings for probes of the external addresses; `None`: the defaults.
     pub probe: Option<Arc<ProbeSpec>>,
-    /// Protocols for HTTPS and SVCB records, [normalized](ServiceBinding::normalize).
+    /// Application protocols of the ports, for HTTPS and SVCB records; [sorted and merged](ServiceBinding::normalize).
     pub bindings: Vec<ServiceBinding>,
-    /// Objects behind the backend of a host name; `None` for the backend of a service.
+    /// Routes, Gateways and Services that serve the host name, if this backend is for a route's host name; else `None`.
     pub origin: Option<Box<HostOrigin>>,
 }
 
@@ -264,18 +264,18 @@ impl ClusterBackend {
         }
     }
 
-    /// Reports whether this is the backend of a host name whose clients always connect to a gateway, even inside the
-    /// cluster.
+    /// Reports whether this backend serves a route's host name through a gateway, which even clients inside the cluster
+    /// must use.
     pub fn is_behind_gateway(&self) -> bool {
         self.origin.as_ref().is_some_and(|origin| origin.is_behind_gateway)
     }
 
-    /// Reports whether a zone of any schema can contain the backend.
+    /// Reports whether the backend is exported by the configuration or by a ServiceExport, so that some zone can have it.
     pub fn is_exported_anywhere(&self) -> bool {
         self.exported || self.export_created_at.is_some()
     }
 
-    /// Returns the Services to which the routes of a host name lead; none for the backend of a service.
+    /// Returns the Services to which the routes forward, if this backend is for a route's host name; otherwise none.
     pub fn routed_services(&self) -> &[ServiceKey] {
         self.origin.as_ref().map_or(&[], |origin| &origin.services)
     }
@@ -287,15 +287,15 @@ pub struct FederatedService {
     pub key: FederatedKey,
     /// Backends of all clusters that have the service, ordered by cluster.
     pub backends: Vec<ClusterBackend>,
-    /// ServiceImports, ordered by cluster. In zones with the schema `mcs`, clients inside a cluster receive the
-    /// addresses of the cluster's ServiceImport.
+    /// ServiceImports, ordered by cluster. In zones that follow the Multi-Cluster Services DNS specification, clients
+    /// inside a cluster receive the addresses of that cluster's ServiceImport.
     pub imports: Vec<(ClusterId, Arc<ServiceImport>)>,
-    /// Ignored claims on a host name, sorted. A host name can have notes and no backends.
+    /// Sorted explanations why routes for this host name are ignored. A host name can have notes and no backends.
     pub notes: Vec<Note>,
 }
 
 impl FederatedService {
-    /// Returns a service without imports and notes.
+    /// Returns a service that has only these backends, without ServiceImports and diagnostic notes.
     pub fn new(key: impl Into<FederatedKey>, backends: Vec<ClusterBackend>) -> FederatedService {
         FederatedService { key: key.into(), backends, imports: Vec::new(), notes: Vec::new() }
     }
@@ -315,7 +315,7 @@ pub enum View {
     Internal(ClusterId),
 }
 
-/// Rule by which a listener selects the view of a query.
+/// Rule by which a listener decides whether a query comes from inside a cluster or from outside (the query's view).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ViewRule {
     Fixed(View),
@@ -324,7 +324,7 @@ pub enum ViewRule {
 }
 
 impl ViewRule {
-    /// Reports whether all clients get an internal view. With `BySource`, external clients can send queries too.
+    /// Reports whether the rule treats every client as inside a cluster. False for `BySource`, which admits external ones.
     pub fn is_internal(self) -> bool {
         match self {
             ViewRule::Fixed(View::Internal(_)) => true,
@@ -333,7 +333,7 @@ impl ViewRule {
     }
 }
 
-/// Treatment of the queries that one listener receives.
+/// Rules by which one listener determines the view (inside or outside a cluster) and the location of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ListenerPolicy {
     pub view: ViewRule,
@@ -342,8 +342,9 @@ pub struct ListenerPolicy {
 }
 
 impl From<ViewRule> for ListenerPolicy {
-    /// Returns the default policy for a view: client subnets are used, except in internal views. A forged subnet can
-    /// only reorder addresses that every external client may see.
+    /// Returns the default policy of a listener. It locates clients by their EDNS client subnet, unless the listener serves
+    /// only clients inside a cluster. A forged subnet is harmless: it only changes the order of addresses that all external
+    /// clients may see.
     fn from(view: ViewRule) -> ListenerPolicy {
         ListenerPolicy { view, client_subnet: !view.is_internal() }
     }

@@ -146,7 +146,7 @@ pub fn names_equal(a: &[u8], b: &[u8]) -> bool {
     a == b
 }
 
-/// Compares the first and the last `N` octets, which can overlap.
+/// Reports whether `a` and `b` agree in their first and last `N` octets, which cover a slice of up to `2 * N` octets.
 #[inline(always)]
 fn ends_equal<const N: usize>(a: &[u8], b: &[u8]) -> bool {
     let end = a.len() - N;
@@ -165,7 +165,7 @@ pub fn copy_short(from: &[u8], to: &mut [u8]) {
     }
 }
 
-/// Copies the first and the last `N` octets, which can overlap.
+/// Copies the first and the last `N` octets of `from` to `to`. This copies all of a slice with `N` to `2 * N` octets.
 #[inline(always)]
 fn copy_ends<const N: usize>(from: &[u8], to: &mut [u8]) {
     let end = from.len() - N;
@@ -179,7 +179,7 @@ pub fn octets_at<const N: usize>(octets: &[u8], from: usize) -> &[u8; N] {
     octets[from..].first_chunk().expect("the caller has checked the length")
 }
 
-/// Returns `SERVICE.NAMESPACE.ZONE`, the key of a service in the answer table.
+/// Returns the name `SERVICE.NAMESPACE.ZONE`, under which the table of precompiled answers stores a service.
 pub fn service_name(service: &Label, namespace: &Label, zone: &Name) -> Result<Name, NameError> {
     let mut wire = Vec::with_capacity(MAX_NAME_LENGTH);
     write_service_name(&mut wire, service, namespace, zone)?;

@@ -6,7 +6,7 @@
 use std::cmp;
 use std::sync::OnceLock;
 
-/// Comparisons or lookups between two readings of the clock; they take a few microseconds.
+/// Number of comparisons or lookups between two checks whether to yield the core. They take a few microseconds.
 const STEPS_PER_CHECK: u32 = 128;
 
 static PACER: OnceLock<fn()> = OnceLock::new();
@@ -16,7 +16,7 @@ pub fn set_pacer(pacer: fn()) {
     PACER.get_or_init(|| pacer);
 }
 
-/// Lets the pacer yield the core. Call it every few microseconds on threads that do not answer queries.
+/// Offers the processor core to the threads that answer queries. Call it every few microseconds in long background work.
 pub fn yield_if_due() {
     if let Some(pacer) = PACER.get() {
         pacer();
@@ -57,7 +57,7 @@ pub fn sorted_unique_paced<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     items
 }
 
-/// Counts steps that are too short to read the clock after each one.
+/// Counter that calls `yield_if_due` only every `STEPS_PER_CHECK` steps, because reading the clock costs more than a step.
 #[derive(Default)]
 struct StepCounter(u32);
 

@@ -26,12 +26,11 @@ impl Random {
     }
 }
 
-/// Random numbers for one answer. Several small numbers share the 64 bits of one multiplication.
+/// Source of the small random numbers for one answer. It takes several of them from one 64-bit output of the generator.
 pub(crate) struct Draws<'a> {
     random: &'a mut Random,
     bits: u64,
-    /// Product of the upper bounds of all numbers drawn from `bits`. It shows when new random bits are
-    /// needed.
+    /// Measure of how much of `bits` is used up: the product of the `n` of all draws from it. At 2³², `bits` is refilled.
     consumed: u64,
 }
 
@@ -53,10 +52,10 @@ impl<'a> Draws<'a> {
     }
 }
 
-/// Variant of [`Draws`] for numbers whose upper bounds have a product below 2³². One multiplication gives
-/// enough bits for all of them, so used bits are not counted.
+/// Source of a few small random numbers, all taken from one 64-bit output of the generator. Unlike [`Draws`], it never
+/// fetches more bits. The caller must keep the product of the `n` of all draws below 2³².
 pub(crate) struct SmallDraws<'a> {
-    /// Generator, until the first draw takes it.
+    /// Generator that fills `bits` at the first draw; `None` afterwards.
     random: Option<&'a mut Random>,
     bits: u64,
 }
@@ -77,10 +76,10 @@ impl<'a> SmallDraws<'a> {
     }
 }
 
-/// Returns a number below `n` and removes its randomness from `bits`.
+/// Returns a random number below `n`, taken from the random `bits`, and leaves the unused randomness in `bits`.
 ///
-/// This is Lemire's multiplication: the upper half of the product is the number, the lower half the remaining
-/// bits. The bias is below 2⁻³², too small to matter for answers.
+/// This is Lemire's multiplication: the upper half of the product is the number, the lower half the remaining bits. The
+/// bias is below 2⁻³², too small to matter for answers.
 #[inline(always)]
 fn draw_below(bits: &mut u64, n: u32) -> u32 {
     let product = u128::from(*bits) * u128::from(n);

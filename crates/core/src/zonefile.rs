@@ -35,8 +35,8 @@ pub use types::{type_name, type_number};
 use crate::names::Name;
 use crate::wire::rtype;
 
-/// Maximum size in bytes of a zone file together with all files that it includes. Static data is written by
-/// hand, and 100,000 records have about 5 MB.
+/// Maximum size in bytes of a zone file together with all files that it includes. Zone files are written by hand, and
+/// 100,000 records have about 5 MB.
 pub const MAX_ZONE_FILE_SIZE: u64 = 16 << 20;
 /// Maximum number of records in a zone file and all files that it includes.
 pub const MAX_RECORDS: usize = 100_000;
@@ -52,7 +52,7 @@ pub const MAX_WARNINGS: usize = 100;
 /// Largest TTL in seconds (RFC 2181 section 8).
 pub const MAX_TTL: u32 = 0x7fff_ffff;
 
-/// Checked static data of a zone.
+/// Validated contents of a zone file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneData {
     pub apex: Name,

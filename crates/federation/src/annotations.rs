@@ -10,15 +10,15 @@ mod spread;
 
 /// Prefix of all annotations of Signpost.
 const DOMAIN: &str = "signpost.dev/";
-/// Cluster names or a label selector: see [`ClusterSelector`].
+/// Annotation that selects an object's member clusters by names or by labels: see [`ClusterSelector`].
 pub const CLUSTERS_ANNOTATION: &str = "signpost.dev/clusters";
-/// Weights and limits of clusters as JSON: see [`Spread`].
+/// Annotation with JSON weights and limits that divide a workload's replicas among clusters: see [`Spread`].
 pub const SPREAD_ANNOTATION: &str = "signpost.dev/spread";
 /// Reaction to the loss of a cluster: see [`OnClusterLoss`].
 pub const ON_CLUSTER_LOSS_ANNOTATION: &str = "signpost.dev/on-cluster-loss";
-/// `delete` or `orphan`: see [`OnDelete`].
+/// Annotation that says whether deleting a federated object deletes or orphans its copies: see [`OnDelete`].
 pub const ON_DELETE_ANNOTATION: &str = "signpost.dev/on-delete";
-/// `true` or `false`: see [`Placement::adopt`].
+/// Annotation that allows taking over objects that already exist in member clusters: see [`Placement::adopt`].
 pub const ADOPT_ANNOTATION: &str = "signpost.dev/adopt";
 /// All annotations that [`Placement::parse`] reads.
 pub const PLACEMENT_ANNOTATIONS: [&str; 5] =
@@ -32,7 +32,7 @@ pub struct Placement {
     pub spread: Spread,
     pub on_cluster_loss: OnClusterLoss,
     pub on_delete: OnDelete,
-    /// `signpost.dev/adopt`: take over existing objects.
+    /// Value of `signpost.dev/adopt`: true if objects that already exist in member clusters are taken over.
     pub adopt: bool,
 }
 
@@ -42,7 +42,7 @@ pub enum OnClusterLoss {
     /// Changes nothing; the remaining clusters have enough replicas.
     #[default]
     Keep,
-    /// The autoscaler of each member adds replicas.
+    /// Leaves it to the autoscalers in the remaining clusters to add replicas. The controller keeps their replica counts.
     Autoscaled,
     /// Creates the lost replicas in other clusters.
     Replace,
@@ -64,7 +64,7 @@ pub struct AnnotationError(pub String);
 impl Placement {
     /// Parses the names and values of an object's annotations.
     pub fn parse<'a>(annotations: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Placement, AnnotationError> {
-        /// Limits the message, which becomes part of a condition.
+        /// Maximum number of problems in the error message, which becomes part of a status condition.
         const MAX_PROBLEMS: usize = 10;
         let mut placement = Placement::default();
         let mut problems = Vec::new();
@@ -125,8 +125,8 @@ fn parse_word<T: Copy>(value: &str, words: &[(&str, T)]) -> Result<T, String> {
     })
 }
 
-/// Returns the annotation that a user probably meant by an unknown one. The DNS server has other annotations in the
-/// same domain, which do not resemble these.
+/// Returns the placement annotation of which `unknown` is probably a misspelling. The DNS server's annotations also start
+/// with `signpost.dev/`, but differ too much to match.
 fn intended_annotation(unknown: &str) -> Option<&'static str> {
     let simplify = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let written = simplify(unknown.strip_prefix(DOMAIN)?);
@@ -139,7 +139,7 @@ fn intended_annotation(unknown: &str) -> Option<&'static str> {
     candidates.min().map(|(_, annotation)| annotation)
 }
 
-/// Quotes a text of the user for a message. 80 characters show the mistake in most values.
+/// Quotes a user's text for an error message, cut to 80 characters, which show the mistake in most values.
 fn quote(text: &str) -> String {
     const MAX_LENGTH: usize = 80;
     match text.char_indices().nth(MAX_LENGTH) {

@@ -35,24 +35,24 @@ use crate::request::{
 };
 use crate::template::{Difference, Variant, read_federated, read_member};
 
-/// Annotation of the controller's namespace in the federation API with which an operator confirms a restore.
+/// Annotation with which an operator confirms a restore of the federation API from a backup. It is on the controller's
+/// Namespace.
 pub const CONFIRMATION_ANNOTATION: &str = "signpost.dev/confirmed-restore";
 
 /// Time for which the pods of a workload may be unready before the unschedulable ones are counted.
 const UNREADY_TIME: Duration = Duration::from_secs(60);
 /// Maximum number of Events that wait to be written. Further ones are dropped.
 const MAX_USER_EVENTS: usize = 1_000;
-/// First and longest time until a cluster gets replicas again after it had unschedulable pods.
+/// Shortest and longest time for which a cluster gets fewer replicas of a workload after it failed to schedule pods.
 const CAPACITY_DELAYS: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(6 * 3600));
-/// First and longest time between two attempts for a federated object.
+/// First and longest delay before a failed request to the federation API is repeated.
 const FEDERATION_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// Maximum number of objects that one call examines. Most objects need no request, and other events must not wait for
-/// thousands of them.
+/// Maximum number of objects that one call of `next_request` examines. Most objects need no request, and other events must
+/// not wait for thousands of them.
 const MAX_STEPS: usize = 100;
-/// Number of failed requests for an object before users see the failure. Most retries succeed soon, and this many take
-/// about 50 s.
+/// Number of failed requests for an object (about 50 s of retries) before the failure is shown to users.
 const MAX_SILENT_FAILURES: u32 = 8;
-/// Path of the number of replicas, which is not part of the template.
+/// JSON pointer to a workload's replica count. The count is set per cluster, unlike the rest of the copied content.
 const REPLICAS_PATH: &str = "/spec/replicas";
 
 /// Constant settings of a federation.
@@ -79,21 +79,21 @@ pub enum Event {
         objects: Vec<FederatedObject>,
     },
     FederatedStored(FederatedObject),
-    /// The object with this UID is gone.
+    /// The object with this UID no longer exists in the federation API.
     FederatedRemoved {
         key: ObjectKey,
         uid: Arc<str>,
     },
-    /// The complete list of the controller's own ConfigMaps in its namespace of the federation API, as JSON.
+    /// Complete list of the controller's bookkeeping ConfigMaps (records of deletions) in the federation API, as JSON.
     RecordsListed(Vec<Value>),
-    /// The annotation `signpost.dev/confirmed-restore` of the controller's namespace; 0 if it is missing.
+    /// Value of `signpost.dev/confirmed-restore`, with which an operator confirms a restore from a backup; 0 if missing.
     RestoreConfirmed(Revision),
-    /// The member refuses to list a kind.
+    /// The API server of a member cluster denies the controller permission to list objects of this kind.
     MemberForbidden {
         cluster: ClusterName,
         kind: Kind,
     },
-    /// The complete list of one kind in a member.
+    /// A member cluster has returned the complete list of its federation-labelled objects of one kind.
     MemberListed {
         cluster: ClusterName,
         kind: Kind,
@@ -114,19 +114,19 @@ pub enum Event {
         cluster: ClusterName,
         is_reachable: bool,
     },
-    /// The majority of all instances considers the member dead or alive.
+    /// The majority of all Signpost instances now considers the member cluster dead, or alive again.
     MemberDead {
         cluster: ClusterName,
         is_dead: bool,
     },
 }
 
-/// Next step for an object in one cluster. Computing it changes nothing.
+/// Next action for one object in one member cluster. It is only a decision; the caller carries it out.
 #[derive(Debug, Clone, PartialEq)]
 enum Step {
-    /// The cluster has what the user wants, or nothing belongs there.
+    /// Nothing needs to be done: the member's copy is as desired, or the object does not belong in this cluster.
     Settled,
-    /// An event must arrive first.
+    /// Nothing can be done until a further event arrives.
     Wait,
     Problem {
         reason: &'static str,
@@ -134,9 +134,9 @@ enum Step {
     },
     Send {
         request: MemberRequest,
-        /// Fields that somebody in the member has changed.
+        /// Fields that somebody has changed in the member cluster, and that the request sets back to the desired values.
         reverts: Vec<Difference>,
-        /// Reason why the request releases a deleted Namespace instead of deleting it.
+        /// Reason why the member keeps a deleted Namespace. If set, the request only removes our label and annotations.
         reason_to_keep: Option<String>,
     },
 }
@@ -161,11 +161,11 @@ pub struct Controller {
     deleting: BTreeSet<ObjectKey>,
     guard: RestoreGuard,
     clusters: BTreeMap<ClusterName, Cluster>,
-    /// Tombstones by the names of their ConfigMaps. Incomplete until `has_tombstones` is true.
+    /// Deletions that unavailable clusters have missed, by ConfigMap name. Incomplete until `has_tombstones` is true.
     tombstones: BTreeMap<String, Tombstone>,
     has_tombstones: bool,
-    /// [Stamp](restore_guard) of the latest deletion. The members must have stored it before the deleted objects may
-    /// disappear from the federation API, so that a later restore is noticed.
+    /// `resourceVersion` of the federation API at the latest deletion of a federated object. The members store this number
+    /// before the deletion completes. If the API later has a lower number, it was restored from a backup.
     needed_record: Revision,
     /// Objects that wait for a request to the federation API.
     queue: WorkQueue,
@@ -207,7 +207,7 @@ impl Controller {
         self.push_all();
     }
 
-    /// Starts or stops returning requests. Events are processed in both cases.
+    /// Sets whether this instance is the leader. Only the leader produces requests, but every instance processes events.
     pub fn set_leader(&mut self, is_leader: bool) {
         if is_leader && !self.is_leader {
             // Searches of an earlier leadership are outdated.
@@ -306,7 +306,7 @@ impl Controller {
         std::mem::take(&mut self.events)
     }
 
-    /// Returns the reason why nothing is written, or `None`.
+    /// Returns a message for operators while writes are paused because the federation API was restored or emptied.
     pub fn paused(&self) -> Option<String> {
         let revision = self.guard.unconfirmed()?;
         let namespace = &self.settings.namespace;
@@ -318,13 +318,13 @@ impl Controller {
         ))
     }
 
-    /// Reports whether no request may be sent, because the federation API is not completely known or was restored.
+    /// Reports whether all requests must wait: the federation API is not fully listed yet, or was restored from a backup.
     fn is_blocked(&self) -> bool {
         !self.guard.is_complete() || !self.has_tombstones || self.guard.unconfirmed().is_some()
     }
 }
 
-/// Changes of the stored state, and the objects that they queue.
+/// Methods that update the stored state and queue the affected objects.
 impl Controller {
     fn federated_listed(&mut self, kind: Kind, revision: Revision, objects: Vec<FederatedObject>) {
         self.guard.listed(kind, revision);
@@ -343,7 +343,7 @@ impl Controller {
         self.store_newer(object);
     }
 
-    /// Stores an object if no later version is known.
+    /// Stores a federated object in the controller's cache, unless the cache has the same or a newer `resourceVersion`.
     fn store_newer(&mut self, object: FederatedObject) {
         if self.federated.get(&object.key).is_none_or(|known| known.revision < object.revision) {
             self.store_federated(object, Priority::User);
@@ -382,7 +382,7 @@ impl Controller {
         }
     }
 
-    /// Drops a federated object and the progress of its copies. The copies themselves stay as they are.
+    /// Removes a federated object and its per-cluster sync state from memory. Its copies in the members are not touched.
     fn remove_federated(&mut self, key: &ObjectKey) {
         let Some(object) = self.federated.remove(key) else { return };
         self.deleting.remove(key);
@@ -504,8 +504,7 @@ impl Controller {
         self.push_namespace(name, &key.namespace);
     }
 
-    /// Queues a member's Namespace again after one of its objects is gone, because its deletion may have waited for
-    /// that.
+    /// Queues a member's Namespace for reconciliation after an object in it is gone, which may unblock its deletion.
     fn push_namespace(&mut self, cluster: &ClusterName, namespace: &str) {
         let key = ObjectKey::new(Kind::Namespace, "", namespace);
         if let Some(cluster) = self.clusters.get_mut(cluster).filter(|cluster| cluster.objects.contains_key(&key)) {
@@ -513,12 +512,12 @@ impl Controller {
         }
     }
 
-    /// Queues all objects after a change of a cluster's availability.
+    /// Queues all objects for reconciliation in the member cluster `name`, after its availability has changed.
     fn cluster_changed(&mut self, name: &ClusterName) {
         Kind::ALL.into_iter().for_each(|kind| self.push_kind(name, kind));
     }
 
-    /// Queues all objects of a kind for a cluster.
+    /// Queues all objects of one kind for reconciliation in the member cluster `name`.
     fn push_kind(&mut self, name: &ClusterName, kind: Kind) {
         let record = self.record_key();
         let Some(cluster) = self.clusters.get_mut(name) else { return };
@@ -538,7 +537,7 @@ impl Controller {
         self.push_all_tombstones();
     }
 
-    /// Queues all workloads at a later time.
+    /// Schedules all workloads (objects with replicas) for reconciliation in every member cluster at the time `at`.
     fn push_workloads_at(&mut self, at: Timestamp) {
         for key in self.federated.keys().filter(|key| key.kind.has_replicas()) {
             self.clusters.values_mut().for_each(|cluster| cluster.queue.push_at(key, at));
@@ -556,7 +555,7 @@ impl Controller {
         self.federated.keys().for_each(|key| self.queue.push(key, Priority::Resync));
     }
 
-    /// Queues the tombstones of a deleted federated object.
+    /// Queues the tombstones (records of deletions that clusters have missed) of the federated object with this UID.
     fn push_tombstones(&mut self, uid: &str) {
         let names = self.tombstones.iter().filter(|(_, tombstone)| *tombstone.uid == *uid).map(|(name, _)| name);
         for name in names {
@@ -571,7 +570,7 @@ impl Controller {
     }
 }
 
-/// Requests in the order of the queues, and their results.
+/// Methods that take the next requests from the queues and process their results.
 impl Controller {
     fn next_federation_request(&mut self, now: Timestamp) -> Option<(ObjectKey, Request)> {
         for _ in 0..MAX_STEPS {
@@ -617,7 +616,7 @@ impl Controller {
         None
     }
 
-    /// Updates the state of an object in a cluster, and returns the request that is due.
+    /// Reconciles the object `key` in the member cluster `name`: updates its sync state, and returns the request to send.
     fn process(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<MemberRequest> {
         let cluster = &self.clusters[name];
         let step = self.member_step(now, name, cluster, key);
@@ -680,7 +679,7 @@ impl Controller {
         request
     }
 
-    /// Stores the state for the status of the federated object, and reports new problems to users.
+    /// Records the sync state of the object `key` in the member `name`, and emits a warning Event if it is a new problem.
     fn set_state(&mut self, name: &ClusterName, key: &ObjectKey, state: PropagationState) {
         if !self.federated.contains_key(key) {
             return;
@@ -702,14 +701,14 @@ impl Controller {
         self.queue.push(key, Priority::Resync);
     }
 
-    /// Adds a warning for the users of a federated object.
+    /// Queues a Kubernetes warning Event about the federated object `key`.
     fn report(&mut self, key: &ObjectKey, reason: &str, message: String) {
         let Some(federated) = self.federated.get(key) else { return };
         self.warn(key, federated.uid.clone(), reason, message);
     }
 
-    /// Tells users why a member keeps a deleted Namespace. The UID comes from the annotation of the member's copy,
-    /// because the federated Namespace is gone if the member was unreachable during the deletion.
+    /// Emits a warning Event: a Namespace was deleted in the federation API, but the member cluster `name` keeps its copy
+    /// for the given `reason`.
     fn report_kept_namespace(&mut self, name: &ClusterName, key: &ObjectKey, reason: &str) {
         let Some(mark) = self.clusters[name].objects.get(key).and_then(|object| object.mark.as_ref()) else { return };
         self.warn(key, mark.source_uid.clone(), "NamespaceKept", format!("{name}: keeps the namespace: {reason}"));
@@ -721,7 +720,7 @@ impl Controller {
         }
     }
 
-    /// Returns a request that counts unschedulable pods if the replicas have been unready for long.
+    /// Returns a request to count a workload's unschedulable pods in a member, if pods were unready for `UNREADY_TIME`.
     fn count_request(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<MemberRequest> {
         let selector = self.federated.get(key).and_then(|federated| federated.pod_selector.clone())?;
         let cluster = self.clusters.get_mut(name).filter(|cluster| cluster.is_available(key.kind))?;
@@ -894,7 +893,7 @@ impl Controller {
         }
     }
 
-    /// Limits the replicas of a cluster that cannot place its pods.
+    /// Lowers the replicas of the workload `key` in the member `name` by its `unschedulable` pods, for a limited time.
     fn limit_capacity(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, unschedulable: u32) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let replicas = cluster.objects.get(key).and_then(|object| object.replicas).unwrap_or_default();
@@ -940,10 +939,10 @@ fn problem_of(failure: Failure) -> Option<(String, String)> {
     }
 }
 
-/// Next step for an object in one member cluster.
+/// Methods that decide what to do next with an object in one member cluster.
 impl Controller {
-    /// Returns the next step for an object in a cluster. `now` is needed for delays and for limits on replicas that
-    /// expire.
+    /// Decides what to do next with the object `key` in the member cluster `name`: send a request, wait, or nothing. `now`
+    /// tells whether delays and temporary replica limits have expired.
     fn member_step(&self, now: Timestamp, name: &str, cluster: &Cluster, key: &ObjectKey) -> Step {
         if *key == self.record_key() {
             return self.record_step(cluster);
@@ -1002,7 +1001,7 @@ impl Controller {
         }
     }
 
-    /// Deletes or releases a member object whose federated object was deleted.
+    /// Returns the step that deletes a member object, or stops managing it, after its federated object was deleted.
     fn removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
         if object.is_deleted {
             return Step::Wait;
@@ -1022,7 +1021,7 @@ impl Controller {
         Step::send(delete(object))
     }
 
-    /// Deletes a Namespace when only the federation has objects in it.
+    /// Returns the step that deletes a member's Namespace, provided that it contains only objects of the federation.
     fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
         let keep = |reason| Step::Send {
             request: MemberRequest::Release { precondition: precondition(object) },
@@ -1052,7 +1051,7 @@ impl Controller {
         }
     }
 
-    /// Creates the object, or updates it if it differs.
+    /// Returns the step that creates the copy of `federated` in the member `name`, or updates the existing copy `object`.
     fn presence_step(
         &self,
         now: Timestamp,
@@ -1166,8 +1165,8 @@ impl Controller {
         Step::send(MemberRequest::Create { object })
     }
 
-    /// Keeps an object in a cluster that `signpost.dev/clusters` does not select any more. Only the replicas are
-    /// moved.
+    /// Decides what to do with an existing copy in the member `name`, which `signpost.dev/clusters` no longer selects. The
+    /// controller does not delete the copy. It only adjusts the copy's replica count, or reports `NotSelected`.
     fn exclusion_step(
         &self,
         now: Timestamp,
@@ -1199,7 +1198,7 @@ impl Controller {
         )
     }
 
-    /// Returns the annotations that connect a copy to the current version of `federated`.
+    /// Returns the annotations for a member's copy of `federated`: the original's UID, revision and template hash.
     fn mark(&self, federated: &FederatedObject, is_adopted: bool) -> Mark {
         Mark {
             source_uid: federated.uid.clone(),
@@ -1209,7 +1208,7 @@ impl Controller {
         }
     }
 
-    /// Returns the key of the ConfigMap in which each member records the revision of the federation API.
+    /// Returns the key of the ConfigMap that stores the revision at which a federated object was last deleted.
     fn record_key(&self) -> ObjectKey {
         ObjectKey::new(Kind::ConfigMap, &self.settings.namespace, "signpost-federation")
     }
@@ -1218,8 +1217,8 @@ impl Controller {
         ObjectKey::new(Kind::Namespace, "", &self.settings.namespace)
     }
 
-    /// Copies the record of the federation API to the member, before deleted objects disappear from the API.
-    /// Otherwise, nothing would show that a restored API contains them again.
+    /// Returns the step that saves `needed_record`, the revision of the latest object deletion, in a member's ConfigMap. If
+    /// the federation API later has a lower revision than the member, the API was restored from a backup.
     fn record_step(&self, cluster: &Cluster) -> Step {
         let recorded = self.guard.own_record();
         if !cluster.is_available(Kind::ConfigMap)
@@ -1251,7 +1250,7 @@ impl Controller {
         })
     }
 
-    /// Creates the namespace of the record if it is missing.
+    /// Returns the step that creates the controller's own namespace in a member, if it is missing.
     fn own_namespace_step(&self, cluster: &Cluster) -> Step {
         let progress = cluster.progress.get(&self.own_namespace_key());
         if !cluster.is_available(Kind::ConfigMap) || progress.is_none_or(|progress| progress.exists) {
@@ -1284,9 +1283,9 @@ fn delete(object: &MemberObject) -> MemberRequest {
     MemberRequest::Delete { precondition: precondition(object) }
 }
 
-/// Next request to the federation API: finalizers, tombstones and the status of federated objects.
+/// Methods that decide on writes to the federation API: finalizers, records of missed deletions, and object status.
 impl Controller {
-    /// Returns the next request for an object to the federation API.
+    /// Returns the next write to the federation API that the object `key` needs, such as a status or finalizer update.
     fn federation_step(&self, now: Timestamp, key: &ObjectKey) -> Option<FederationRequest> {
         if *key == self.record_key() {
             return self.own_record_step();
@@ -1298,8 +1297,8 @@ impl Controller {
         if federated.is_deleted { self.deletion_step(now, federated) } else { self.status_step(now, federated) }
     }
 
-    /// Records the revision of the latest deletion in the federation API itself. The members get the same record, so that a restored
-    /// federation API has an older one than they have.
+    /// Returns the request that saves `needed_record`, the revision of the latest object deletion, in the federation API.
+    /// Returns `None` if it is already saved. The number serves to detect a restore of that API from a backup.
     fn own_record_step(&self) -> Option<FederationRequest> {
         let key = self.record_key();
         let object = json!({
@@ -1373,7 +1372,8 @@ impl Controller {
             .collect()
     }
 
-    /// Ends the deletion of a federated object when all clusters have been handled.
+    /// Returns the next write to the federation API for an object that is being deleted, or `None` if it must wait. The
+    /// last write removes the finalizer, after the members have dealt with their copies.
     fn deletion_step(&self, now: Timestamp, federated: &FederatedObject) -> Option<FederationRequest> {
         let has_cascade = |name: &str| federated.finalizers.iter().any(|finalizer| finalizer == name);
         if !federated.has_finalizer() {
@@ -1415,19 +1415,20 @@ impl Controller {
         Some(set_metadata(federated, own_finalizers_removed(federated), Vec::new()))
     }
 
-    /// Returns the time at which the deletion of an object continues without a cluster, if it waits for one.
+    /// Returns the next time at which the deletion of `key` stops waiting for an unavailable member, if there is one.
     fn end_of_deletion_delay(&self, now: Timestamp, key: &ObjectKey) -> Option<Timestamp> {
         let starts = self.clusters.values().filter_map(|cluster| cluster.unavailable_since(key.kind));
         starts.map(|since| since + self.settings.dead_after).filter(|end| *end > now).min()
     }
 
-    /// Returns the time until which the status of a workload is unknown, because a member has not been listed yet.
+    /// Returns until when the status update of the workload `key` is postponed, or `None` if it need not wait. The status
+    /// sums up all members, so it waits up to `dead_after` for each member to list its objects.
     fn end_of_unknown_status(&self, now: Timestamp, key: &ObjectKey) -> Option<Timestamp> {
         let unknown = self.clusters.values().filter(|cluster| !cluster.is_listed(key.kind));
         unknown.map(|cluster| cluster.start + self.settings.dead_after).filter(|end| *end > now).min()
     }
 
-    /// Reports whether all available members have recorded the revision of the deletion.
+    /// Reports whether all available members have stored the revision at which `federated` was deleted.
     fn is_recorded(&self, federated: &FederatedObject) -> bool {
         let key = self.record_key();
         self.clusters.values().filter(|cluster| cluster.is_available(Kind::ConfigMap)).all(|cluster| {
@@ -1458,13 +1459,14 @@ impl Controller {
         })
     }
 
-    /// Returns the request that deletes a tombstone, once its cluster has applied the missed deletion.
+    /// Returns the request that deletes the ConfigMap `record`, a reminder to delete a copy in a cluster that was
+    /// unavailable. Returns `None` while the reminder is still needed.
     fn forget_step(&self, record: &ObjectKey) -> Option<FederationRequest> {
         let tombstone = self.tombstones.get(&*record.name)?;
         self.is_applied(tombstone).then_some(FederationRequest::Forget)
     }
 
-    /// Reports whether the cluster has no object of the deleted federated object any more.
+    /// Reports whether the deletion that `tombstone` records is complete: the federated object and its copy are gone.
     fn is_applied(&self, tombstone: &Tombstone) -> bool {
         let Tombstone { cluster: name, key, .. } = tombstone;
         // The tombstone replaces the finalizer, so it must outlive the federated object.
@@ -1502,9 +1504,9 @@ fn own_finalizers_removed(federated: &FederatedObject) -> Vec<String> {
     federated.finalizers.iter().filter(|name| !is_own(name)).cloned().collect()
 }
 
-/// Replicas of a workload in each cluster.
+/// Methods that distribute the replicas of a workload over the member clusters.
 impl Controller {
-    /// Returns the replicas that the cluster `name` may have now, or `None` if the object has no replicas.
+    /// Returns how many of a workload's replicas the member cluster `name` should run now; `None` if it is not a workload.
     fn replicas_for(
         &self,
         now: Timestamp,
@@ -1549,8 +1551,8 @@ impl Controller {
         Some(allowed[position])
     }
 
-    /// Reports whether more than half of the clusters are dead. Then the cause is probably in the network of the
-    /// voters, and no replicas are moved.
+    /// Reports whether more than half of the clusters are dead. The cause is then probably the network of the instances
+    /// that vote on cluster health, so no replicas are moved.
     fn is_majority_lost(&self) -> bool {
         let dead = self.clusters.values().filter(|cluster| cluster.is_dead).count();
         dead * 2 > self.clusters.len()
@@ -1573,7 +1575,7 @@ fn replicas(now: Timestamp, cluster: &Cluster, federated: &FederatedObject, targ
     }
 }
 
-/// Returns the number of replicas that the scheduler of the cluster can place.
+/// Returns the temporary replica limit of the workload `key` in a cluster that had unschedulable pods, or else `u32::MAX`.
 fn capacity(now: Timestamp, cluster: &Cluster, key: &ObjectKey) -> u32 {
     let limit = cluster.progress.get(key).and_then(|progress| progress.pods.limit);
     limit.filter(|(_, end)| *end > now).map_or(u32::MAX, |(limit, _)| limit)
@@ -1581,8 +1583,8 @@ fn capacity(now: Timestamp, cluster: &Cluster, key: &ObjectKey) -> u32 {
 
 /// Planned changes and the state of the federation, for commands and the status page.
 impl Controller {
-    /// Returns the changes that a leader would make in the members now, or after an operator has confirmed a restore
-    /// of the federation API.
+    /// Returns the changes that a leader would now make in the member clusters (a dry run). If writes are paused because
+    /// the federation API was restored from a backup, it assumes that an operator has confirmed the restore.
     pub fn plan(mut self, now: Timestamp) -> Vec<PlannedChange> {
         if let Some(revision) = self.guard.unconfirmed() {
             self.guard.confirm(revision);
@@ -1610,7 +1612,7 @@ impl Controller {
         changes
     }
 
-    /// Returns the status without clusters and objects, and the names of the clusters.
+    /// Returns the federation's status with its lists `clusters` and `objects` left empty, and the names of all members.
     pub fn summary(&self) -> (FederationStatus, Vec<ClusterName>) {
         let status = FederationStatus {
             is_leader: self.is_leader,
@@ -1621,7 +1623,7 @@ impl Controller {
         (status, self.clusters.keys().cloned().collect())
     }
 
-    /// Returns `None` if the cluster is no longer a member.
+    /// Returns the status of a cluster, or `None` if it is no longer a member.
     pub fn cluster_status(&self, name: &ClusterName) -> Option<ClusterStatus> {
         self.clusters.get(name).map(|cluster| ClusterStatus {
             name: name.to_string(),
@@ -1657,7 +1659,7 @@ impl Controller {
         }
     }
 
-    /// Reports whether the federated object of a member object exists.
+    /// Reports whether the original of a member cluster's object still exists in the federation API.
     fn has_source(&self, object: &MemberObject) -> bool {
         object.key == self.record_key() || self.federated.get(&object.key).is_some_and(|f| is_copy(object, f))
     }

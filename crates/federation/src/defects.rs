@@ -1,28 +1,28 @@
 //! Deliberate defects in the production code, one for each safety rule. The simulation must find every defect, and
 //! no violation without one. Programs are built without them.
 
-/// Deliberate defect, named after what it does wrong. The macro `defect!` marks the line that it changes.
+/// Bug that a test enables to prove that the simulation detects it. The macro `defect!` marks the code that it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// Rule 1: a missing federated object deletes the objects of the members.
+    /// Breaks rule 1: copies in the member clusters are deleted merely because their federated object is missing.
     MissingObjectDeletes,
-    /// Rule 2: the leader moves replicas without the majority.
+    /// Breaks safety rule 2: replicas move away from a cluster although no majority of instances has declared it dead.
     LossWithoutMajority,
-    /// Rule 3: a cluster is scaled down before the replicas are ready elsewhere.
+    /// Breaks rule 3: a cluster is scaled down before the replicas are ready elsewhere.
     EarlyDecrease,
-    /// Rule 4: existing objects are overwritten without `signpost.dev/adopt`.
+    /// Breaks rule 4: existing objects are overwritten without `signpost.dev/adopt`.
     ForeignObjectTaken,
-    /// Rule 5: the cluster IP of the federation API is copied.
+    /// Breaks rule 5: the clusterIP that the federation API allocated for a Service is copied to the member clusters.
     AllocatedFieldsCopied,
-    /// Rule 6: the replicas of an autoscaler are overwritten.
+    /// Breaks rule 6: the number of replicas that an autoscaler has set is overwritten.
     AutoscalerOverwritten,
-    /// Rule 7: a tombstone deletes a newer object with the same name.
+    /// Breaks rule 7: a tombstone (record of a missed deletion) deletes a newer object with the same name.
     TombstoneDeletesNewObject,
-    /// Rule 8: the controller never gives in to a user of a member.
+    /// Breaks rule 8: the controller rewrites a field forever, although a user of the member cluster keeps reverting it.
     EndlessReverts,
-    /// Rule 9: a request to a slow cluster delays the others.
+    /// Breaks safety rule 9: a request to a slow member cluster delays the requests to other clusters.
     SharedQueue,
-    /// Rule 10: updates carry neither UID nor `resourceVersion`.
+    /// Breaks safety rule 10: updates lack the UID and `resourceVersion` that prevent overwriting concurrent changes.
     NoPrecondition,
 }
 

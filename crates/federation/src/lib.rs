@@ -17,7 +17,7 @@
 //! | [`request`] | requests to API servers and their results |
 //! | [`runtime`] | watches API servers, sends the requests, elects the leader |
 
-/// Enables a deliberate defect in tests, which the simulation must detect. In programs, the macro is always false.
+/// Evaluates to true if a test has enabled this deliberate defect, which the simulation must detect. Otherwise false.
 #[cfg(test)]
 macro_rules! defect {
     ($name:ident) => {

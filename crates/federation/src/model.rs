@@ -15,22 +15,23 @@ use crate::template::Template;
 pub const FEDERATION_LABEL: &str = "signpost.dev/federation";
 /// Annotation of member objects: UID of the federated object.
 pub const SOURCE_UID_ANNOTATION: &str = "signpost.dev/source-uid";
-/// Annotation of member objects: `resourceVersion` of the federated object from which the content was made, as a stamp
-/// that also grows if the federation API is restored.
+/// Annotation on a copy in a member cluster that tells which version of the federated object it was made from. The value is
+/// that object's `resourceVersion` plus an offset. The offset keeps the value growing after the federation API is restored
+/// from a backup.
 pub const SOURCE_REVISION_ANNOTATION: &str = "signpost.dev/source-revision";
 /// Annotation of member objects: hash of the [`Template`] from which the content was made.
 pub const TEMPLATE_HASH_ANNOTATION: &str = "signpost.dev/template-hash";
-/// Annotation of member objects that existed before the federated object. They are released instead of deleted.
+/// Annotation of member objects that existed before the federated object. They stay when that object is deleted.
 pub const ADOPTED_ANNOTATION: &str = "signpost.dev/adopted";
 /// Finalizer of federated objects. It delays their deletion until all members have been handled.
 pub const FINALIZER: &str = "signpost.dev/federation";
-/// Finalizers that `kubectl delete --cascade` adds. The garbage collector would remove them, but the federation API
-/// has none.
+/// Finalizers that `kubectl delete --cascade` adds. Normally, the Kubernetes garbage collector removes them, but the
+/// federation API runs no garbage collector.
 pub const CASCADE_FINALIZERS: [&str; 2] = ["orphan", "foregroundDeletion"];
 /// Field manager of all writes.
 pub const FIELD_MANAGER: &str = "signpost-federate";
 
-/// JSON value that borrows its texts.
+/// Parsed JSON value whose strings borrow from the input instead of being copied.
 pub type Json<'a> = serde_json_borrow::Value<'a>;
 
 /// JSON value of either library: [`Json`], or a reference to a [`serde_json::Value`].
@@ -45,7 +46,7 @@ impl<'a> IntoJson<'a> for Json<'a> {
 }
 
 impl<'a> IntoJson<'a> for &'a Value {
-    /// `Json::from` would make each number signed, so that it differs from the same number in a parsed text.
+    /// Converts the value. `Json::from` is not used: it makes numbers signed, so they would differ from parsed ones.
     fn into_json(self) -> Json<'a> {
         Json::deserialize(self).expect("every JSON value can be represented")
     }
@@ -63,7 +64,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds. Objects of earlier kinds are needed by those of later kinds.
+    /// All kinds in dependency order: an object may need objects of earlier kinds, such as its Namespace.
     pub const ALL: [Kind; 6] =
         [Kind::Namespace, Kind::ConfigMap, Kind::Secret, Kind::Service, Kind::ReplicationController, Kind::Deployment];
 
@@ -102,12 +103,12 @@ impl Kind {
         matches!(self, Kind::ReplicationController | Kind::Deployment)
     }
 
-    /// Reports whether only objects with the annotation `signpost.dev/clusters` are propagated.
+    /// Reports whether objects of this kind are copied to members only if they have the annotation `signpost.dev/clusters`.
     pub fn needs_annotation(self) -> bool {
         matches!(self, Kind::ConfigMap | Kind::Secret)
     }
 
-    /// Reports whether `status.conditions` exists.
+    /// Reports whether objects of this kind have the field `status.conditions`.
     pub fn has_conditions(self) -> bool {
         !matches!(self, Kind::ConfigMap | Kind::Secret)
     }
@@ -162,9 +163,9 @@ pub struct FederatedObject {
     /// True if `metadata.deletionTimestamp` is set.
     pub is_deleted: bool,
     pub finalizers: Vec<String>,
-    /// True if the copies stay after the deletion. It is known even if another annotation is invalid.
+    /// True if the copies in the members stay when this object is deleted. It is set even if `placement` is an error.
     pub is_orphaned: bool,
-    /// Result of the user's annotations.
+    /// Placement (clusters, replica weights, policies) parsed from the user's annotations, or the error in them.
     pub placement: Result<Placement, AnnotationError>,
     pub template: Template,
     /// `spec.replicas` of a workload.
@@ -182,7 +183,7 @@ impl FederatedObject {
         self.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
     }
 
-    /// Reports whether users want the same as in `other`. Status and metadata of API servers may differ.
+    /// Reports whether `other` has the same desired state. Status and server-generated metadata may differ.
     pub fn has_same_intent(&self, other: &FederatedObject) -> bool {
         let intent = |one: &FederatedObject| (one.uid.clone(), one.is_deleted, one.has_finalizer(), one.replicas);
         intent(self) == intent(other)
@@ -192,7 +193,7 @@ impl FederatedObject {
     }
 }
 
-/// Marks on a member object that connect it to its federated object.
+/// Annotations on a member cluster's copy of an object that identify its original in the federation API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mark {
     pub source_uid: Arc<str>,
@@ -202,7 +203,7 @@ pub struct Mark {
     pub is_adopted: bool,
 }
 
-/// Object of a member with the label [`FEDERATION_LABEL`].
+/// Copy of a federated object in a member cluster, as read from there. Such copies have the label [`FEDERATION_LABEL`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberObject {
     pub key: ObjectKey,
@@ -212,9 +213,9 @@ pub struct MemberObject {
     pub is_deleted: bool,
     /// True if the object has the label [`FEDERATION_LABEL`].
     pub is_federated: bool,
-    /// `None` if somebody removed or damaged the annotations.
+    /// Annotations that link the object to its federated object; `None` if somebody removed or damaged them.
     pub mark: Option<Mark>,
-    /// JSON of the object without `status` and `managedFields`. Text needs a fraction of the memory of values.
+    /// The object as JSON text, without `status` and `managedFields`. Text needs far less memory than a parsed tree.
     pub content: Arc<str>,
     pub replicas: Option<u32>,
     /// True if an autoscaler wrote `spec.replicas` last.
@@ -222,7 +223,7 @@ pub struct MemberObject {
     pub status: MemberStatus,
 }
 
-/// Status of a member object, as far as the federated object shows it.
+/// Parts of a member object's status that are needed for the status of the federated object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberStatus {
     /// True if `status.observedGeneration` equals `metadata.generation`.
@@ -238,7 +239,7 @@ pub struct MemberStatus {
     pub failure: Option<Arc<str>>,
 }
 
-/// Labels of a member cluster, for `signpost.dev/clusters`.
+/// Labels of a member cluster. The selector in an object's annotation `signpost.dev/clusters` is matched against them.
 pub type ClusterLabels = BTreeMap<String, String>;
 
 /// Label of the controller's own ConfigMaps in the federation API.

@@ -8,10 +8,10 @@ use ring::digest;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedCluster<'a> {
     pub name: &'a str,
-    /// Share relative to the other clusters; with 0, the cluster only gets its minimum.
+    /// Share of the replicas relative to the other clusters; with 0, the cluster only gets `min` replicas.
     pub weight: u32,
     pub min: u32,
-    /// Limit from the user's annotation and the cluster's capacity. It takes precedence over `min`.
+    /// Maximum number of replicas, from the user's annotation and the cluster's capacity. It takes precedence over `min`.
     pub max: u32,
 }
 
@@ -43,7 +43,7 @@ pub fn distribute(total: u32, clusters: &[PlannedCluster], uid: &str) -> Vec<u32
     assigned
 }
 
-/// Returns a hash that does not change between processes and versions. Otherwise, an upgrade would move replicas.
+/// Returns a hash of workload and cluster that breaks ties. It is stable across versions, so upgrades move no replicas.
 fn tie_breaker(uid: &str, cluster: &str) -> [u8; 32] {
     let hash = digest::digest(&digest::SHA256, format!("{uid}/{cluster}").as_bytes());
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
@@ -54,12 +54,12 @@ struct Share<'a> {
     weight: u32,
     /// Number of replicas at which the cluster gets no more in this round.
     limit: u32,
-    /// Decides between clusters with equal quotients: the lowest value comes first.
+    /// Tie-breaker between clusters with an equal claim to the next replica: the lowest value wins.
     tie: (u32, &'a [u8; 32]),
 }
 
 impl Share<'_> {
-    /// Compares the quotients `weight / (2 * assigned + 1)` of two clusters. `Less` gets the next replica.
+    /// Orders two clusters by their claim to the next replica, `weight / (2 * assigned + 1)`. `Less`: `self` gets it.
     fn compare(&self, assigned: u32, other: &Share, other_assigned: u32) -> Ordering {
         // a / b > c / d without division; the products have at most 65 bits.
         let quotient = u128::from(self.weight) * (2 * u128::from(other_assigned) + 1);
@@ -67,14 +67,16 @@ impl Share<'_> {
         other_quotient.cmp(&quotient).then_with(|| self.tie.cmp(&other.tie))
     }
 
-    /// Returns the number of replicas for which `(2 * assigned + 1) / weight` is at most `price / 2^32`.
+    /// Returns how many replicas the cluster gets if it takes every replica that costs at most `price / 2^32`. Its replica
+    /// number `n` (from 0) costs `(2 * n + 1) / weight`. The result is capped at `limit`, but is never below `assigned`.
+    /// The function `assign` searches for the price at which all clusters together get the wanted total.
     fn affordable(&self, price: u128, assigned: u32) -> u32 {
         let count = ((price * u128::from(self.weight)) >> 32).div_ceil(2);
         u32::try_from(count).unwrap_or(u32::MAX).min(self.limit).max(assigned)
     }
 }
 
-/// Assigns replicas until their sum is `total` or all clusters have reached their limits.
+/// Adds replicas to `assigned` (one count per cluster) by weight, until the sum is `total` or all limits are reached.
 fn assign(total: u32, shares: &[Share], assigned: &mut [u32]) {
     let sum = |counts: &[u32]| counts.iter().map(|count| u64::from(*count)).sum::<u64>();
     // Most replicas are assigned at once: all up to the highest price that `total` can afford. The highest possible
@@ -103,8 +105,8 @@ fn assign(total: u32, shares: &[Share], assigned: &mut [u32]) {
 /// Replicas of a workload in one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterReplicas {
-    /// `spec.replicas` now, or that of a request under way if it is lower. Otherwise, a second cluster could use the
-    /// same surplus of ready replicas.
+    /// Current `spec.replicas` in the cluster. While a request to scale down is under way, this is already the new value.
+    /// Otherwise, a second cluster could scale down too, relying on replicas that are about to be removed.
     pub current: u32,
     /// Ready replicas according to the cluster.
     pub ready: u32,
@@ -112,7 +114,7 @@ pub struct ClusterReplicas {
     pub is_confirmed: bool,
     /// True if some replicas have become unready a short time ago, as in a rolling update.
     pub is_settling: bool,
-    /// Number according to [`distribute`].
+    /// Number of replicas that [`distribute`] has assigned to the cluster.
     pub target: u32,
 }
 

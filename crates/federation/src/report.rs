@@ -15,7 +15,7 @@ use crate::model::{FederatedObject, Kind, MemberObject};
 
 /// Condition that shows whether all clusters have the object as the user wants it.
 pub const PROPAGATED: &str = "signpost.dev/Propagated";
-/// Longest list of clusters in the message of a condition, in bytes, without the number of omitted clusters.
+/// Maximum length in bytes of the cluster list in a status condition's message, excluding the count of omitted clusters.
 const MAX_LIST_LENGTH: usize = 2000;
 /// Longest text about one cluster in the message of a condition, in bytes. Messages of admission plugins can
 /// contain whole objects.
@@ -26,7 +26,7 @@ const MAX_ENTRY_LENGTH: usize = 500;
 pub enum PropagationState {
     /// The cluster has the object as the user wants it.
     Synced,
-    /// A request is under way or waits for another one.
+    /// A request that changes the object in this cluster is running, or waits for another request.
     Pending,
     /// The API server cannot be reached. The object in the cluster continues to work.
     Unreachable,
@@ -34,13 +34,13 @@ pub enum PropagationState {
     Problem { reason: String, message: String },
 }
 
-/// Object and state in one cluster.
+/// Propagation state of a federated object in one member cluster, with that cluster's copy of the object.
 #[derive(Debug, Clone)]
 pub struct ClusterReport<'a> {
     pub cluster: &'a str,
     pub state: PropagationState,
-    /// Object as last seen. It is also known while the cluster is unreachable, and its replicas count. `None` for a
-    /// dead cluster excludes them.
+    /// Last seen copy of the object in this cluster; its replicas count in the federated object's status. The copy is kept
+    /// while the cluster is merely unreachable. It is `None` once the cluster is declared dead.
     pub object: Option<&'a MemberObject>,
 }
 
@@ -153,7 +153,7 @@ fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Optio
     condition("False", reason, join(problems, "; "))
 }
 
-/// Reports whether a member has the current template of the federated object. Its number of replicas may be old.
+/// Reports whether a member's copy was written from the current version of the federated object, replica count aside.
 fn has_current_template(federated: &FederatedObject, object: &MemberObject) -> bool {
     object.mark.as_ref().is_some_and(|mark| mark.template_hash == federated.template.hash)
 }

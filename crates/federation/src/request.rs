@@ -22,19 +22,19 @@ pub struct Precondition {
     pub revision: Revision,
 }
 
-/// Request to a member.
+/// Request of the federation controller to the API server of a member cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MemberRequest {
     /// Creates the object by server-side apply. Fails with [`Failure::Exists`] if it exists.
     Create { object: Value },
-    /// Applies the object with force. `object` contains `metadata.uid` and `metadata.resourceVersion`.
+    /// Updates the object by a forced server-side apply. The `uid` and `resourceVersion` in `object` must still match.
     Update { object: Value },
-    /// Takes over all fields of an existing object: reads it, removes the other owners of `spec` and applies `object`
-    /// with force. If `object` contains `metadata.uid`, the existing object must have this UID and `resourceVersion`.
+    /// Takes over an existing object: removes the other field managers of its `spec`, then applies `object` with force. If
+    /// `object` has a `metadata.uid`, its UID and `resourceVersion` must match those of the existing object.
     Adopt { object: Value },
     /// Deletes the object with background propagation.
     Delete { precondition: Precondition },
-    /// Removes the marks and keeps the object.
+    /// Removes the federation's label and annotations, so that the object stays but is no longer managed.
     Release { precondition: Precondition },
     /// Counts the pods of a workload that the scheduler cannot place.
     CountUnschedulable { selector: String },
@@ -42,16 +42,16 @@ pub enum MemberRequest {
     FindForeignObjects,
 }
 
-/// Request to the federation API.
+/// Request of the controller to the federation API, the API server in which users create the federated objects.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FederationRequest {
     /// Replaces `metadata.finalizers` and merges `annotations`.
     SetMetadata { precondition: Precondition, finalizers: Vec<String>, annotations: Vec<(&'static str, String)> },
     /// Merges `status` into the status of the object.
     SetStatus { precondition: Precondition, status: Value },
-    /// Creates or replaces a ConfigMap of the controller.
+    /// Creates or replaces a ConfigMap in which the federation controller keeps its own state.
     Store { object: Value },
-    /// Deletes a ConfigMap of the controller.
+    /// Deletes a ConfigMap in which the federation controller kept its own state.
     Forget,
 }
 
@@ -96,9 +96,9 @@ impl NamespaceContent {
 pub enum Failure {
     /// No answer: connection error, timeout, or 5xx without a permanent reason.
     Unreachable(String),
-    /// 409 on creation, or the object to adopt is being deleted.
+    /// The object already exists (409 on creation), or an existing object that was to be taken over is being deleted.
     Exists,
-    /// 409 or 404 on a change: the object has changed since it was read. After an adoption, the object may be missing.
+    /// The object has changed since it was read (409 or 404 on a write), or an object to be taken over no longer exists.
     Stale,
     /// 404 on creation: the namespace is missing.
     NoNamespace,
@@ -106,13 +106,13 @@ pub enum Failure {
     NamespaceTerminating,
     /// 422 because a node port is taken, or the range is exhausted.
     NodePort(String),
-    /// 403 of a quota or admission plugin, 422, or 500 because the member does not know a field.
+    /// The request was refused: 403 from a quota or admission plugin, 422, or 500 for a field unknown to the cluster.
     Rejected { reason: FailureReason, message: String },
-    /// 429.
+    /// The API server asks for a later retry, usually with 429 (Too Many Requests).
     Throttled,
 }
 
-/// Reason of a rejected request, as shown in conditions and Events.
+/// Category of the cause for which an API server rejected a request, as shown in status conditions and Events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureReason {
     Forbidden,
@@ -138,7 +138,7 @@ pub struct UserEvent {
     pub key: ObjectKey,
     pub uid: Arc<str>,
     pub is_warning: bool,
-    /// CamelCase, such as `AlreadyExists`.
+    /// Field `reason` of the Event, in CamelCase, such as `AlreadyExists`.
     pub reason: String,
     pub message: String,
 }

@@ -20,33 +20,34 @@ mod compare;
 mod ownership;
 mod read;
 
-/// Annotations of member objects that connect them to their federated object.
+/// Annotations that the controller sets on a copy in a member cluster, to link it to the original federated object.
 const MARKS: [&str; 4] =
     [SOURCE_UID_ANNOTATION, SOURCE_REVISION_ANNOTATION, TEMPLATE_HASH_ANNOTATION, ADOPTED_ANNOTATION];
-/// Annotations that the tools and controllers of one API server write.
+/// Annotations that are not copied to member clusters, because each cluster's own tools and controllers write them.
 const LOCAL_ANNOTATIONS: [&str; 2] =
     ["kubectl.kubernetes.io/last-applied-configuration", "deployment.kubernetes.io/revision"];
-/// Labels that are not copied: ours, and that which each API server sets on its Namespaces.
+/// Labels that are not copied to members: the federation's own, and the one that API servers set on Namespaces.
 const LOCAL_LABELS: [&str; 2] = [FEDERATION_LABEL, "kubernetes.io/metadata.name"];
 
-/// Content that all members get: labels, annotations, and `spec` or `data`. It contains no `replicas`.
+/// Content of a federated object that is copied to all member clusters: labels, annotations, and `spec` or `data`. It
+/// contains no `replicas`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Template {
     /// JSON of the object.
     content: Arc<str>,
-    /// Changes with the content.
+    /// Hash of `content`, by which a change of the template is detected.
     pub hash: Arc<str>,
 }
 
-/// Parts of a member object that differ from the template or between clusters.
+/// Adjustments of the common template for the copy in one member cluster, such as its number of replicas.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Variant {
     pub replicas: Option<u32>,
-    /// True if the node ports of the federated object are taken in this cluster.
+    /// True if the copy gets no fixed node ports, because other Services in this cluster already use those ports.
     pub omits_node_ports: bool,
-    /// Fields that keep the value of the member, because somebody there has reverted them repeatedly. `actual` must
-    /// be the current value, as [`Template::differences`] returns it for an empty list. An entry has no effect after
-    /// the user of the federation has changed the field.
+    /// Fields that keep the member cluster's value, because somebody there has repeatedly reverted the controller's writes.
+    /// The caller must set each `actual` to the field's current value in the member. An entry is ignored once the template
+    /// no longer has its `desired` value.
     pub yielded: Vec<Difference>,
 }
 
@@ -94,7 +95,8 @@ impl Template {
         Template { content: content.into(), hash: hash.into() }
     }
 
-    /// Returns the object for server-side apply. Without `precondition`, the request can only create the object.
+    /// Builds the object that the controller sends to one member cluster by server-side apply. `precondition` names the
+    /// version of the existing copy to update. With `None`, the apply can only create the object.
     pub fn render(
         &self,
         federation: &str,
@@ -142,8 +144,8 @@ impl Template {
         compare::differences(&desired, &actual)
     }
 
-    /// Returns the content for one member. `replace` returns the new value of a yielded field. List elements keep
-    /// their indexes, so that all paths remain valid.
+    /// Returns the template's content, adapted to one member cluster by `variant`. Each field in `variant.yielded` (fields
+    /// that the controller no longer overwrites) is set to the value that `replace` returns for it.
     fn vary(&self, variant: &Variant, replace: impl Fn(&Difference) -> Value) -> Value {
         let mut content: Value = serde_json::from_str(&self.content).expect("Template::new has written the JSON");
         for yielded in &variant.yielded {
@@ -163,8 +165,8 @@ impl Template {
     }
 }
 
-/// Returns the labels and annotations of users. They include annotations such as `signpost.dev/weight`, which the DNS
-/// servers read in the members.
+/// Returns the labels and annotations to copy to member clusters, without those of the controller and of local tools.
+/// Annotations such as `signpost.dev/weight` are kept, because the DNS servers read them there.
 fn user_metadata<'a>(metadata: &'a Json<'a>) -> Json<'a> {
     let local_annotations = [&MARKS[..], &PLACEMENT_ANNOTATIONS, &LOCAL_ANNOTATIONS].concat();
     let labels = without(metadata.get("labels"), &LOCAL_LABELS);
@@ -205,7 +207,7 @@ fn without<'a>(object: &'a Json<'a>, names: &[&str]) -> Json<'a> {
     if kept.is_empty() { Json::Null } else { Json::Object(kept) }
 }
 
-/// Returns the fields of the JSON object in `parent[name]`. Another type of value is replaced.
+/// Returns the fields of the JSON object `parent[name]`. If the value is no object, it is first replaced by `{}`.
 fn fields<'a>(parent: &'a mut Value, name: &str) -> &'a mut Map<String, Value> {
     let value = &mut parent[name];
     if !value.is_object() {

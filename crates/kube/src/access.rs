@@ -6,7 +6,7 @@ use kube::config::{Config, KubeConfigOptions, Kubeconfig, KubeconfigError};
 
 use crate::text::shorten;
 
-/// Location of the address and the credentials of an API server. It has no `Debug`, because it may contain a token.
+/// Source from which an API server's address and credentials are read. It has no `Debug`, because it may contain a token.
 pub enum Access {
     /// Kubeconfig file. Without `context`, the file's current context is used.
     Kubeconfig { file: PathBuf, context: Option<String> },
@@ -46,7 +46,7 @@ pub enum AccessError {
 /// Configuration for an HTTP client.
 pub(crate) struct LoadedAccess {
     pub config: Config,
-    /// Function that adds the origin of the configuration to a problem that is found later.
+    /// Function that turns a later problem with this configuration into an error that names its origin, such as the file.
     pub to_error: Box<dyn Fn(String) -> AccessError + Send>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// Limits of the retry delays. [`Timing`](crate::Timing) has the values in use.
+/// Limits of the delays before a failed API request is retried. [`Timing`](crate::Timing) holds the actual values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackoffConfig {
     /// Maximum delay after the first failure.
@@ -14,20 +14,20 @@ pub struct BackoffConfig {
     pub max_retry_after: Duration,
 }
 
-/// Backoff state of one cluster, shared by all its reflectors (one task for each kind of objects).
+/// State of the exponential backoff for one cluster. All watches of the cluster share it.
 ///
-/// An outage makes all reflectors fail at the same time. Failures within one time window therefore count
-/// once. Otherwise, a single short outage would lead to the longest delay.
+/// An outage makes all watches fail at once. Failures within one time window therefore count as one failure, so that a
+/// short outage does not lead to the longest delay.
 ///
-/// The count is reset when all scopes work again. If one successful scope were enough, a forbidden kind would
-/// always be retried at the shortest delay.
+/// The delay is reset only when all watches work again. Otherwise, the working watches would keep resetting it, and a watch
+/// that always fails would be retried at the shortest delay.
 #[derive(Debug)]
 pub struct Backoff {
     config: BackoffConfig,
-    /// Number of consecutive time windows with failures.
+    /// Number of failures since all watches last worked. Failures within one `max_delay` count as a single failure.
     failed_windows: u32,
     window_end: Option<Instant>,
-    /// Scopes whose latest request failed.
+    /// Numbers of the scopes (watches of one kind, in one namespace or the whole cluster) whose latest request failed.
     failing: BTreeSet<usize>,
     /// End of the server's `Retry-After`. No request is sent to the cluster before it.
     not_before: Option<Instant>,
@@ -38,8 +38,8 @@ impl Backoff {
         Backoff { config, failed_windows: 0, window_end: None, failing: BTreeSet::new(), not_before: None }
     }
 
-    /// Records a failure of `scope` and returns the delay before its next attempt. `random` is a random
-    /// number from the whole range of `u64`.
+    /// Records a failed request of the watch with the number `scope`, and returns the delay before its next attempt.
+    /// `random` is a random number from the whole range of `u64`.
     pub fn record_failure(
         &mut self,
         scope: usize,
@@ -60,8 +60,8 @@ impl Backoff {
         self.max_delay().mul_f64(fraction).max(self.throttled_for(now))
     }
 
-    /// Records that `scope` received an event or a bookmark. A list is not enough: a server that ends each
-    /// watch immediately would be listed without pause.
+    /// Records that the watch with the number `scope` works, because it received an event or a bookmark. Do not call this
+    /// after a successful list: if the server ends each watch at once, the lists would then repeat without any delay.
     pub fn record_contact(&mut self, scope: usize) {
         if self.failing.remove(&scope) && self.failing.is_empty() {
             self.failed_windows = 0;
@@ -75,7 +75,7 @@ impl Backoff {
         self.not_before.map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
 
-    /// Returns the longest delay in the current window: `initial × 2^(failed_windows − 1)`, limited to `max`.
+    /// Returns the upper limit of the next retry delay: `initial × 2^(failed_windows − 1)`, but at most `max`.
     fn max_delay(&self) -> Duration {
         let doublings = self.failed_windows.saturating_sub(1).min(31);
         self.config.initial.saturating_mul(1 << doublings).min(self.config.max)

@@ -18,7 +18,7 @@ const MAX_SMALL_BODY: usize = 256 << 10;
 /// Body of a response. It buffers only the bytes that a decoder has asked for and not taken yet.
 pub struct ResponseBody {
     chunks: BoxStream<'static, kube::Result<Bytes>>,
-    /// Name of the response in messages, such as "a list".
+    /// Description of the response for error messages, such as "a list".
     subject: &'static str,
     /// Longest time between two chunks.
     max_pause: Duration,
@@ -27,7 +27,7 @@ pub struct ResponseBody {
     pub(crate) is_protobuf: bool,
     /// Bytes that were received and not taken yet.
     pub(crate) buffer: BytesMut,
-    /// Number of bytes that were taken.
+    /// Number of bytes of the body that the decoder has consumed so far.
     offset: u64,
 }
 
@@ -48,7 +48,7 @@ impl ResponseBody {
         }
     }
 
-    /// Restarts the time limit of [`new`](Self::new) with another value.
+    /// Sets a new time limit, counted from now, for the whole body and for each pause between its chunks.
     pub(crate) fn with_time_limit(self, time_limit: Duration) -> ResponseBody {
         ResponseBody { max_pause: time_limit, deadline: Instant::now() + time_limit, ..self }
     }
@@ -74,7 +74,7 @@ impl ResponseBody {
         self.buffer.split_to(length).freeze()
     }
 
-    /// Returns the number of bytes that were taken.
+    /// Returns the number of bytes of the body that the decoder has consumed so far.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }

@@ -38,7 +38,7 @@ pub struct ApiClient {
     /// True while an HTTP client is being built. The command of an `auth-provider` cannot be stopped, so only one
     /// build runs at a time.
     is_building: Arc<AtomicBool>,
-    /// Lock for renewals. Tasks that need a new HTTP client at the same time wait for the same one.
+    /// Lock held while credentials and the HTTP client are renewed, so that concurrent tasks share one renewal.
     renewal_lock: tokio::sync::Mutex<()>,
     session: Mutex<Session>,
 }
@@ -89,14 +89,14 @@ impl ApiClient {
         &self.timing
     }
 
-    /// Returns the number of the current session, to be passed to [`ApiClient::renew`] if a later request fails.
+    /// Returns the number of the current session (credentials and connections), for [`ApiClient::renew`] after a failure.
     pub fn generation(&self) -> u64 {
         self.session().generation
     }
 
-    /// Replaces the session `failed_generation` if that may help after `error`. The credentials are loaded again,
-    /// because a certificate may have been renewed. All connections are replaced, because a request on a dead
-    /// connection ends with another timeout.
+    /// Reloads the credentials and replaces all connections after a request has failed with `error`. This helps if a
+    /// certificate was renewed or a connection is dead; other errors are ignored. `failed_generation` is the number of the
+    /// session that the request used. Nothing happens if that session was already replaced.
     pub async fn renew(&self, failed_generation: u64, error: &ApiError) {
         let _lock = self.renewal_lock.lock().await;
         let Session { generation, has_plugin, .. } = *self.session();
@@ -117,8 +117,8 @@ impl ApiClient {
         }
     }
 
-    /// Runs the credential plugin, if any, and replaces the session. An `Err` requires action by the operator. The
-    /// error of a plugin is stored in the session instead, because the plugin may succeed later.
+    /// Builds a new HTTP client from `loaded` and makes it the current session. Runs the credential plugin first, if any. A
+    /// failed plugin is only recorded in the session, because a retry may succeed. An `Err` needs action by the operator.
     async fn start_session(&self, generation: u64, mut loaded: LoadedAccess) -> Result<(), AccessError> {
         let has_plugin = loaded.has_plugin();
         let fetched = plugin::fetch_credential(&mut loaded.config.auth_info, self.timing.plugin_timeout).await;
@@ -131,7 +131,8 @@ impl ApiClient {
         Ok(())
     }
 
-    /// Builds an HTTP client. The inner error describes a failed command of an `auth-provider`.
+    /// Builds an HTTP client from the credentials in `loaded`. The outer error means that these settings are unusable. The
+    /// inner error means that the kubeconfig's `auth-provider` command failed or hangs, so a retry may succeed.
     async fn build_client(&self, loaded: LoadedAccess) -> Result<Result<kube::Client, String>, AccessError> {
         let (LoadedAccess { mut config, to_error }, timing) = (loaded, self.timing);
         config.connect_timeout = Some(timing.request_timeout);
@@ -169,7 +170,7 @@ impl ApiClient {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the session after renewing an expired credential.
+    /// Returns the current session (HTTP client with credentials). If its credential has expired, renews it first.
     pub(crate) async fn valid_session(&self) -> Session {
         let Session { generation, renew_at, .. } = *self.session();
         if renew_at.is_some_and(|at| at <= Instant::now()) {
@@ -217,7 +218,7 @@ impl ApiClient {
         Err(ApiError::Status(StatusError { code: status.as_u16(), message, retry_after }))
     }
 
-    /// Returns the server's time from the `Date` header of any response except 401, or `None` without this header.
+    /// Returns the API server's time from the `Date` header of a response, or `None` without it. Status 401 is an error.
     pub async fn server_time(&self) -> Result<Option<Timestamp>, ApiError> {
         let request = NAMESPACES.requests().get(SYSTEM_NAMESPACE, &GetParams::default());
         let response = self.exchange(request, ACCEPT_JSON, "a response", self.timing.request_timeout).await?;
@@ -301,8 +302,8 @@ impl ApiClient {
         Ok(self.list_by_name(collection, name, "an object").await?.1)
     }
 
-    /// Returns the current resourceVersion of the cluster. The request selects a single name in a single namespace, so
-    /// the API server reads only that object, which most likely does not exist.
+    /// Returns the current resourceVersion of the cluster. To get it cheaply, this lists `collection` with a filter for one
+    /// made-up object name. The resulting list is normally empty, but still has a resourceVersion.
     pub async fn latest_version(&self, collection: Collection<'_>) -> Result<String, ApiError> {
         let namespace = collection.namespace.or(collection.is_namespaced.then_some(SYSTEM_NAMESPACE));
         let collection = Collection { namespace, ..collection };

@@ -22,7 +22,7 @@ pub struct Collection<'a> {
 }
 
 impl<'a> Collection<'a> {
-    /// Returns all objects of a namespaced kind, in JSON.
+    /// Describes the collection of all objects of a namespaced kind, in all namespaces, to be requested as JSON.
     pub const fn new(api_version: &'a str, kind: &'a str, resource: &'a str) -> Collection<'a> {
         Collection {
             api_version,

@@ -15,7 +15,7 @@ use crate::text::shorten;
 
 /// `Accept` header for JSON.
 pub const ACCEPT_JSON: &str = "application/json";
-/// `Accept` header for Protocol Buffers. A server without them responds in JSON.
+/// `Accept` header that prefers Protocol Buffers. A server that does not support them responds in JSON.
 pub const ACCEPT_PROTOBUF: &str = "application/vnd.kubernetes.protobuf, application/json";
 
 /// First octets of every top-level object in Protocol Buffers. An [`Envelope`] follows.
@@ -24,11 +24,11 @@ pub(crate) const MAGIC: &[u8] = b"k8s\0";
 /// space than Protocol Buffers.
 pub(crate) const MAX_OBJECT: usize = 18 << 20;
 
-/// Undecoded API object. Lists and watches pass objects on in this form, because they must survive an invalid one.
+/// Undecoded API object. Lists and watches pass objects on undecoded, so that one invalid object does not abort them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EncodedObject {
     Json(Bytes),
-    /// Message of the object, without the envelope in which Kubernetes sends it.
+    /// Object in Protocol Buffers, without the `runtime.Unknown` envelope in which Kubernetes sends it.
     Protobuf(Bytes),
 }
 
@@ -89,7 +89,7 @@ struct StatusDetails {
 }
 
 impl EncodedObject {
-    /// Detects the encoding of a top-level object and removes its envelope. An invalid envelope has an empty object.
+    /// Wraps `bytes` as JSON, or as Protocol Buffers without their envelope. An invalid envelope yields an empty object.
     pub(crate) fn detect(bytes: Bytes) -> EncodedObject {
         if !bytes.starts_with(MAGIC) {
             return EncodedObject::Json(bytes);

@@ -74,13 +74,13 @@ pub enum ErrorReason {
     Throttled,
     /// HTTP status 5xx.
     Server,
-    /// HTTP status without its own reason.
+    /// HTTP error status that no other variant covers.
     Status,
     /// The response violates the Kubernetes API.
     Protocol,
     /// A watch ended without an event or bookmark.
     Silent,
-    /// A list is older than data received before.
+    /// A list has an older resourceVersion than data received before from the same API server.
     TimeTravel,
     /// The API server belongs to another cluster than before, or two configured names refer to the same cluster.
     Identity,

@@ -16,12 +16,13 @@ use crate::timing::Timing;
 
 /// Maximum time without data from the API server, which sends a bookmark each minute in idle watches.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time after which the identity of an API server is checked again. A check before each request would double their number.
+/// Time after which the cluster UID behind an API server is verified again. Verifying it each time would double the
+/// requests.
 const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns a client for an API server. `name` identifies the API server in messages. No request is sent, and the
-/// credentials are renewed when they expire or are rejected. With `identity`, requests fail while the API server belongs
-/// to another cluster.
+/// Creates a client for an API server, without sending a request. The client renews expired or rejected credentials. `name`
+/// identifies the API server in messages. If `identity` is given, the client checks the cluster's UID against it, and
+/// requests fail on a mismatch.
 pub async fn connect(
     name: &str,
     access: Access,
@@ -39,13 +40,13 @@ pub async fn connect(
 struct Forwarder {
     api: ApiClient,
     identity: Option<ClusterIdentity>,
-    /// Generation of the session that passed the last check of the identity, and the time of this check.
+    /// Number of the last session (credentials and connections) whose cluster UID was verified, and the time of the check.
     confirmed: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Forwarder {
-    /// Sends any request. After a failure that new credentials or connections may solve, they are renewed for the
-    /// next request.
+    /// Sends a request to the API server. If it fails in a way that new credentials or connections may fix, such as status
+    /// 401, renews them for the next request. The failed request is not repeated.
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, tower::BoxError> {
         let mut session = self.api.valid_session().await;
         if let Err(error) = &session.client {

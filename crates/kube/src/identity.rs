@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::ApiError;
 
-/// Owner of each cluster UID, shared by all sources. Two names for the same cluster would count each of its
-/// endpoints twice, so only one source can own a UID. There is at most one entry per running source.
+/// Registry of which source (task that reads one cluster) owns each cluster UID, with at most one entry per source. A UID
+/// has only one owner, because two names for the same cluster would count each of its endpoints twice.
 #[derive(Debug, Default)]
 pub struct Identities {
     owners: Mutex<HashMap<String, UidOwner>>,
 }
 
-/// Source that owns a cluster UID.
+/// Cluster name that has claimed a cluster UID (the UID of the namespace kube-system).
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct UidOwner {
     name: String,
@@ -22,8 +22,8 @@ struct UidOwner {
 }
 
 impl Identities {
-    /// Makes `claimant` the owner of `uid`, or fails if the UID has another owner. A configured cluster
-    /// replaces a registered one.
+    /// Makes `claimant` the owner of the cluster UID `uid`, or fails if it has another owner. As an exception, a cluster
+    /// from the configuration file takes the UID from a cluster that a Secret has registered.
     fn claim(&self, uid: &str, claimant: &UidOwner) -> Result<(), ApiError> {
         let mut owners = self.owners.lock().unwrap_or_else(PoisonError::into_inner);
         let owner = owners.entry(uid.to_owned()).or_insert_with(|| claimant.clone());
@@ -45,9 +45,9 @@ impl Identities {
     }
 }
 
-/// Identity of one source's cluster. The first confirmed UID is binding until the source is restarted. Two
-/// actions of the operator restart a source without its UID, and so accept another cluster under this name: a
-/// reload with a changed entry or kubeconfig of the cluster, and a process start without its snapshot.
+/// Expected identity (UID of the namespace kube-system) of one cluster. Once a UID is confirmed, an API server with another
+/// UID is rejected. An operator can reset it in two ways: reload with a changed configuration or kubeconfig of the cluster,
+/// or start the process without the cluster's snapshot.
 #[derive(Debug)]
 pub struct ClusterIdentity {
     owner: UidOwner,
@@ -58,7 +58,7 @@ pub struct ClusterIdentity {
 #[derive(Debug)]
 struct UidState {
     known: Option<String>,
-    /// True while this source owns the UID in [`Identities`].
+    /// True while the cluster is registered in [`Identities`] as the only owner of this UID.
     claimed: bool,
 }
 
@@ -72,7 +72,7 @@ impl ClusterIdentity {
         }
     }
 
-    /// Compares the UID that the API server reports with the known one, and claims it for this source.
+    /// Checks that the UID `got` from the API server is the known one, and that no other cluster name already has it.
     pub fn confirm(&self, got: &str) -> Result<(), ApiError> {
         let mut uid = self.uid.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = uid.known.as_deref().filter(|known| *known != got) {

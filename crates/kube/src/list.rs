@@ -14,7 +14,7 @@ use crate::error::ApiError;
 
 /// Size limit for the list's own fields (kind, apiVersion, metadata) in bytes. A continue token is far below 4 KiB.
 const MAX_FIELD: usize = 64 << 10;
-/// Maximum length of the key and the length of a field in Protocol Buffers: two numbers of ten bytes.
+/// Maximum size in bytes of a Protocol Buffers field's header: its key and its length, two varints of up to ten bytes.
 const MAX_FIELD_HEADER: usize = 20;
 
 /// Type and metadata of one page of a list.
@@ -147,7 +147,7 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
         Ok(self.json_value(name, MAX_FIELD).await?.0)
     }
 
-    /// Takes the next JSON value, and returns it together with its text.
+    /// Consumes the next JSON value, of at most `limit` bytes. Returns it parsed and as text. Errors call it `name`.
     async fn json_value<T: DeserializeOwned>(&mut self, name: &str, limit: usize) -> Result<(T, Bytes), ApiError> {
         loop {
             let available = self.body.buffer.len().min(limit);
@@ -171,7 +171,7 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
         }
     }
 
-    /// Reads the envelope `runtime.Unknown`. Its field 1 is the type, and its field 2 is the list.
+    /// Reads a Protocol Buffers list response: the envelope `runtime.Unknown`, with the type (field 1) and list (field 2).
     async fn read_protobuf(&mut self) -> Result<(), ApiError> {
         if self.bytes(MAGIC.len()).await? != MAGIC {
             return Err(self.body.invalid("expected an object in Protocol Buffers"));
@@ -186,7 +186,7 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
         Ok(())
     }
 
-    /// Reads a list of `length` bytes. Its field 1 is the metadata, and each field 2 is an object.
+    /// Reads a Kubernetes list of `length` bytes in Protocol Buffers. Field 1 is its metadata, and each field 2 an object.
     async fn read_protobuf_items(&mut self, length: usize) -> Result<(), ApiError> {
         self.objects = Some(0);
         let end = self.body.offset().saturating_add(length as u64);
@@ -204,7 +204,7 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
         }
     }
 
-    /// Takes the start of a field. Returns the number of the field, and the length of the value that follows.
+    /// Consumes the header of a Protocol Buffers field. Returns the field number and the length of the value that follows.
     async fn field_header(&mut self) -> Result<(usize, usize), ApiError> {
         self.body.fill(MAX_FIELD_HEADER).await?;
         let mut rest = &self.body.buffer[..];

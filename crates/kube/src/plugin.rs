@@ -29,10 +29,10 @@ use crate::text::shorten;
 
 /// Size limit for a plugin's output. A certificate chain with its key takes about 10,000 bytes.
 const MAX_OUTPUT_BYTES: u64 = 256 << 10;
-/// Time between the renewal of a credential and its expiry. Credentials with less than twice this lifetime
-/// are renewed after half of it.
+/// Time before its expiry at which a credential is renewed. A credential that is valid for less than two minutes is renewed
+/// after half of its lifetime instead.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
-/// Time limit for reading the rest of a plugin's output and message after its end. A process that has left the
+/// Time limit for reading the remaining standard output and error of a plugin that has exited. A process that has left the
 /// plugin's process group may keep the pipes open.
 const REST_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -52,15 +52,15 @@ struct Credential {
     expiration_timestamp: Option<String>,
 }
 
-/// Reports whether a user's credentials come from a plugin. All other credentials of the user take precedence.
+/// Reports whether a kubeconfig user needs its exec plugin: it has one, and no other credentials that take precedence.
 fn uses_plugin(user: &AuthInfo) -> bool {
     let basic = user.username.is_some() && user.password.is_some();
     user.exec.is_some() && !basic && user.token.is_none() && user.token_file.is_none() && user.auth_provider.is_none()
 }
 
-/// Runs the user's plugin, if any, for at most `time_limit` and replaces it by its credential. Returns the time to run
-/// it again. An error is one sentence with the plugin's message and the command to run by hand. It does not
-/// contain the plugin's standard output, which may contain a token.
+/// Runs the exec plugin of a kubeconfig `user`, if it needs one, and stores the resulting credential in `user`. Returns the
+/// time at which the credential must be renewed, if it expires. Errors never contain the plugin's standard output, which
+/// may include a token.
 pub async fn fetch_credential(user: &mut AuthInfo, time_limit: Duration) -> Result<Option<Instant>, String> {
     let is_used = uses_plugin(user);
     let Some(exec) = user.exec.take_if(|_| is_used) else { return Ok(None) };
@@ -172,7 +172,7 @@ fn describe_start_error(exec: &ExecConfig, command: &str, error: &io::Error) -> 
     format!("{problem}; install it, or write its path into the kubeconfig{path}{hint}")
 }
 
-/// Reports whether the kube crate ran a command that failed, in contrast to finding an invalid kubeconfig.
+/// Reports whether `error` means that a credential command failed, rather than that the kubeconfig is invalid.
 pub fn has_failed(error: &AuthError) -> bool {
     matches!(
         error,

@@ -26,12 +26,12 @@ pub struct Timing {
     pub watch_timeout: Duration,
     /// Shortest time between the starts of two watches. It does not apply after a watch that delivered changes.
     pub min_watch_interval: Duration,
-    /// Maximum time without data from the API server after which a watch is resumed. After a longer time, all
+    /// Longest time without data from the API server for which an interrupted watch may still be resumed. After that, all
     /// objects of the kind are listed again.
     pub max_resume_age: Duration,
     /// Time between two complete lists of a kind while its watch works, randomised by ±10 %.
     pub relist_interval: Duration,
-    /// Minimum delay before a failed list is repeated while the watch of the kind works.
+    /// Minimum delay before a failed periodic list is retried. It applies while the watch on that kind still works.
     pub relist_retry_delay: Duration,
     /// Time between two attempts to list a kind that the API server does not have.
     pub missing_kind_interval: Duration,

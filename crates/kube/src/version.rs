@@ -8,7 +8,7 @@ use kube::core::Status;
 
 use crate::error::ApiError;
 
-/// Number of consecutive lists with an older resourceVersion after which the cluster counts as restored.
+/// Number of consecutive lists with an older resourceVersion after which the cluster counts as restored from a backup.
 const RESTORE_CONFIRMATIONS: u32 = 3;
 
 /// Latest resourceVersion that was received from an API server. It is empty before the first response.
@@ -28,8 +28,8 @@ impl KnownVersion {
         &self.latest
     }
 
-    /// Returns an error if `got` is older than this version. Kubernetes guarantees numbers since version 1.35. A value
-    /// that is not a number cannot be compared and never counts as older.
+    /// Returns an error if the resourceVersion `got` is older than the known one. A value that is not a number never counts
+    /// as older; Kubernetes guarantees numbers only since version 1.35.
     pub fn check(&self, got: &str) -> Result<(), ApiError> {
         match (got.parse::<u64>(), self.latest.parse::<u64>()) {
             (Ok(number), Ok(latest)) if number < latest => {
@@ -39,8 +39,9 @@ impl KnownVersion {
         }
     }
 
-    /// Checks the version of a list, and reports whether the list proves a restore. The first older lists are errors,
-    /// because they may come from one lagging API server among several.
+    /// Compares a list's resourceVersion `got` with the known one. Returns `Ok(false)` if the list is not older. An older
+    /// list is an error, because one of several API servers may lag. After several older lists in a row, returns
+    /// `Ok(true)`: the cluster was restored from a backup.
     pub fn check_list(&mut self, got: &str) -> Result<bool, ApiError> {
         let result = self.check(got);
         self.older_lists = if result.is_ok() { 0 } else { self.older_lists.saturating_add(1) };

@@ -43,7 +43,7 @@ impl From<i32> for Operand {
     }
 }
 
-/// Pointer and offset in octets.
+/// Memory operand of a BPF instruction: a register that holds a pointer, and an offset from it in octets.
 pub type Address = (Register, i32);
 
 /// Size of a value in memory.
@@ -99,7 +99,7 @@ pub mod context {
 #[derive(Debug, Clone, Copy)]
 pub struct Label(usize);
 
-/// `struct bpf_insn`.
+/// One BPF instruction, in the layout of the kernel's `struct bpf_insn`.
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
 pub struct Instruction {
@@ -164,7 +164,7 @@ impl Assembler {
         self.push_wide(target, 1, [map.as_fd().as_raw_fd(), 0])
     }
 
-    /// Sets a register to the address of an octet in [`SharedMemory`](super::bpf::SharedMemory).
+    /// Sets `target` to the address of the octet at `offset` in `memory`, a [`SharedMemory`](super::bpf::SharedMemory).
     pub fn set_address(&mut self, target: Register, memory: &Map, offset: i32) -> &mut Self {
         self.push_wide(target, 2, [memory.as_fd().as_raw_fd(), offset])
     }
@@ -185,7 +185,7 @@ impl Assembler {
         }
     }
 
-    /// Adds a register to 64 bits in memory, and sets it to their old value. This is also a memory barrier.
+    /// Atomically adds `value` to 64 bits in memory, and loads their old content into `value`. This is a memory barrier.
     pub fn fetch_add(&mut self, (pointer, offset): Address, value: Register) -> &mut Self {
         self.push(ATOMIC_64, pointer, value as u8, offset, 0x01)
     }
@@ -225,7 +225,7 @@ impl Assembler {
         self.push_with_operand(JUMP | condition as u8, left, right.into())
     }
 
-    /// Jumps unless memory contains these octets, whose number must be even. Overwrites `scratch`.
+    /// Jumps to `to` unless the memory at `at` equals `octets`, whose length must be even. Overwrites register `scratch`.
     pub fn jump_unless_octets(&mut self, at: Address, octets: &[u8], scratch: Register, to: Label) -> &mut Self {
         for (part, offset) in octets.chunks(4).zip((at.1..).step_by(4)) {
             let (size, value) = match *part {
@@ -261,7 +261,9 @@ impl Assembler {
         }
     }
 
-    /// Appends the instruction with two constants. `kind` tells the kernel what they mean.
+    /// Appends the double-length instruction that loads 64 bits into `target`. With `kind` 0, `first` and `second` are the
+    /// halves of a number. With 1, `first` is a map's file descriptor. With 2, `second` is also an offset into that map's
+    /// value.
     fn push_wide(&mut self, target: Register, kind: u8, [first, second]: [i32; 2]) -> &mut Self {
         self.push(LOAD_WIDE, target, kind, 0, first).push(0, Register::R0, 0, 0, second)
     }

@@ -21,10 +21,10 @@ use super::worker::Worker;
 use crate::metrics::{XdpCounter, XdpMetrics};
 use crate::{Server, XdpError};
 
-/// Time for which the program may still be redirecting a frame to a socket that was removed from its map.
+/// Time for which the XDP program may still redirect frames to an AF_XDP socket after its removal from the socket map.
 const REDIRECT_GRACE: Duration = Duration::from_millis(20);
 
-/// Returns the names of the capabilities that XDP needs and this process lacks.
+/// Returns the Linux capabilities that XDP needs and this process lacks. `cache`: the XDP response cache is enabled.
 pub fn missing_capabilities(cache: bool) -> Vec<&'static str> {
     let Ok(mut present) = capabilities(None).map(|sets| sets.effective) else { return Vec::new() };
     if present.contains(CapabilitySet::SYS_ADMIN) {
@@ -40,7 +40,7 @@ pub fn missing_capabilities(cache: bool) -> Vec<&'static str> {
     needed.filter(|(capability, _)| !present.contains(*capability)).map(|(_, name)| name).collect()
 }
 
-/// Running XDP on an interface. Dropping it blocks until the workers have answered their remaining frames.
+/// XDP program and workers that run on one interface. Dropping it blocks until the remaining frames are answered.
 pub(super) struct Attachment {
     interface: Interface,
     socket_map: Map,
@@ -52,14 +52,15 @@ pub(super) struct Attachment {
 
 struct Queue {
     socket: SocketHandle,
-    /// `None` after it was joined.
+    /// Thread that answers the queries of this receive queue; `None` after it was joined.
     worker: Option<thread::JoinHandle<io::Result<()>>>,
-    /// Values of the socket's statistics that the metrics contain.
+    /// Drop and error counters of the socket at the last update of the metrics. The next update adds only the increase.
     counted: [u64; 5],
 }
 
 impl Attachment {
-    /// Starts XDP for listeners of the interface `name`. Reuses `link` if it belongs to this interface, and replaces it otherwise.
+    /// Starts XDP for the `listeners` on the network interface `name`. `link` is the kernel's attachment of an earlier XDP
+    /// program, if any. It is reused if it is on this interface, and replaced otherwise.
     pub fn start(
         name: &str,
         listeners: &[Listener],
@@ -134,8 +135,8 @@ impl Attachment {
         self.cache.is_some()
     }
 
-    /// Updates the metrics and renews the cache's lease, for which it must be called several times per second. Returns
-    /// an error if the attachment has to be replaced.
+    /// Updates the metrics, and extends the time for which the XDP program may answer from its cache. It must therefore be
+    /// called several times per second. Returns an error if XDP has to be restarted on the interface `name`.
     pub fn check(&mut self, name: &str) -> Result<(), XdpError> {
         self.update_metrics();
         match Interface::find(name) {
@@ -211,7 +212,7 @@ fn create_cache(interface: &Interface, server: &Arc<dyn Server>) -> Result<Arc<C
     Cache::new(interface.queues, server.reader()).map_err(failed("create its memory, which needs Linux 6.0"))
 }
 
-/// Returns the link to an interface. A new one has a program that passes all frames on.
+/// Occupies the XDP hook of `interface`: keeps `link` if it is attached there, else attaches a pass-through program.
 fn reserve(interface: u32, link: &mut Option<Link>) -> Result<&Link, XdpError> {
     if let Some(existing) = link.take().filter(|link| link.interface().ok() == Some(interface)) {
         return Ok(link.insert(existing));

@@ -80,7 +80,7 @@ impl SharedMemory {
         Ok(SharedMemory { mapping: Mapping::of(map.as_fd(), 0, length)?, map, words })
     }
 
-    /// Returns the map for [`Assembler::set_address`](super::assembler::Assembler::set_address).
+    /// Returns the BPF map that holds this memory. A BPF program needs the map to get the memory's address.
     pub fn map(&self) -> &Map {
         &self.map
     }
@@ -201,7 +201,7 @@ fn address<T: ?Sized>(value: &T) -> u64 {
     ptr::from_ref(value).cast::<u8>() as u64
 }
 
-/// Runs a command. `arguments` is the start of its `union bpf_attr`; the kernel sets the rest to zero.
+/// Calls bpf(2) with `command`. `arguments` is the start of its `union bpf_attr`; the kernel sets the rest to zero.
 ///
 /// # Safety
 ///

@@ -26,10 +26,10 @@ use self::layout::{ENTRIES, HashKeys, Key, WAYS, entry, queue};
 use super::bpf::SharedMemory;
 use crate::AnswerCounter;
 
-/// Time for which the program answers after [`Cache::renew_lease`].
+/// Time for which the XDP program keeps answering after [`Cache::renew_lease`]. If this process hangs, the cache expires.
 const LEASE: Duration = Duration::from_secs(1);
 
-/// Cache of one interface.
+/// Cache of responses from which the XDP program of one interface answers in the kernel.
 pub(super) struct Cache {
     memory: SharedMemory,
     queues: u32,
@@ -37,18 +37,19 @@ pub(super) struct Cache {
     writer: Mutex<Writer>,
 }
 
-/// State that only writers of entries need.
+/// Bookkeeping for storing responses in the cache. The XDP program does not read it.
 struct Writer {
-    /// Number of stored entries. A new entry replaces the oldest.
+    /// Number of responses stored since the cache was created. It selects the next entry, so the oldest is replaced.
     stored: u64,
-    /// Epoch and hash of each entry.
+    /// For each cache entry, the epoch (version of the record table) in which it was stored, and the hash of its query.
     entries: Vec<(u64, u64)>,
-    /// Outcome and zone label of each counter that is in use.
+    /// Metric labels for each counter in which the XDP program counts its answers: the outcome and the zone's number.
     counters: Vec<(AnswerOutcome, u8)>,
 }
 
 impl Cache {
-    /// Creates an empty cache without a lease. It follows the changes of the reader's table.
+    /// Creates an empty cache for an interface with `queues` receive queues. Each change of the DNS records in `reader`
+    /// empties it. The XDP program uses the cache only after a call to `renew_lease`.
     pub fn new(queues: u32, reader: &TableReader) -> io::Result<Arc<Cache>> {
         let cache = Arc::new(Cache {
             memory: SharedMemory::new(queue::start(queues) / 8)?,
@@ -74,13 +75,14 @@ impl Cache {
         self.word(layout::LEASE_END).store(0, Ordering::Relaxed);
     }
 
-    /// Returns the current epoch. Read it before the table, from which a response for this epoch is computed.
+    /// Returns the version number of the DNS records. A cached response is valid only while this number is unchanged, so
+    /// read it before computing the response.
     fn epoch(&self) -> u64 {
         self.word(layout::EPOCH).load(Ordering::Acquire)
     }
 
-    /// Stores the response `message` to the query `key`. `rate` is the limit of each client network on each queue. Returns false
-    /// if the response is too long or already stored, or if another worker is storing one.
+    /// Stores the response `message` to the query `key`. `rate` is the rate limit per client network and receive queue.
+    /// Returns false if the response is too long or already stored, or if another worker is storing one.
     fn store(&self, epoch: u64, key: &Key<'_>, response: &SharedResponse, message: &[u8], rate: ResponseRate) -> bool {
         let Ok(mut writer) = self.writer.try_lock() else { return false };
         let hash = self.keys.hash_query(key);
@@ -117,7 +119,7 @@ impl Cache {
         true
     }
 
-    /// Lets the program answer a client without a limit during this epoch.
+    /// Exempts `client` from the XDP program's rate limit until `epoch` ends, at the next change of the record table.
     fn exempt(&self, epoch: u64, client: IpAddr) {
         let hash = self.keys.hash_address(client);
         self.word(layout::exemption(hash)).store(hash.wrapping_add(epoch), Ordering::Relaxed);
@@ -141,7 +143,7 @@ impl ChangeObserver for Cache {
 }
 
 impl Writer {
-    /// Returns the number of the counter for a response, or `None` if none is left.
+    /// Finds or allocates the counter in which the XDP program counts answers like `response`; `None` if all are taken.
     fn counter(&mut self, response: &SharedResponse) -> Option<u8> {
         let labels = (response.outcome, response.zone_label);
         if !self.counters.contains(&labels) && self.counters.len() < queue::COUNTER_COUNT {

@@ -14,7 +14,7 @@ pub(super) const UDP_HEADER: usize = 8;
 /// Offset of the IPv4 header's checksum in a frame.
 pub(super) const IPV4_CHECKSUM: usize = IP + 10;
 
-/// Protocol number of UDP, and its 16-bit word in the pseudo-header.
+/// IP protocol number of UDP. `UDP_WORD` is the same number as a 16-bit word of the checksum's pseudo-header.
 pub(super) const UDP: u8 = 17;
 pub(super) const UDP_WORD: u16 = (UDP as u16).to_be();
 
@@ -26,11 +26,11 @@ pub(super) struct Layout {
     /// Offset of the IP header's length field. Its value is the UDP length plus `extra_length`.
     pub length: usize,
     pub extra_length: usize,
-    /// Offsets of the addresses and of the UDP header, which follow each other directly.
+    /// Offset of the source IP address. The destination address and the UDP header follow directly.
     pub source: usize,
     pub destination: usize,
     pub udp: usize,
-    /// IP header of a reply up to the addresses, without length and checksum.
+    /// Template for the IP header of a reply, up to the source address. Length and checksum are filled in later.
     pub reply_header: &'static [u8],
 }
 
@@ -150,8 +150,8 @@ impl Layout {
         self.udp + udp_length
     }
 
-    /// Returns the offset and the length of each field that a reply exchanges with the following one: the MAC
-    /// addresses, the IP addresses and the ports.
+    /// Returns (offset, length) of the first MAC address, IP address and port in a frame. A reply swaps each of them with
+    /// the field that follows it, which exchanges source and destination.
     pub const fn swapped_fields(&self) -> [(usize, usize); 3] {
         [(0, SOURCE_MAC), (self.source, self.destination - self.source), (self.udp, DESTINATION_PORT)]
     }
@@ -162,8 +162,8 @@ impl Layout {
     }
 }
 
-/// Returns the sum for the Internet checksum, before it is [folded](fold). It has the host's byte order, which gives
-/// the same octets as the network's (RFC 1071 section 2).
+/// Adds up `octets` for the Internet checksum; `fold` reduces the result to 16 bits. The words are read in the host's byte
+/// order, because the checksum's octets are the same in either byte order (RFC 1071 section 2).
 #[inline(always)]
 pub(super) fn sum(octets: &[u8]) -> u64 {
     let (words, rest) = octets.as_chunks();

@@ -84,7 +84,7 @@ pub fn driver_name(interface: &str) -> Option<String> {
     Some(info[1..9].iter().flat_map(|word| word.to_ne_bytes()).take_while(|c| *c != 0).map(char::from).collect())
 }
 
-/// Runs one of the two ethtool commands above, and returns its structure.
+/// Runs the ethtool command `ETHTOOL_GDRVINFO` or `ETHTOOL_GCHANNELS` for an interface, and returns the filled structure.
 fn ethtool(name: &str, command: u32) -> io::Result<[u32; 64]> {
     let mut data = [0; 64];
     data[0] = command;
@@ -93,7 +93,7 @@ fn ethtool(name: &str, command: u32) -> io::Result<[u32; 64]> {
     Ok(data)
 }
 
-/// Runs a command for an interface.
+/// Calls ioctl(2) with `command` and the argument `data` on the network interface `name`.
 ///
 /// # Safety
 ///

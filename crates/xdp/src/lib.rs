@@ -40,7 +40,7 @@ pub use self::worker::Batch;
 
 /// Handle of the thread that attaches XDP programs and repeats failed attempts. Dropping it stops XDP.
 pub struct XdpService {
-    /// `None` after the stop.
+    /// Channel for requests to the thread, and its join handle; `None` after `stop`.
     running: Option<(mpsc::Sender<Request>, thread::JoinHandle<()>)>,
 }
 
@@ -73,12 +73,12 @@ impl XdpService {
         self.call(|supervisor| supervisor.links()).unwrap_or_default()
     }
 
-    /// Offers the links of a predecessor to the next [`configure`](Self::configure).
+    /// Takes over the BPF links of the previous process, so that the next [`configure`](Self::configure) reuses them.
     pub fn inherit(&self, links: Vec<OwnedFd>) {
         self.send(move |supervisor| supervisor.inherit(links));
     }
 
-    /// Sends new queries to the sockets, answers the remaining ones, and detaches the programs. Blocks.
+    /// Leaves new queries to the ordinary UDP sockets, answers the received ones, and detaches the programs. Blocks.
     pub fn stop(&mut self) {
         if let Some((sender, thread)) = self.running.take() {
             drop(sender);

@@ -15,7 +15,7 @@ impl Mapping {
         Ok(Mapping(MmapOptions::new().len(length).populate().map_anon()?.into()))
     }
 
-    /// Maps memory of a kernel object.
+    /// Maps `length` bytes at `offset` of the file descriptor `object`, such as an AF_XDP socket or a BPF map.
     pub fn of(object: BorrowedFd<'_>, offset: u64, length: usize) -> io::Result<Mapping> {
         MmapOptions::new().offset(offset).len(length).populate().map_raw(&object).map(Mapping)
     }

@@ -13,10 +13,11 @@ use super::bpf::Map;
 use super::cache::Cache;
 use super::frame::{DESTINATION_PORT, ETHER_TYPE, IP, IPV4, IPV6, Layout, SOURCE_MAC, UDP, UDP_LENGTH};
 
-/// Maximum length of a selected frame: that for the usual MTU. It fits into a chunk of the socket.
+/// Maximum length of a frame that the XDP program handles: that for an MTU of 1500. It fits into one AF_XDP buffer.
 const MAX_FRAME: i32 = 1514;
 
-/// Returns the program for an interface with the MAC address `mac`.
+/// Builds the XDP program for the interface `mac`. It answers queries to `listeners` from `cache`, or redirects them to the
+/// AF_XDP `sockets`. Other frames go to the kernel.
 pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map, cache: Option<&Cache>) -> Vec<Instruction> {
     let mut code = Assembler::default();
     let (pass, redirect) = (code.label(), code.label());
@@ -58,7 +59,7 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map, cach
     code.finish()
 }
 
-/// Jumps to `pass` unless the frame is a whole UDP packet whose source can receive a reply.
+/// Emits code that jumps to `pass` unless the frame is an unfragmented UDP packet whose source can receive a reply.
 fn check_headers(code: &mut Assembler, layout: &Layout, pass: Label) {
     if layout.is_ipv4 {
         // Version 4 without options.
@@ -83,19 +84,19 @@ fn check_headers(code: &mut Assembler, layout: &Layout, pass: Label) {
     code.load(U16, R5, in_frame(layout.length)).convert_u16(R5).jump_if(R4, NotEqual, R5, pass);
 }
 
-/// Sets `R2` and `R3` to the start and the end of the frame of the context `R6`. Jumps to `too_short` unless the frame
-/// has this length. Overwrites `R4`.
+/// Emits code that loads the frame's start and end into `R2` and `R3`, from the XDP context in `R6`. The code jumps to
+/// `too_short` if the frame has fewer than `length` octets, and overwrites `R4`.
 pub(super) fn load_frame(code: &mut Assembler, length: usize, too_short: Label) {
     code.load(U32, R2, (R6, context::DATA)).load(U32, R3, (R6, context::DATA_END));
     require_length(code, length, too_short);
 }
 
-/// Jumps unless this number of octets lies between `R2` and `R3`. The kernel demands this check before any access.
+/// Emits a jump to `too_short` unless the frame (`R2` to `R3`) has `length` octets or more, as the BPF verifier demands.
 pub(super) fn require_length(code: &mut Assembler, length: usize, too_short: Label) {
     code.set(R4, R2).add(R4, length as i32).jump_if(R4, Greater, R3, too_short);
 }
 
-/// Returns the address of an octet of the frame after [`load_frame`].
+/// Returns the memory operand for the frame's octet at `offset`. It is valid after the code of [`load_frame`].
 pub(super) fn in_frame(offset: usize) -> Address {
     (R2, offset as i32)
 }

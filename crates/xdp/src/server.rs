@@ -18,10 +18,10 @@ pub trait Server: Send + Sync {
     /// Creates the handler with which one worker answers the queries to a listener.
     fn handler(&self, listener: &Listener) -> io::Result<Box<dyn Handler>>;
 
-    /// Creates a counter for the answers from the cache, which no handler sees.
+    /// Creates a function that updates the metrics for answers that the XDP program sends from its cache in the kernel.
     fn answer_counter(&self) -> AnswerCounter;
 
-    /// Exports the metrics of an interface until they are dropped.
+    /// Adds the XDP metrics of one network interface to the server's metrics, for as long as `metrics` exists.
     fn export(&self, metrics: &Arc<XdpMetrics>);
 
     /// Pins the calling thread to a core. The thread is the worker with this number among `workers`.
@@ -37,5 +37,5 @@ pub trait Handler: Send {
     fn record_duration(&mut self, answers: u64, time: Duration);
 }
 
-/// Function that counts answers. Its arguments are their outcome, the index of their zone's label, and their number.
+/// Function that adds answers to the metrics. Its arguments are the outcome, the index of the zone, and the answer count.
 pub type AnswerCounter = Box<dyn Fn(AnswerOutcome, u8, u64) + Send>;

@@ -25,14 +25,14 @@ use signpost_core::memory::prefetch;
 
 use super::mapping::Mapping;
 
-/// Size of a chunk in octets. The kernel puts a frame behind the first 256.
+/// Size in octets of a chunk, the socket's buffer for one frame. The kernel leaves its first 256 octets as headroom.
 const CHUNK_SIZE: usize = 2048;
-/// Maximum MTU for zero copy, with which the driver receives all frames of the queue in chunks. It leaves space for the
+/// Maximum MTU for zero copy, where each frame of the queue must fit into one chunk (frame buffer). It leaves space for the
 /// Ethernet header, two VLAN tags and the frame check sequence.
 pub const MAX_ZERO_COPY_MTU: u32 = CHUNK_SIZE as u32 - 256 - 26;
 const CHUNKS: u32 = 2048;
-/// Number of entries of the receive ring. If a worker falls behind, the kernel drops further queries while the driver
-/// still has chunks. With zero copy, it needs them for all other traffic of the queue, too.
+/// Number of entries in the receive ring. It is half the number of frame buffers, so that unread queries cannot occupy all
+/// buffers. In zero-copy mode, the driver needs the same buffers for all other traffic of the queue.
 const RECEIVE_ENTRIES: u32 = CHUNKS / 2;
 /// Memory in octets that a socket locks. It counts for `RLIMIT_MEMLOCK`.
 pub const LOCKED_MEMORY: usize = CHUNK_SIZE * CHUNKS as usize;
@@ -51,7 +51,7 @@ pub struct XdpSocket {
 #[derive(Debug, Clone)]
 pub struct SocketHandle(Arc<OwnedFd>);
 
-/// Received frame. Its chunk belongs to this process until it is transmitted or discarded.
+/// Received frame. Its chunk (buffer in the socket's memory) belongs to this process until it is sent or discarded.
 #[derive(Debug)]
 pub struct Frame {
     /// Offset in the socket's memory.
@@ -106,7 +106,7 @@ impl XdpSocket {
         self.receive.pop().map(|frame| Frame { start: frame.addr as usize, length: frame.len as usize })
     }
 
-    /// Returns the octets from the start of a frame to the end of its chunk.
+    /// Returns the buffer of a frame: its octets, followed by the free space that a longer reply can use.
     #[inline]
     pub fn octets(&mut self, frame: &Frame) -> &mut [u8] {
         let length = CHUNK_SIZE - frame.start % CHUNK_SIZE;
@@ -196,9 +196,9 @@ impl AsFd for SocketHandle {
 struct Ring<T, const ENTRIES: u32 = CHUNKS> {
     mapping: Mapping,
     offsets: XdpRingOffset,
-    /// Number of entries that this process has pushed or popped, with overflow.
+    /// Number of entries that this process has pushed or popped. It wraps around.
     position: u32,
-    /// Number of entries that the kernel had pushed at the last look, with overflow.
+    /// Number of entries that the kernel had pushed when this process last read its counter. It wraps around.
     produced: u32,
     entries: PhantomData<T>,
 }

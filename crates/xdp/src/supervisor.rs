@@ -18,13 +18,13 @@ use crate::{Server, XdpError};
 
 /// Time between checks of an interface, and between updates of the metrics that the kernel counts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Time between attempts to attach. It doubles after each failure.
+/// Initial delay between attempts to start XDP on an interface. The delay doubles after each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Time after which an attachment counts as working, so that its next failure is logged and retried soon.
+/// Time for which XDP must run without an error before the retry delay is reset and a repeated error is logged again.
 const PROBATION: Duration = Duration::from_secs(2);
-/// A queue in use only counts as a failure above this retry delay, after about 1.5 s. A predecessor has the queues until
-/// it stops, and the kernel releases the queue of a closed socket some milliseconds later.
+/// Retry delay up to which a busy receive queue is retried silently; the delay exceeds it after about 1.5 s. Busy queues
+/// are normal after an upgrade, because the kernel frees them shortly after the previous process stops.
 const MAX_DELAY_FOR_RELEASE: Duration = Duration::from_millis(800);
 
 /// Function that [`XdpService`](super::XdpService) runs on the thread of the supervisor.
@@ -39,14 +39,14 @@ pub(super) struct Supervisor {
 
 /// Interface on which XDP should run.
 struct Supervised {
-    /// Its listeners; at least one.
+    /// DNS listeners whose addresses are on this interface; at least one.
     listeners: Vec<Listener>,
     attachment: Option<Attachment>,
-    /// Keeps a program attached between attachments; that program passes all packets on. This field must follow
-    /// `attachment`, so that the workers finish before the program is detached.
+    /// BPF link that attaches a program to the interface. While XDP restarts, it holds a program that passes all packets to
+    /// the kernel. Declared after `attachment`, so that the workers finish before the link is dropped.
     link: Option<Link>,
     metrics: Arc<XdpMetrics>,
-    /// Time of the next check or attempt; `None`: suspended.
+    /// Time of the next check of the interface, or of the next attempt to start XDP on it; `None` while XDP is suspended.
     due: Option<Instant>,
     retry_delay: Duration,
     attached_at: Instant,
@@ -134,7 +134,7 @@ impl Supervisor {
 }
 
 impl Supervised {
-    /// Checks or starts the attachment. Returns the time until the next call.
+    /// Checks that XDP still works on the interface `name`, or tries to start it. Returns the time until the next call.
     fn maintain(&mut self, name: &str, server: &Arc<dyn Server>) -> Duration {
         let result = match &mut self.attachment {
             Some(attachment) => attachment.check(name),

@@ -16,11 +16,11 @@ use super::socket::{Frame, XdpSocket};
 use crate::metrics::{XdpCounter, XdpMetrics};
 use crate::{Handler, Server};
 
-/// Maximum time that a worker sleeps. It only notices the stop when it is awake.
+/// Maximum time that a worker sleeps. It bounds the shutdown delay, because a sleeping worker cannot check its stop flag.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// Maximum time that a worker sleeps while the kernel still has frames to send.
 const MAX_SLEEP_WHILE_SENDING: Duration = Duration::from_millis(1);
-/// Maximum time for sending the last answers after the stop.
+/// Maximum time for which a worker keeps sending its remaining answers after it was told to stop.
 const MAX_STOP_TIME: Duration = Duration::from_millis(500);
 
 /// Worker of one receive queue.
@@ -31,14 +31,14 @@ pub(super) struct Worker {
     frames: Vec<Frame>,
     cache: Option<CacheFiller>,
     metrics: Arc<XdpMetrics>,
-    /// Number of handled batches, with overflow.
+    /// Number of batches of queries that this worker has handled. It wraps around.
     batches: u32,
 }
 
 /// Listener with its queries of the current batch.
 struct ListenerQueue {
     address: SocketAddr,
-    /// Policy for the cache; `None`: the listener does not use it.
+    /// View and client-subnet policy with which the listener's responses are cached; `None`: it does not use the cache.
     cached_policy: Option<ListenerPolicy>,
     handler: Box<dyn Handler>,
     batch: Batch,
@@ -48,7 +48,7 @@ struct ListenerQueue {
 /// octets for each, which is more than a frame has.
 pub struct Batch {
     slots: Box<[Slot]>,
-    /// Frame of each used slot.
+    /// Received frame (packet buffer) from which each query in `slots` was copied, at the same index.
     frames: Vec<Frame>,
 }
 
@@ -194,7 +194,7 @@ impl DatagramBatch for Batch {
         is_unicast.then_some((*source.ip(), &slot.buffer, slot.length))
     }
 
-    /// The reply always goes to the sender of the frame, which is the proxy if the source was replaced.
+    /// Sets the client address and length of the query at `index`. The reply still goes to the sender, such as a proxy.
     #[inline]
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize) {
         let slot = &mut self.slots[index];

@@ -11,7 +11,7 @@ use signpost_xdp::interface::{DriverFeatures, Interface, driver_name};
 use signpost_xdp::socket::LOCKED_MEMORY;
 use signpost_xdp::{XdpError, missing_capabilities};
 
-/// Returns findings with the names of their interfaces.
+/// Checks each network interface on which a listener uses XDP. Returns the findings, each with its interface's name.
 pub(super) fn check_interfaces(listeners: &[Listener]) -> Vec<(&str, Finding)> {
     let mut uses_cache: BTreeMap<&str, bool> = BTreeMap::new();
     for xdp in listeners.iter().filter_map(|listener| listener.xdp.as_ref()) {

@@ -15,10 +15,10 @@ use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRe
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;
 
-/// Pause between two questions.
+/// Pause between two requests that ask the running server whether it has applied the directive.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Running server, and the target of a directive.
+/// Client that asks the running server whether a directive (such as a drain) for a cluster or service has taken effect.
 pub struct Confirmation<'c> {
     pub config: &'c Config,
     pub cluster: &'c ClusterConfig,
@@ -26,14 +26,15 @@ pub struct Confirmation<'c> {
 }
 
 impl Confirmation<'_> {
-    /// Returns the cluster's current directives and the state of the service.
+    /// Asks the running server for the cluster's directives (overrides such as drains) and the target service's state.
     pub fn ask(&self) -> Result<ClusterDirectives, String> {
         let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
         let server = Server { config: self.config, alternative: Some("--no-wait") };
         server.json("/directives", DirectivesRequest { cluster, service })
     }
 
-    /// Checks that the server reads directives of the cluster from where they are written.
+    /// Checks that the running server will see a directive (such as a drain) that this command writes to the cluster.
+    /// `known` is the server's report of its clusters and of the namespace from which it reads directives.
     pub fn check_cluster(&self, known: &ClusterDirectives) -> Result<(), String> {
         let name = &self.cluster.name;
         if !known.clusters.iter().any(|cluster| cluster == name.as_str()) {
@@ -62,8 +63,8 @@ impl Confirmation<'_> {
         Ok(())
     }
 
-    /// Waits until the answers reflect the directive `name` with this content, or its deletion. Returns its
-    /// state for the user.
+    /// Waits until the running server has applied the directive `name` (such as a drain) with the content `data`. If `data`
+    /// is `None`, waits for the directive's deletion. Returns the directive's state as text for the user.
     pub fn wait(&self, name: &str, data: Option<&DirectiveData>, timeout: Duration) -> Result<String, String> {
         let start = Instant::now();
         loop {
@@ -86,7 +87,8 @@ impl Confirmation<'_> {
     }
 }
 
-/// Returns the state of the directive once the answers reflect it, or else what is missing.
+/// Checks whether the server's report `known` shows that the directive `name` is applied with the content `data` (`None`:
+/// deleted). `Ok` has the directive's state, and `Err` the reason to keep waiting, both as text for the user.
 fn progress(
     known: &ClusterDirectives,
     name: &str,
@@ -119,7 +121,7 @@ fn progress(
     })
 }
 
-/// Reports whether the server has read this version of the directive.
+/// Reports whether the directive (operator's override) that the server reports in `status` has the content `data`.
 fn is_same(status: &DirectiveStatus, data: &DirectiveData) -> bool {
     let field = |key: &str| data.get(key).map(String::as_str);
     Some(status.action.as_str()) == field("action")

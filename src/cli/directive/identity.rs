@@ -46,7 +46,8 @@ impl ClusterAccess {
     }
 }
 
-/// Returns a client for the API server that `access` selects, if this server belongs to `cluster`.
+/// Connects to the API server that the options in `access` select, and checks that it is the one of `cluster`. The check
+/// compares the UID of its `kube-system` namespace with the expected one, for example from `known`.
 pub async fn verify(
     config: &Config,
     cluster: &ClusterConfig,
@@ -89,7 +90,8 @@ async fn configured_uid(cluster: &ClusterConfig) -> Result<String, ApiError> {
     open(cluster.name.as_str(), &cluster.source, Timing::default()).await?.cluster_uid().await
 }
 
-/// Describes that the expected UID is unknown, with the remedy. `reason` says why the configuration does not help.
+/// Returns the error message for a cluster whose expected UID is unknown, so that its identity cannot be verified. `reason`
+/// says why the configured credentials cannot supply the UID.
 fn describe_unknown_uid(cluster: &ClusterConfig, reason: &str) -> String {
     let name = &cluster.name;
     format!(
@@ -99,7 +101,7 @@ fn describe_unknown_uid(cluster: &ClusterConfig, reason: &str) -> String {
     )
 }
 
-/// Describes that the API server does not show its UID, with the remedy.
+/// Returns the error message, with a remedy, for a cluster whose UID cannot be read. `subject` names the connection.
 fn describe_unreadable_uid(subject: &str, error: &ApiError) -> String {
     let remedy = if error.reason() == ErrorReason::Forbidden {
         "use an account that may read the namespace kube-system, for example with the ClusterRole signpost-operator of \

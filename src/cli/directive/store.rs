@@ -18,14 +18,15 @@ use crate::cli::known_uids::KnownUids;
 use crate::source::directive::{self, DirectiveData};
 use crate::source::kube::collection;
 
-/// Directives of one cluster.
+/// Place where the directives (overrides such as drains) of one cluster are written: API server or manifest directory.
 pub enum DirectiveStore {
     Manifests(PathBuf),
     ApiServer { runtime: Runtime, api: Box<ApiClient>, namespace: Label },
 }
 
 impl DirectiveStore {
-    /// Opens the store of `cluster`. Fails unless the API server that `access` selects belongs to this cluster.
+    /// Opens the place where `cluster` keeps directives (overrides such as drains): a directory or an API server. Fails if
+    /// the API server that `access` selects belongs to another cluster.
     pub fn open(
         config: &Config,
         cluster: &ClusterConfig,
@@ -77,7 +78,7 @@ impl DirectiveStore {
         }
     }
 
-    /// Reports whether the API server shows this Service. An operator's account may have no permission to list Services.
+    /// Reports whether this Service can be read from the API server. False may also mean a missing permission.
     pub fn shows_service(&self, service: &ServiceKey) -> bool {
         match self {
             DirectiveStore::Manifests(_) => false,
@@ -120,11 +121,10 @@ async fn write_directive(api: &ApiClient, namespace: &Label, name: &str, data: &
     api.create_or_patch(config_maps(namespace), name, &merge, &new).await
 }
 
-/// Revokes a directive and deletes it. Returns false if it did not exist. An account that may only change ConfigMaps
-/// leaves the revoked directive behind, which has no effect.
+/// Ends a directive: first moves its end time into the past, then deletes its ConfigMap. Returns false if it did not exist.
 ///
-/// The instances ignore the directive as soon as it is revoked. They would take longer to find out whether a
-/// deletion is intended, or a consequence of the deletion of the whole namespace.
+/// The first step takes effect at once. After a mere deletion, servers would first check that the namespace still exists.
+/// If the account may not delete ConfigMaps, the ended directive stays behind and has no effect.
 async fn delete_directive(api: &ApiClient, namespace: &Label, name: &str) -> Result<bool, ApiError> {
     let mut merge = json!({"data": directive::revoked(DirectiveData::new())});
     merge["data"]["over"] = Value::Null;

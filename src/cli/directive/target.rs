@@ -14,7 +14,7 @@ use crate::source::dispatch;
 /// Maximum number of existing names that an error about an unknown one lists.
 const MAX_LISTED_NAMES: usize = 10;
 
-/// Checks that the cluster exports the service, which `found` describes.
+/// Checks that the cluster exports the service. `found` is what the running server knows about the service.
 pub fn check_service(
     config: &Config,
     cluster: &ClusterConfig,
@@ -58,7 +58,7 @@ pub fn check_service(
     })
 }
 
-/// Checks that the cluster serves the host name, which `found` describes.
+/// Checks that the cluster serves the host name. `found` is what the running server knows about the name.
 pub fn check_host(
     config: &Config,
     cluster: &ClusterConfig,
@@ -113,7 +113,7 @@ pub fn nearest_names(written: &str, names: &[String]) -> String {
     format!("{}{more}", sorted.join(", "))
 }
 
-/// Lists the targets of the cluster's directives, for an error about a missing one.
+/// Returns the end of a "no such directive" error: a list of what the existing directives (such as drains) apply to.
 pub fn other_targets(known: ClusterDirectives) -> String {
     let target = |directive: NamedDirective| {
         let DirectiveStatus { cluster, service, action, .. } = directive.status;

@@ -13,7 +13,7 @@ use crate::daemon::prober::{self, ProbeCounters, Prober};
 use crate::daemon::vote_writer::{ReporterConfig, WriteCounters, write_reports};
 use crate::source::status::SourceStatus;
 
-/// Handles of both tasks. A task only ends if its handle is dropped, or if it panics.
+/// Handles of the prober and of the writer of health votes. A task only ends if its handle is dropped, or if it panics.
 #[derive(Default)]
 pub struct HealthTasks {
     prober: Option<ProberHandle>,
@@ -34,7 +34,7 @@ struct ReporterHandle {
 }
 
 impl HealthTasks {
-    /// Sends a command. The first configuration starts the prober.
+    /// Sends a command to the prober. If it is not running, `Configure` starts it and other commands are ignored.
     pub fn send_to_prober(&mut self, command: ProberCommand) {
         if let Some(prober) = &self.prober {
             let _ = prober.commands.send(command);
@@ -47,7 +47,7 @@ impl HealthTasks {
         self.prober = None;
     }
 
-    /// Starts the writer of votes. `source` is the status of the cluster that this instance votes for.
+    /// Starts the task that publishes this instance's health votes. `source` is the status of the watch on its own cluster.
     pub fn start_reporter(&mut self, settings: ReporterSettings, replica: ReplicaIdentity, source: Arc<SourceStatus>) {
         let (_, pod_uid) = replica_name(&settings.majority);
         let config = ReporterConfig {
@@ -136,7 +136,7 @@ async fn propagate_panic<T>(task: &mut Option<JoinHandle<()>>) -> T {
     std::future::pending().await
 }
 
-/// Returns an identity for a new vote report of this instance.
+/// Returns the identity under which this instance publishes health votes: its name and a new random incarnation number.
 pub fn new_replica(config: &Config) -> ReplicaIdentity {
     let name = match config.health.as_ref().map(|health| &health.quorum) {
         Some(QuorumConfig::Majority(majority)) => replica_name(majority).0.into(),
@@ -150,8 +150,8 @@ fn random_number() -> u64 {
     getrandom::u64().unwrap_or_else(|_| jiff::Timestamp::now().as_nanosecond() as u64)
 }
 
-/// Returns the name of the Kubernetes objects that contain this instance's votes, and the UID of its Pod if
-/// the Pod has that name.
+/// Returns this instance's name, under which it stores its health votes in Kubernetes objects. The second value is the UID
+/// of the Pod that owns those objects. It is `None` unless the instance is named after its Pod.
 fn replica_name(majority: &MajorityConfig) -> (String, Option<String>) {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let pod = variable("POD_NAME");

@@ -15,17 +15,17 @@ use crate::metrics::Histogram;
 use crate::report::changes::ChangeLog;
 use crate::source::status::{ErrorReason, SourceStatus};
 
-/// Maximum time for which scrapes wait for the driver, for example while a reload builds a large table.
+/// Maximum time that a metrics scrape waits for the task that updates the record table, which a reload can keep busy.
 const MAX_SCRAPE_WAIT: Duration = Duration::from_secs(1);
 
-/// State that other tasks can read even while the driver is busy or stopped.
+/// State of the driver (the task that updates the record table) that other tasks can read even while it is busy or stopped.
 #[derive(Default)]
 pub struct DriverStatus {
     /// Notifies when a cluster has synced.
     pub synced: Notify,
     pub changes: Arc<ChangeLog>,
     pub dirty_clusters: Arc<DirtyClusters>,
-    /// Durations of cluster updates, from leaving the queue until all answers are changed.
+    /// Histogram of the time from taking a cluster's update from the queue until all answers reflect it.
     pub update_durations: Arc<Histogram>,
     queued_updates: AtomicUsize,
     published: Mutex<Published>,
@@ -37,7 +37,7 @@ pub struct DriverStatus {
 struct Published {
     clusters: Vec<PublishedCluster>,
     metrics: Arc<Scrape>,
-    /// Time of the oldest request for metrics that the driver has not answered.
+    /// Time of the oldest metrics scrape that the driver (the task that updates the record table) has not served yet.
     requested_at: Option<Instant>,
 }
 
@@ -54,8 +54,8 @@ impl DriverStatus {
         self.lock().clusters.iter().filter(|cluster| !cluster.is_synced).map(|cluster| cluster.name.clone()).collect()
     }
 
-    /// Returns the metrics of the driver and the sources. This blocks the thread. If the driver does not respond within
-    /// [`MAX_SCRAPE_WAIT`], its previous values are used. The values of the sources are always current.
+    /// Returns the metrics of the driver (the task that updates the record table) and the current ones of the cluster
+    /// readers. Blocks. If the driver does not respond within [`MAX_SCRAPE_WAIT`], its previous values are used.
     pub fn scrape(&self) -> Scrape {
         let mut published = self.lock();
         let wait = MAX_SCRAPE_WAIT.saturating_sub(published.requested_at.get_or_insert_with(Instant::now).elapsed());

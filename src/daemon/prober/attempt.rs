@@ -82,7 +82,7 @@ impl TlsConnectors {
     }
 }
 
-/// Result of the connection attempts of a probe, and result of the whole probe.
+/// Outcome of a health probe: the result of the connection attempt, and the result of the whole probe.
 pub type ProbeOutcome = (Connection, Result<(), ProbeFailure>);
 
 /// Probes once, within the timeouts.
@@ -193,7 +193,7 @@ async fn check_http<S: AsyncRead + AsyncWrite + Send + Unpin>(
     drive(connection, exchange).await
 }
 
-/// Runs an HTTP connection until `exchange`, a request with its response, has a result. If the connection
+/// Polls the HTTP `connection` until `exchange`, which sends a request and reads the response, completes. If the connection
 /// ends first, `exchange` still processes the received data.
 async fn drive<T>(connection: impl Future, exchange: impl Future<Output = T>) -> T {
     tokio::pin!(exchange);

@@ -21,10 +21,10 @@ pub const MAX_PROBES_PER_SECOND: u32 = 20_000;
 /// Maximum number of probes per second that one cluster asks for. At the default interval, this is enough for 50,000
 /// addresses.
 const MAX_PROBES_PER_CLUSTER: u32 = 10_000;
-/// Maximum number of probes per second to one address, and with one host name. At the default interval, this is enough
-/// for 250 Services with probe annotations.
+/// Maximum number of probes per second to one IP address, and also to one host name. At the default interval, this is
+/// enough for 250 Services with probe annotations.
 const MAX_PROBES_PER_HOST: u32 = 50;
-/// Maximum number of probes per second to one /24 network (IPv4) or /56 network (IPv6), and with one domain.
+/// Maximum number of probes per second to one /24 (IPv4) or /56 (IPv6) network, and also to the host names of one domain.
 const MAX_PROBES_PER_NETWORK: u32 = 500;
 /// Maximum number of running probes that send a request. Each may hold about 60 KiB of received data and TLS
 /// state.
@@ -33,9 +33,9 @@ const MAX_RUNNING_REQUESTS: usize = 1_024;
 const MAX_RUNNING_PER_NETWORK: usize = 512;
 /// Delay of a probe that is due while too many others are running.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Time whose permitted probes may start at once.
+/// Burst size of the rate limits: as many probes as a rate permits in this time may start at once.
 const BURST: Duration = Duration::from_secs(1);
-/// Minimum number of destinations before unused ones are removed.
+/// Minimum number of destinations that the rate limiter tracks before it removes those without recent probes.
 const MIN_CLEANUP_SIZE: usize = 1_024;
 
 /// Limit that can delay a probe.
@@ -43,8 +43,8 @@ const MIN_CLEANUP_SIZE: usize = 1_024;
 pub enum ProbeLimit {
     Address,
     Network,
-    /// Host name in requests. A content delivery network forwards a request to the servers of this name, whatever
-    /// address receives it.
+    /// Rate of probes with the same host name in their requests. A content delivery network forwards them all to the same
+    /// servers, whichever address receives them.
     HostName,
     Domain,
     Total,
@@ -72,7 +72,8 @@ impl ProbeLimit {
         ProbeLimit::Running,
     ];
 
-    /// Returns the destination of a probe whose rate this limit restricts, and the maximum number of probes per second.
+    /// Returns the destination whose probes this limit counts, such as the network of `probe`, and its allowed probes per
+    /// second. Returns `None` for `Running`, and for the limits on names if the probe has no host name.
     fn rate(self, probe: &Probe) -> Option<(Destination, u32)> {
         let host = || match probe.spec.as_ref().map(|spec| &spec.method) {
             Some(ProbeMethod::Request(ProbeRequest { host, .. })) => host.as_ref(),
@@ -99,15 +100,15 @@ enum Destination {
     Domain(Arc<str>),
 }
 
-/// Returns the last two labels of a host name. All names below them may have the same servers.
+/// Returns the last two labels of a host name, such as `example.com`. Names below this domain may share their servers.
 fn domain(host: &str) -> &str {
     host.rmatch_indices('.').nth(1).map_or(host, |(dot, _)| &host[dot + 1..])
 }
 
-/// Cluster that asks for a probe; `None` until the prober knows it.
+/// Cluster whose endpoint a probe checks, and whose share of the limits it uses; `None` until the prober knows it.
 pub type Requester = Option<Label>;
 
-/// Delay of a probe.
+/// Postponement of a probe: the limit that it has hit, and the time of the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Delay {
     pub limit: ProbeLimit,
@@ -135,9 +136,10 @@ impl ProbeLimits {
         }
     }
 
-    /// Starts a probe, or returns its delay. `requesters` must not be empty. `passed` is the number of limits that the
-    /// probe has passed in earlier attempts; a start resets it. Returns the cluster whose share of the limits
-    /// the probe uses.
+    /// Counts a probe as running if all limits allow it. Otherwise, returns when to try again.
+    ///
+    /// `requesters` are the clusters that need the probe (at least one). The result is the one that it is counted for.
+    /// `passed` is the number of limits that this probe has passed in earlier attempts. A retry skips those limits.
     pub fn start(
         &mut self,
         probe: &Probe,
@@ -201,8 +203,8 @@ struct RunningProbes {
 }
 
 impl RunningProbes {
-    /// Reports whether the cluster may start another probe. It may not use more than what remains for the others, so a
-    /// single cluster gets half of the limit at most.
+    /// Reports whether the cluster `requester` may start another probe, if at most `limit` probes may run in total. It may
+    /// while it runs fewer probes than there are free places. One cluster thus gets at most half of `limit`.
     fn has_room(&self, requester: &Requester, limit: usize) -> bool {
         let own = self.clusters.iter().find(|(name, _)| name == requester).map_or(0, |(_, count)| *count);
         own < limit.saturating_sub(self.total)
@@ -227,13 +229,13 @@ impl RunningProbes {
     }
 }
 
-/// Rate limiter for all destinations, after the generic cell rate algorithm (ITU-T I.371). Clusters that exceed their
-/// share of a destination's rate wait, each in its own queue.
+/// Rate limiter for the probes to each destination, using the generic cell rate algorithm (ITU-T I.371). The clusters that
+/// probe a destination share its rate equally. A cluster that exceeds its share delays only its own probes.
 #[derive(Default)]
 struct RateLimiter {
-    /// Clusters with recent or waiting probes, and the times at which these would end if they started at an even rate.
+    /// For each destination: the clusters that probe it, each with the time at which its queue of probes will have drained.
     destinations: HashMap<Destination, Vec<(Requester, Instant)>>,
-    /// Number of destinations at which unused ones are removed.
+    /// Size of `destinations` at which the entries without recent or waiting probes are next removed.
     cleanup_size: usize,
 }
 

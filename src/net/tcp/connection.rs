@@ -45,20 +45,20 @@ pub(super) struct TcpConnection {
     peer: SocketAddr,
     /// Number of answers in `output`.
     answered: u64,
-    /// Time at which the first of these answers was started.
+    /// Time at which work on the first answer in `output` began.
     answering_since: Instant,
-    /// See [`query_deadline`]; `None` until the connection has noticed the stop.
+    /// End of the wait for a query during shutdown, see [`query_deadline`]; `None` until the shutdown is noticed.
     stop_deadline: Option<Instant>,
 }
 
 /// Data that a connection waits for, which determines the time-out.
 #[derive(Clone, Copy)]
 enum ReadPhase {
-    /// Waits for the first message. Ends when it is complete, or after `first_message`.
+    /// Waits until the first message is complete, at most for the time-out `StreamTiming::first_message`.
     FirstMessage { opened: Instant },
-    /// Waits for the start of the next message. Ends with its first octet, or after `idle`.
+    /// Waits for the first octet of the next message, at most for the time-out `StreamTiming::idle`.
     Idle,
-    /// Waits for the rest of the second or a later message. Ends when it is complete, or after `message`.
+    /// Waits for the rest of the second or a later message, at most for the time-out `StreamTiming::message`.
     Message { started: Instant },
 }
 
@@ -135,7 +135,7 @@ impl TcpConnection {
         }
     }
 
-    /// Reads the PROXY header if the peer is a proxy. From then on, the connection counts as one of the client.
+    /// Reads the PROXY header if the peer is a proxy. Per-client connection limits then apply to the client that it names.
     async fn read_proxy_header(&mut self, proxies: &Proxies, phase: ReadPhase) -> Result<(), CloseReason> {
         let mut stopping = false;
         let header = loop {
@@ -234,7 +234,7 @@ impl TcpConnection {
         Ok(())
     }
 
-    /// Reads more data into `input`. At the stop, reads the data that has arrived until then.
+    /// Reads more data into `input`. If the listener is stopping, reads the data that has arrived so far.
     async fn receive(&mut self, phase: ReadPhase) -> Result<WaitResult, CloseReason> {
         let timing = self.service.timing;
         let since = Instant::now();
@@ -320,9 +320,10 @@ impl TcpConnection {
     }
 }
 
-/// Returns the time until which a stopped connection waits for its first query, or for the rest of a query. Clients do not
-/// repeat these queries on a new connection, so an upgrade would lose them. Other stops do not wait, because they
-/// close the listener anyway. The first call sets `deadline`.
+/// Returns until when a connection may still wait for its first or a partly received query after its listener stops. The
+/// first call stores the result in `deadline`.
+///
+/// Normally there is no wait. In a handover to a new process there is one, because clients do not repeat such queries.
 fn query_deadline(deadline: &mut Option<Instant>, service: &TcpService) -> Instant {
     let wait = if service.is_handed_over() { service.timing.first_message } else { Duration::ZERO };
     *deadline.get_or_insert_with(|| Instant::now() + wait)

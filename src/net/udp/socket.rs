@@ -13,7 +13,7 @@ use super::sys::set_option;
 /// Size of the send buffer in octets. With the default of 208 KiB, answers that wait for a link address (ARP,
 /// NDP) could fill it, and any host on the link can cause that.
 const SEND_BUFFER: u32 = 1 << 20;
-/// Longest time until an idle worker notices the stop if it cannot be woken; see
+/// Longest time until an idle worker notices a stop request when its socket cannot be shut down to wake it; see
 /// [`stop_keeping_socket`](super::Stopper::stop_keeping_socket).
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -37,8 +37,8 @@ pub fn bind(address: SocketAddr, workers: u16, receive_buffer: u32) -> io::Resul
     Ok((bound, adopt(vec![first.inner.into()], bound, workers, receive_buffer)?))
 }
 
-/// Uses sockets that are bound to `address` already, such as those of an earlier process, and binds more if there are fewer than
-/// workers. If there are more, all are used, because queries in the others would be lost.
+/// Returns at least `workers` sockets for `address`: those `inherited` from an earlier process, plus newly bound ones.
+/// Surplus inherited sockets are kept, because closing them would lose the queries that wait in them.
 pub fn adopt(
     inherited: Vec<OwnedFd>,
     address: SocketAddr,

@@ -43,8 +43,8 @@ struct Storage {
     send: [mmsghdr; BATCH],
 }
 
-/// Receive buffer with one extra cache line. At a distance of exactly 2,048 octets, the first lines of all
-/// buffers would share a few sets of the first-level cache, and most queries use only these lines.
+/// Receive buffer for one datagram, padded by one cache line. Without the padding, the buffers would start exactly 2,048
+/// octets apart. Their first lines, which hold most queries, would then evict each other from the CPU's L1 cache.
 #[repr(C, align(64))]
 struct Slot {
     octets: [u8; SLOT_SIZE],

@@ -15,7 +15,7 @@ use crate::report::client::ExplainRequest;
 use crate::report::message::{binding, hints};
 use crate::report::{notes, percent, strings};
 
-/// Backend of a service as the client's view sees it.
+/// One cluster's backend of a service, with its rank in answers to the given client and the reason for that rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExplainedCandidate {
@@ -27,22 +27,21 @@ pub struct ExplainedCandidate {
     pub distance_km: Option<u32>,
     pub ready: bool,
     pub weight: u16,
-    /// Percentage of the answers that list clusters of the next band first, because of load or a gradual
-    /// drain.
+    /// Percentage of answers in which less preferred clusters come before this one, because of its load or a gradual drain.
     pub shed_percent: u8,
     pub overloaded: bool,
     pub addresses: Vec<IpAddr>,
     /// Addresses that this answer contains, as records or as hints of HTTPS and SVCB records.
     pub returned: Vec<IpAddr>,
-    /// Hostnames that replace the addresses, as CNAME and as SRV targets.
+    /// Load balancer hostnames that are answered instead of addresses, as CNAME and SRV targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
     /// Hostnames that this answer contains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returned_aliases: Vec<String>,
-    /// Sentence that explains the band, or why the candidate is omitted.
+    /// Sentence that explains the candidate's rank in answers, or why it is omitted.
     pub reason: String,
-    /// Objects behind the candidate of a host name.
+    /// Routes, Gateways and Services from which this backend is made, if the query is for a host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<CandidateOrigin>,
 }
@@ -57,12 +56,12 @@ impl ExplainedCandidate {
     }
 }
 
-/// Objects from which a cluster's backend of a host name is made.
+/// Kubernetes objects (routes, Gateways, Services) through which one cluster serves a host name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateOrigin {
     /// Routes, Ingresses or the annotated Service, each as `KIND NAMESPACE/NAME`.
     pub routes: Vec<String>,
-    /// Gateways whose addresses the candidate has, in the same form.
+    /// Gateways whose addresses the candidate has, each as `KIND NAMESPACE/NAME`.
     pub gateways: Vec<String>,
     /// Backend Services, each as `NAMESPACE/SERVICE`.
     pub services: Vec<String>,
@@ -85,9 +84,9 @@ pub(super) struct ClientOrigin {
     pub is_equidistant: bool,
 }
 
-/// Backends and notes of a service, which have the reasons that the record table lacks.
+/// A service's backends, and diagnostic notes on the parts that are not served. They explain why an answer omits a cluster.
 pub(super) struct ClusterNotes<'a> {
-    /// Configuration that the cluster IDs refer to. During a reload, it differs from that of the table.
+    /// Configuration that the backends' cluster IDs refer to. During a reload, the answer table may use another one.
     pub config: &'a Config,
     pub backends: Vec<ClusterBackend>,
     pub notes: Vec<Note>,
@@ -99,7 +98,8 @@ impl ClusterNotes<'_> {
     }
 }
 
-/// Explains the place of each candidate in `message`, the answer to `request`. Omitted candidates come last.
+/// Explains the rank of each candidate (backend of the service) in `message`, the answer to `request`. Candidates that the
+/// answer omits come last.
 pub(super) fn explain_candidates(
     config: &Config,
     service: &ServiceExplanation,
@@ -185,17 +185,17 @@ fn explain_candidate(
     }
 }
 
-/// Properties of the candidates that the answer can contain. They tell why others are omitted.
+/// Summary of the candidates (backends) that the answer can contain, used to explain why the others are omitted.
 struct IncludedCandidates {
-    /// Records of the zone file replace all candidates.
+    /// True if records of the zone file are answered instead of any backend.
     is_static: bool,
-    /// Bands with included candidates, best first.
+    /// Bands (groups of equally preferred clusters) that have backends in answers, best first.
     bands: Vec<Band>,
     any_ready: bool,
     any_undrained: bool,
-    /// A ServiceImport is visible from the client's view.
+    /// True if the client's own cluster has a ServiceImport for the service, which then replaces all other backends.
     any_import: bool,
-    /// A candidate has an address family that is not down.
+    /// True if at least one of these backends has an address family that is not down.
     any_up: bool,
 }
 
@@ -216,7 +216,7 @@ impl IncludedCandidates {
         }
     }
 
-    /// Returns the number of the candidate's band, from 1, or `None` if no answer contains the candidate.
+    /// Returns the rank, from 1, of the candidate's group of equally preferred clusters, or `None` if it is omitted.
     fn band_number(&self, candidate: &CandidateExplanation) -> Option<usize> {
         let view = candidate.view.as_ref().filter(|_| !self.is_static && is_selected(candidate))?;
         Some(self.bands.partition_point(|other| *other < view.band) + 1)
@@ -228,13 +228,14 @@ fn is_selected(candidate: &CandidateExplanation) -> bool {
     candidate.view.as_ref().is_some_and(|view| view.returned.contains(&true))
 }
 
-/// Addresses and hostnames in the explained answer, and the limits that apply to them.
+/// Addresses and hostnames in the answer that is being explained, and the facts that restrict what it can contain.
 struct AnswerTargets {
     addresses: Vec<IpAddr>,
     hostnames: Vec<String>,
-    /// Requested address family. `None`: the query is not one for the addresses of the service's own name.
+    /// True for an A query, false for AAAA. `None`: another type, or not the service's own name (a port's, for example).
     wants_ipv4: Option<bool>,
-    /// A candidate needs a CNAME, which excludes all other records at the name (RFC 1034 section 3.6.2).
+    /// True if some cluster is answered with a CNAME. A CNAME must stand alone (RFC 1034 section 3.6.2), so each answer
+    /// then contains only one cluster.
     one_cluster_per_answer: bool,
 }
 
@@ -293,7 +294,8 @@ fn omission<'a>(
     }
 }
 
-/// Returns the reason for the candidate's band.
+/// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `tier`
+/// describes its proximity to the client, and `unready` is the text for a candidate that is not ready.
 fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unready: &str) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
     let mut reasons = vec![format!("band {band}: {tier}")];

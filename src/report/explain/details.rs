@@ -11,7 +11,7 @@ use crate::report::directives::DirectiveStatus;
 use crate::report::status::describe_kept;
 use crate::report::{Inspector, strings};
 
-/// State besides the objects that affects the answers for a service.
+/// Inputs to a service's answers besides its objects: probe results, operator directives, loads and API server contact.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceDetails {
     /// Probed external endpoints.
@@ -20,7 +20,7 @@ pub struct ServiceDetails {
     /// Directives for this service or for a whole cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directives: Vec<DirectiveStatus>,
-    /// Published loads that are in use, for the service and for the clusters that have it.
+    /// Unexpired load values that clusters report for this service, or for themselves as a whole.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub loads: Vec<PublishedLoad>,
     /// Last contact with each cluster that has the service. Clusters from manifests are not listed.
@@ -34,11 +34,11 @@ pub struct ServiceDetails {
 #[serde(rename_all = "camelCase")]
 pub struct ClusterContact {
     pub cluster: String,
-    /// Time since the last event or bookmark. `None`: no contact since the start.
+    /// Time since the last watch event or bookmark. `None`: no contact since this process started.
     pub contact_age_seconds: Option<f64>,
-    /// The API server has sent nothing for 60 s. The cluster comes last in its band.
+    /// True if the API server has sent nothing for 60 s. The cluster then comes last among equally preferred ones.
     pub unresponsive: bool,
-    /// Time when the snapshot in use was written (RFC 3339). `None`: the data is from the API server.
+    /// Write time (RFC 3339) of the disk snapshot that the data comes from. `None`: the data is from the API server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_time: Option<String>,
     /// Ports without a ready endpoint, if the service has ready endpoints for other ports.
@@ -46,15 +46,15 @@ pub struct ClusterContact {
     pub unready_ports: Vec<String>,
 }
 
-/// Load that a cluster published and that is in use.
+/// Utilisation that a cluster reports for a service or for itself, and that currently applies to answers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PublishedLoad {
     pub cluster: String,
     /// Used part of the capacity, from 0 to 1.
     pub load: f64,
-    /// `annotation of NAMESPACE/SERVICE`, `annotation of a route or Gateway`, `ServiceLoad NAMESPACE/SERVICE`, or
-    /// `ClusterLoad` for the whole cluster.
+    /// Where the load was reported: `annotation of NAMESPACE/SERVICE`, `annotation of a route or Gateway`, `ServiceLoad
+    /// NAMESPACE/SERVICE`, or `ClusterLoad` for the whole cluster.
     pub source: String,
     /// Time until the load expires if it is not updated. `None`: it does not expire.
     pub expires_seconds: Option<f64>,
@@ -71,10 +71,11 @@ pub struct EndpointHealth {
     pub probe: String,
     /// `up`, `unknown`, `suspect` or `down`.
     pub health: String,
-    /// Place of a failing endpoint in answers, and the reason why it is not removed. `None`: it works or is removed.
+    /// Sentence that says how answers rank this failing endpoint and why they still contain it. `None`: it works or is
+    /// removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<String>,
-    /// Votes in the configured order of the voters.
+    /// Each voting cluster's vote on the health of this endpoint, ordered by cluster name.
     pub votes: Vec<VoteStatus>,
 }
 
@@ -82,7 +83,7 @@ pub struct EndpointHealth {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoteStatus {
-    /// `None`: this instance, which decides alone.
+    /// Name of the voting cluster. `None`: the vote is this instance's own, and it decides alone.
     pub cluster: Option<String>,
     /// `up`, `down` or `abstains`.
     pub vote: String,
@@ -91,7 +92,7 @@ pub struct VoteStatus {
 }
 
 impl ServiceDetails {
-    /// Collects the details. `is_candidate` selects the clusters whose loads and contacts are shown, by their names.
+    /// Collects the details of `service`. Loads and API server contacts cover the clusters that `is_candidate` accepts.
     pub(super) fn new(
         state: &Inspector<'_>,
         service: &FederatedKey,
@@ -126,7 +127,7 @@ impl ServiceDetails {
     }
 }
 
-/// Returns the current loads that a cluster has published for its backend of the service, for the backend Services
+/// Returns the current utilisation values that a cluster reports for its backend of the service, for the backend Services
 /// of a host name, and for the whole cluster.
 fn published_loads(
     state: &Inspector<'_>,

@@ -8,25 +8,25 @@ use signpost_federation::controller::{ClusterStatus, FederationStatus, ObjectSta
 
 use crate::report::columns;
 
-/// Maximum number of objects that are shown.
+/// Maximum number of federated objects that the status shows.
 const MAX_OBJECTS: usize = 50;
-/// Maximum length of the state of an object in a cluster, in characters.
+/// Maximum number of characters shown of the text that describes a federated object's state in one member cluster.
 const MAX_STATE: usize = 300;
 
-/// Response of `signpost federate`, or the reason why there is none.
+/// Status that the federation controller (`signpost federate`) has reported, or the reason why it is unavailable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum ControlPlaneStatus {
     Unavailable(String),
     Reported {
-        /// Status with the objects in the order of their problems, the worst first.
+        /// Status of the control plane, with its objects sorted by the severity of their state, worst first.
         status: FederationStatus,
-        /// Number of objects that `status` lacks because of the limit.
+        /// Number of objects left out of `status` because it shows at most `MAX_OBJECTS`.
         more_objects: usize,
     },
 }
 
-/// State of an object in a cluster, from the best to the worst.
+/// Severity of a federated object's propagation state in a member cluster, ordered from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     Synced,
@@ -52,7 +52,7 @@ impl Severity {
 }
 
 impl ControlPlaneStatus {
-    /// Parses the JSON of `signpost federate`.
+    /// Parses the JSON status that the federation controller (`signpost federate`) serves.
     pub fn parse(json: &[u8]) -> Result<ControlPlaneStatus, serde_json::Error> {
         let mut status: FederationStatus = serde_json::from_slice(json)?;
         if !status.is_leader {
@@ -120,7 +120,7 @@ fn object_name(object: &ObjectStatus) -> String {
     if namespace.is_empty() { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") }
 }
 
-/// Returns the clusters that are not synced with their states, and the number of the others.
+/// Returns a text with the object's state in each cluster where it is not synced, and the count of synced clusters.
 fn describe_clusters(object: &ObjectStatus) -> String {
     let (synced, others): (Vec<_>, Vec<_>) =
         object.clusters.iter().partition(|(_, state)| Severity::of(state) == Severity::Synced);

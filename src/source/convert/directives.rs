@@ -6,7 +6,7 @@ use super::{Conversion, Rejection};
 use crate::source::directive::{DirectiveData, read};
 use crate::source::raw::RawConfigMap;
 
-/// Converts a directive. An invalid directive is rejected as a whole, and its last valid version stays in force.
+/// Converts the ConfigMap of an operator directive. An invalid one is rejected whole; its last valid version stays.
 pub(super) fn directive(raw: &RawConfigMap<DirectiveData>, _: &mut Conversion<'_>) -> Result<Object, Rejection> {
     Ok(Object::Directive(raw.metadata.key(), read(&raw.data)?))
 }

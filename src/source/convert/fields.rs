@@ -11,9 +11,9 @@ use signpost_core::model::{AnnotationOverrides, Label, Load, Protocol, Reason, S
 use super::Fault;
 use crate::source::raw::RawMeta;
 
-/// Unit of [`Reason::long_list`] for lists of addresses.
+/// Noun that the error message of [`Reason::long_list`] uses when a list has too many addresses.
 pub(super) const ADDRESSES: &str = "addresses";
-/// Unit of [`Reason::long_list`] for lists of host names.
+/// Noun that the error message of [`Reason::long_list`] uses when a list has too many host names.
 pub(super) const HOST_NAMES: &str = "host names";
 
 /// TTLs in seconds that an annotation may request.
@@ -109,7 +109,7 @@ pub(super) fn is_unusable(address: IpAddr) -> bool {
         }
 }
 
-/// Applies the annotation `weight`, `ttl` or `load`. Returns the fault of an invalid value or of another name.
+/// Stores the annotation `weight`, `ttl` or `load` in `overrides`. Returns a fault for an invalid value or other name.
 pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, value: &str) -> Option<Fault> {
     match name {
         "weight" => {

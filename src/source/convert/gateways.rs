@@ -18,9 +18,9 @@ use crate::source::raw::RawObject;
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
 pub const MAX_LISTENERS: usize = 64;
-/// Maximum number of namespaces in a selector that Signpost evaluates. Longer lists are left to the controller.
+/// Maximum number of namespace names in one expression of a listener's selector. Signpost ignores longer expressions.
 const MAX_SELECTED_NAMESPACES: usize = 256;
-/// Maximum number of a selector's terms that Signpost evaluates.
+/// Maximum number of terms of a listener's namespace selector that Signpost evaluates. Further terms are ignored.
 const MAX_SELECTOR_TERMS: usize = 8;
 /// Label that Kubernetes gives each namespace, with its name as the value.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -31,7 +31,7 @@ type RawGateway = RawObject<GatewaySpec, GatewayStatus>;
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct GatewaySpec {
-    /// Gateway of a ListenerSet.
+    /// Reference to the Gateway that a ListenerSet attaches to.
     parent_ref: ObjectReference,
     listeners: Vec<RawListener>,
 }
@@ -196,9 +196,8 @@ fn route_kinds(protocol: ListenerProtocol, allowed: &[ObjectReference]) -> Vec<R
     kinds.iter().copied().filter(|kind| allowed.is_empty() || is_listed(kind)).collect()
 }
 
-/// Returns the namespaces to which a selector is limited by their names, or `None` if it has no such limit.
-///
-/// Signpost does not read namespaces, so other labels are left to the controller and its condition `Accepted`.
+/// Returns the namespaces that `selector` allows by name, or `None` if it does not restrict names. Conditions on other
+/// labels are ignored here: the Gateway controller checks them, and Signpost relies on its condition `Accepted`.
 fn selected_namespaces(selector: &LabelSelector) -> Option<Vec<Label>> {
     let expressions = selector.match_expressions.iter().filter(|term| term.key == NAME_LABEL && term.operator == "In");
     let of_label = selector.match_labels.get(NAME_LABEL).map(std::slice::from_ref);

@@ -18,11 +18,11 @@ use crate::source::raw::{Annotation, RawMeta};
 pub const MAX_HOSTS: usize = 256;
 /// Maximum number of different backend Services of one host name in one object.
 pub const MAX_BACKENDS: usize = 64;
-/// Maximum number of invalid parts that are reported for one object. The lists of these kinds are nested, so their own
-/// limits allow too many.
+/// Maximum number of problems that are reported for one route, Ingress or Gateway. These objects have nested lists, so one
+/// of them could otherwise cause very many reports.
 const MAX_OMITTED: usize = 32;
 
-/// Records an invalid part of an object.
+/// Adds `problem` to `omitted`, which lists why parts of an object are ignored. Skips duplicates and respects the limit.
 pub(super) fn omit(omitted: &mut Vec<Reason>, problem: Reason) {
     if omitted.len() < MAX_OMITTED && !omitted.contains(&problem) {
         omitted.push(problem);
@@ -35,7 +35,7 @@ pub(super) fn host_name(path: impl FnOnce() -> String, text: &str, omitted: &mut
         .ok()
 }
 
-/// Adds a backend to a list without duplicates. `path` is the list from which all backends come.
+/// Adds `key` to `services` unless it is a duplicate. A full list is reported in `omitted` under the field `path`.
 pub(super) fn add_backend(services: &mut Vec<ServiceKey>, key: ServiceKey, path: &str, omitted: &mut Vec<Reason>) {
     if services.contains(&key) {
         return;
@@ -69,9 +69,9 @@ fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
-/// Returns the claim of a Service on the host names in its annotations, if it has any.
+/// Returns a route that maps the host names in a Service's annotations to that Service, or `None` if it has no such names.
 ///
-/// The annotations of Signpost are part of the Service. Those of ExternalDNS only apply to the host names.
+/// Only the annotations of ExternalDNS (TTL, target) go into the route. Those of Signpost are stored with the Service.
 pub(super) fn service_route(meta: &RawMeta, key: &ServiceKey, omitted: &mut Vec<Reason>) -> Option<Route> {
     let hosts = annotated_hosts(meta, omitted);
     if hosts.is_empty() {

@@ -13,8 +13,8 @@ use super::{Conversion, Rejection};
 use crate::source::raw::RawObject;
 
 const RULES: &str = "spec.rules";
-/// Maximum number of backends of all host names of an Ingress together. Beyond it, a name only has its first backend.
-/// The index reads the whole object for each of its names.
+/// Maximum number of backends of an Ingress, summed over its host names. A rule that would exceed the limit keeps only its
+/// first backend. The limit bounds CPU time, because the whole Ingress is decoded once per host name.
 const MAX_TOTAL_BACKENDS: usize = 1024;
 
 #[derive(Default, Deserialize)]
@@ -100,7 +100,7 @@ struct RuleBuilder<'a> {
 }
 
 impl RuleBuilder<'_> {
-    /// Returns the rules. The names in `annotated` that `spec` lacks get all backends of the Ingress.
+    /// Returns one rule per host name. Hosts that appear only in annotations (`annotated`) get all the Ingress's backends.
     fn build(mut self, spec: &IngressSpec, annotated: Vec<HostName>) -> Vec<RouteRule> {
         let default_backend = self.service(&spec.default_backend, || "spec.defaultBackend".to_owned());
         let mut all_services = Vec::from_iter(default_backend.clone());

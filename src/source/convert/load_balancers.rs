@@ -61,14 +61,14 @@ impl RawStatus {
         Ok(addresses)
     }
 
-    /// Reports whether the load balancer has entries, and all that are used have `ipMode: Proxy`.
+    /// Reports whether `status.loadBalancer.ingress` has entries, and all (up to `MAX_INGRESS`) have `ipMode: Proxy`.
     pub(super) fn is_proxy(&self) -> bool {
         let entries = &self.load_balancer.ingress;
         !entries.is_empty() && entries.iter().take(MAX_INGRESS).all(|entry| entry.ip_mode == "Proxy")
     }
 }
 
-/// Adds an address, unless it is a duplicate. Returns false if no client can reach it.
+/// Adds a load balancer's IP address, unless it is a duplicate. Returns false, adding nothing, if it is unusable.
 pub(super) fn add_ip(addresses: &mut GatewayAddresses, address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_usable = !is_unusable(address);

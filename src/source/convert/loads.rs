@@ -13,9 +13,9 @@ use super::fields::service_key;
 use super::{Conversion, Fault, Rejection};
 use crate::source::raw::RawObject;
 
-/// Permitted validity of a published load in seconds.
+/// Permitted values of `validForSeconds`, the time for which a reported load stays valid.
 const VALIDITY_SECONDS: RangeInclusive<i64> = 5..=3_600;
-/// Default validity of a published load in seconds.
+/// Default of `validForSeconds`, the time for which a reported load stays valid.
 const DEFAULT_VALIDITY_SECONDS: i64 = 60;
 
 #[derive(Default, Deserialize)]
@@ -23,7 +23,7 @@ const DEFAULT_VALIDITY_SECONDS: i64 = 60;
 pub(super) struct LoadSpec {
     load: Option<NumberOrText>,
     valid_for_seconds: Option<i64>,
-    /// Time of the measurement as text. It is only compared for equality, because the clocks of writers differ.
+    /// Time of the measurement as text. A changed text marks a new report. It is never parsed, because clocks differ.
     measured_at: String,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn cluster_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversio
     Ok(load_report(raw, None, &mut conversion.omitted))
 }
 
-/// Converts a published load. An invalid load counts as unknown, but still replaces the previous load.
+/// Converts a ServiceLoad, or a ClusterLoad if `service` is `None`. An invalid value makes the load unknown.
 fn load_report(raw: &RawObject<LoadSpec>, service: Option<ServiceKey>, omitted: &mut Vec<Reason>) -> Object {
     let text = match &raw.spec.load {
         Some(NumberOrText::Number(number)) => &number.to_string(),

@@ -21,10 +21,10 @@ pub const MAX_PARENTS: usize = 32;
 /// Maximum number of characters of a condition's reason. Reasons are single words such as `NoMatchingParent`.
 const MAX_REASON_LENGTH: usize = 64;
 
-/// Default `group` of references to parents and kinds of routes.
+/// API group that applies if a `parentRefs` entry or a route kind in `allowedRoutes` has no `group`.
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
-/// Route of any of the three kinds. The fields that Signpost uses are the same in all of them.
+/// Decoded HTTPRoute, GRPCRoute or TLSRoute. The fields that Signpost uses are the same in all three.
 type RawRoute = RawObject<RouteSpec, RouteStatus>;
 
 #[derive(Default, Deserialize)]
@@ -41,7 +41,7 @@ struct RawRouteRule {
     backend_refs: Vec<ObjectReference>,
 }
 
-/// Reference to a parent, a backend or a kind of routes. Each of them uses some of the fields.
+/// Entry of `parentRefs`, `backendRefs` or `allowedRoutes.kinds` in the Gateway API. Each uses some of the fields.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ObjectReference {
@@ -151,7 +151,7 @@ pub(super) fn gateway_kind(reference: &ObjectReference) -> Option<GatewayKind> {
     }
 }
 
-/// Returns the key of a parent of the object with the metadata `child`. Paths in errors are relative to the reference.
+/// Returns the key of the Gateway or ListenerSet that `reference` names. Its namespace defaults to that of `child`.
 pub(super) fn gateway_key(
     kind: GatewayKind,
     reference: &ObjectReference,
@@ -167,15 +167,15 @@ fn namespace_of<'a>(reference: &'a ObjectReference, own: &'a str) -> &'a str {
     reference.namespace.as_deref().filter(|namespace| !namespace.is_empty()).unwrap_or(own)
 }
 
-/// Compares two references with their default values, which a controller may write or leave out.
+/// Reports whether two `parentRefs` of `route` name the same parent. Omitted fields equal their default values.
 fn is_same_parent(one: &ObjectReference, other: &ObjectReference, route: &RawMeta) -> bool {
     (&one.name, &one.section_name, one.port) == (&other.name, &other.section_name, other.port)
         && gateway_kind(one) == gateway_kind(other)
         && namespace_of(one, &route.namespace) == namespace_of(other, &route.namespace)
 }
 
-/// Returns the condition of a type. `observedGeneration` is ignored: a gateway keeps serving an object while its
-/// controller has not yet seen a change.
+/// Returns the status condition whose `type` is `kind`. `observedGeneration` is ignored: a gateway keeps serving an object
+/// while its controller has not yet seen a change.
 pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
     match conditions.iter().find(|condition| condition.kind == kind) {
         None => Condition::Missing,

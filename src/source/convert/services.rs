@@ -132,7 +132,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     }))
 }
 
-/// Returns the bindings of the ports that have an `appProtocol`. `ports` are the converted entries of `raw`.
+/// Returns the HTTPS and SVCB data of ports with an `appProtocol`. `ports` are the converted entries of `raw`.
 fn bindings(raw: &[ServicePort], ports: &[Port]) -> Vec<ServiceBinding> {
     let declared = raw.iter().zip(ports).filter(|(raw, _)| !raw.app_protocol.is_empty());
     let mut bindings =

@@ -17,8 +17,8 @@ pub(super) struct ReportData {
     report: String,
 }
 
-/// Converts the Lease with a heartbeat. Its content is in annotations. The times of the Lease are ignored, because they
-/// come from another clock.
+/// Converts the heartbeat Lease of a Signpost instance that votes on health. The heartbeat is in the annotations. The
+/// Lease's timestamps are ignored, because they come from another machine's clock.
 pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
     let content = parse_heartbeat(&raw.metadata).map_err(|problem| conversion.omitted.push(problem)).ok();
     Ok(Object::Heartbeat(Heartbeat { replica: raw.metadata.name.as_str().into(), content }))
@@ -36,7 +36,7 @@ fn parse_heartbeat(metadata: &RawMeta) -> Result<HeartbeatContent, Reason> {
     Ok(HeartbeatContent { incarnation, sequence, generations })
 }
 
-/// Converts a ConfigMap with votes.
+/// Converts a ConfigMap with a Signpost instance's votes on endpoint health.
 pub(super) fn health_report(
     raw: &RawConfigMap<ReportData>,
     conversion: &mut Conversion<'_>,

@@ -55,8 +55,9 @@ impl ClusterContext {
         }
     }
 
-    /// Sends an update to the publisher, the task that changes the answers. Waits while the publisher's queue
-    /// is full. If the publisher is gone, the process is ending, so this waits for the end of the source.
+    /// Sends an update of the cluster's objects to the task that publishes answers, and waits while that task's queue is
+    /// full. If that task has ended, the process is shutting down. The call then blocks until this cluster's reader is
+    /// stopped.
     pub async fn send(&self, update: Update) {
         let space = self.feed.status.reports().reserve(&update).await;
         if self.feed.updates.send((self.feed.cluster.clone(), update)).await.is_err() {

@@ -16,7 +16,7 @@ use crate::config::is_topology;
 
 /// Number of nodes per page. The metadata of a node takes a few kB.
 const PAGE_SIZE: u32 = 500;
-/// Maximum number of pages. More nodes hardly add new regions or zones.
+/// Maximum number of pages of Nodes that are listed to find a cluster's location. More hardly add regions or zones.
 const MAX_PAGES: u32 = 100;
 /// `Accept` header for metadata only. An API server without support for it sends the complete nodes.
 const ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=1, application/json";

@@ -23,8 +23,8 @@ use crate::source::status::SourceStatus;
 /// ConfigMap that Kubernetes creates in each namespace. Its UID changes if the namespace, or everything in it,
 /// is deleted and created again.
 const ROOT_CERTIFICATES: &str = "kube-root-ca.crt";
-/// Time from the deletion of a directive to the list that shows whether the namespace still exists. The objects
-/// of a deleted namespace disappear one after the other.
+/// Delay between the deletion of a directive (an override such as a drain) and a new list of all directives. That list
+/// shows whether an operator deleted just this directive, or the whole namespace is being deleted.
 const DELETION_CHECK_DELAY: Duration = Duration::from_secs(3);
 /// Number of object problems that are remembered per kind, so that they are not logged again after each list.
 const MAX_LOGGED_PROBLEMS: usize = 1_000;
@@ -33,7 +33,7 @@ pub struct KindStore<'a> {
     pub kind: ObjectKind,
     cluster: &'a ClusterContext,
     status: &'a SourceStatus,
-    /// True after the first list. If the kind is missing later, the API server is faulty, and the objects stay in use.
+    /// True once a list has succeeded. A kind that goes missing later counts as an error, and its objects are kept.
     was_listed: AtomicBool,
     logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
     directive_deleted: Notify,
@@ -99,8 +99,8 @@ impl<'a> KindStore<'a> {
         }
     }
 
-    /// Returns the key of a changed vote report that is not decoded, because it is large and its replica is not
-    /// known to be running.
+    /// Returns the object's key if the object should be skipped instead of decoded. Only large ConfigMaps with health votes
+    /// are skipped, and only if the Signpost replica that wrote them is not known to be running.
     fn skipped_report(&self, object: &EncodedObject) -> Option<ObjectKey> {
         let key = if self.kind == ObjectKind::HealthReport { key_of(object) } else { None }?;
         let is_skipped = !vote_list::is_read(self.status.reports(), Some(&key), object.bytes().len());
@@ -115,7 +115,7 @@ impl<'a> KindStore<'a> {
         self.cluster.send(Update::Delete(self.kind, key)).await;
     }
 
-    /// Returns the namespace of the directives, or `None` if this store has another kind.
+    /// Returns the namespace of the directives (overrides such as drains), or `None` if this store is for another kind.
     fn directive_namespace(&self) -> Option<&Label> {
         self.cluster.feed.config.directive_namespace.as_ref().filter(|_| self.kind == ObjectKind::Directive)
     }
@@ -148,7 +148,7 @@ impl<'a> KindStore<'a> {
 impl Store for KindStore<'_> {
     type List = KindList;
 
-    /// Adds an object to a list. Only an object of which not even the name can be parsed makes the list invalid.
+    /// Converts `raw` and adds it to `list`. An invalid object is an error only if not even its name can be parsed.
     fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
         // The index applies the limit, because it knows which objects are already in use. It needs some more
         // objects than the limit for that, but an endless list must not fill the memory.
@@ -263,7 +263,7 @@ impl Store for KindStore<'_> {
         self.cluster.confirm_identity().await
     }
 
-    /// Reports a kind as empty if the cluster does not have it or does not allow reading it, and this is acceptable.
+    /// Treats a kind that the cluster lacks or forbids as empty, if the source can do without it. Returns true if so.
     async fn accept_absence(&self, error: &ApiError) -> bool {
         let is_forbidden = error.reason() == ErrorReason::Forbidden;
         let is_acceptable = match self.kind.spec().requirement {

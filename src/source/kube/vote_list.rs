@@ -9,34 +9,35 @@ use signpost_core::model::votes::VoteReport;
 
 use crate::source::report_flow::{ReportFlow, report_size};
 
-/// Maximum size of a changed report in JSON, in bytes, unless its replica is known to be running.
+/// Maximum JSON size in bytes of a vote report that is decoded on a change although its writer may not be running.
 const MAX_UNSELECTED_REPORT: usize = 64 << 10;
 
-/// Heartbeats and sizes of the reports in an incomplete list.
+/// Heartbeat Leases and total size of the vote reports collected so far while a list request is in progress.
 #[derive(Default)]
 pub struct VoteList {
-    /// Latest heartbeats by resourceVersion and name. Running replicas renew their heartbeats all the time, so
-    /// the latest ones include theirs.
+    /// Most recently written heartbeat Leases, by resourceVersion and name. Their number is limited. Running replicas renew
+    /// their Leases all the time, so theirs are among those kept.
     heartbeats: BTreeMap<(u64, ObjectKey), Object>,
-    /// Size of the listed reports of running replicas in bytes.
+    /// Total size in bytes of the vote reports listed so far that come from running replicas.
     selected_size: usize,
-    /// Size of the other listed reports in bytes.
+    /// Total size in bytes of the vote reports listed so far that come from replicas not known to be running.
     other_size: usize,
 }
 
-/// Reports whether the ConfigMap contains the report of a running replica.
+/// Reports whether the ConfigMap `key` contains the health votes of a Signpost replica that is known to be running.
 pub fn is_selected(flow: &ReportFlow, key: Option<&ObjectKey>) -> bool {
     let replica = key.and_then(|key| VoteReport::parse_name(&key.name));
     replica.is_some_and(|(replica, _)| flow.is_selected(replica))
 }
 
-/// Reports whether a changed report is decoded. If not, it is listed once its replica is known to be running.
+/// Reports whether to decode a changed report of health votes, which has `length` bytes. A large report is decoded only if
+/// the replica that wrote it is known to be running. If that becomes known later, the reports are listed again.
 pub fn is_read(flow: &ReportFlow, key: Option<&ObjectKey>, length: usize) -> bool {
     length <= MAX_UNSELECTED_REPORT || is_selected(flow, key)
 }
 
 impl VoteList {
-    /// Adds a heartbeat. Returns the number of heartbeats that are dropped for it.
+    /// Adds a heartbeat with resourceVersion `version`. Returns how many of the oldest were dropped to keep the limit.
     pub fn add_heartbeat(&mut self, version: Option<&str>, heartbeat: Object) -> usize {
         let version = version.and_then(|version| version.parse().ok()).unwrap_or_default();
         self.heartbeats.insert((version, heartbeat.key()), heartbeat);
@@ -45,13 +46,14 @@ impl VoteList {
         surplus
     }
 
-    /// Reports whether another report may fit into the list.
+    /// Reports whether there is space left for vote reports of running replicas (`is_selected`) or of the others.
     pub fn has_space(&self, is_selected: bool) -> bool {
         let ReportLimits { counted, waiting, .. } = ReportLimits::DEFAULT;
         if is_selected { self.selected_size < counted } else { self.other_size < waiting }
     }
 
-    /// Counts a report. Returns false if it does not fit.
+    /// Counts the size of `report` against a memory limit, and returns false if it does not fit. Reports of running
+    /// replicas (`is_selected` is true) have one limit, and all other reports have a separate limit.
     pub fn add_report(&mut self, report: &Object, is_selected: bool) -> bool {
         let ReportLimits { counted, waiting, .. } = ReportLimits::DEFAULT;
         let size = report_size(report);

@@ -160,7 +160,7 @@ fn options() -> serde_saphyr::Options {
     }
 }
 
-/// Removes the location from a parser's message, because it counts lines from the beginning of the document.
+/// Removes the line and column from a parser's error message, because they refer to the document and not to the file.
 fn without_location(message: &str) -> &str {
     let end = [" at line ", " (line "].iter().filter_map(|mark| message.rfind(mark)).max();
     end.map_or(message, |end| &message[..end])
@@ -173,10 +173,10 @@ enum PathStep<'p> {
     Index(usize),
 }
 
-/// Path of a field whose line is searched.
+/// Path of a field, such as `spec.ports[0]`, whose line number is needed for an error message.
 struct WantedPath<'p> {
     path: &'p str,
-    /// Remaining steps, the next one last.
+    /// Path steps (field names or indexes) still to descend, in reverse order so that `pop` returns the next one.
     rest: Vec<PathStep<'p>>,
 }
 
@@ -203,13 +203,13 @@ fn parse_path(path: &str) -> Vec<PathStep<'_>> {
     steps
 }
 
-/// Visitor that finds the lines of fields. It descends only into values on a wanted path.
+/// Serde visitor that finds the line numbers of given fields for error messages. It skips values off their paths.
 struct LineFinder<'p, 'f> {
     wanted: Vec<WantedPath<'p>>,
     found: &'f mut BTreeMap<&'p str, u64>,
 }
 
-/// Groups the paths by their next step. Paths whose next step is of the other type are dropped.
+/// Groups the paths by their next step, a field name or an index. Paths for which `key` returns `None` are dropped.
 fn group_by_step<'p, K: Ord>(
     wanted: Vec<WantedPath<'p>>,
     key: fn(PathStep<'p>) -> Option<K>,

@@ -18,12 +18,14 @@ pub(super) const MAX_FILE_SIZE: u64 = 64 << 20;
 /// Maximum number of manifest files that are read from one directory.
 pub(super) const MAX_FILES: usize = 10_000;
 
-/// Metadata stamp and content digest of each file that had not changed recently when it was read.
+/// Cache of each manifest file's metadata and content digest, by file name. Files that changed a moment ago are not cached,
+/// because a second change could leave their timestamps the same.
 pub(super) type FileDigests = HashMap<OsString, (FileStamp, u64)>;
 
-/// Returns a digest of all files, which changes whenever the result of [`super::read`] could change. `None`: the
-/// directory cannot be listed. Files whose metadata stamp is in `known` are not read again. `now` decides
-/// which stamps are reliable.
+/// Returns a digest of all files, which changes whenever the result of [`super::read`] could change. `None`: the directory
+/// cannot be listed.
+///
+/// Files whose metadata matches the cache `known` are not read again. Files changed just before `now` are not cached.
 pub(super) fn digest(directory: &Path, known: &mut FileDigests, now: SystemTime) -> Option<u64> {
     let listing = list_files(directory).ok()?;
     let mut hasher = DefaultHasher::new();
@@ -38,7 +40,8 @@ pub(super) fn digest(directory: &Path, known: &mut FileDigests, now: SystemTime)
     Some(hasher.finish())
 }
 
-/// Returns the digest of the file's content, and its metadata stamp if later changes would alter the stamp.
+/// Returns the digest of a file's content, and the metadata under which to cache it. If the metadata equals that in
+/// `known`, the file is not read. A file that changed just before `now` must not be cached, so its metadata is `None`.
 fn digest_file(
     path: &Path,
     known: Option<&(FileStamp, u64)>,

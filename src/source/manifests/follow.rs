@@ -23,26 +23,25 @@ use crate::source::status::ErrorReason;
 /// Time without events after which the directory is read. An editor causes 3 to 6 events within a few
 /// milliseconds, and a partly written file should not be read.
 const QUIET_TIME: Duration = Duration::from_millis(75);
-/// Maximum delay after the first event, even if events continue. Changes therefore take effect within a second.
+/// Maximum time from a file system event until the manifests are read, even if more events keep arriving.
 const MAX_READ_DELAY: Duration = Duration::from_millis(400);
-/// Interval of checks for a replaced directory: the path may refer to another directory than before.
+/// Time between two checks whether the configured path now refers to another directory, as after a symlink swap.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of checks after which all files are compared, even without events. Network file systems and targets
-/// of symbolic links cause none.
+/// Number of periodic directory checks after which all manifests are compared with their last version. Changes on network
+/// file systems and in targets of symbolic links cause no file system events.
 const CHECKS_PER_RESCAN: u32 = 10;
-/// Maximum number of problems that are logged after one reading.
+/// Maximum number of problems in manifests that are logged each time the directory is read.
 const MAX_LOGGED: usize = 50;
 
-/// Keys of the last valid objects in each file. They outlive the source: after a reload, the next source of
-/// the same cluster and directory continues with them. The objects of a file that became invalid in between
-/// therefore stay in use.
+/// Keys of the last valid objects in each manifest file, so that they stay served if the file becomes invalid. The keys
+/// survive a configuration reload: the next reader of the same cluster and directory continues with them.
 #[derive(Debug, Default, Clone)]
 pub struct LastGoodObjects(Arc<Mutex<ObjectsByFile>>);
 
 type ObjectsByFile = BTreeMap<OsString, BTreeSet<(ObjectKind, ObjectKey)>>;
 
 impl LastGoodObjects {
-    /// Returns the file, the label of the kind and the key of each object, for the next process.
+    /// Returns file name, kind and key of each last valid object, to hand them to the process that replaces this one.
     pub fn to_list(&self) -> Vec<(String, String, ObjectKey)> {
         let mut list = Vec::new();
         for (file, objects) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
@@ -84,7 +83,7 @@ struct ManifestSource {
     sent_digest: Option<u64>,
     digests: FileDigests,
     last_good: LastGoodObjects,
-    /// Problems that were logged and still exist. Their lines are removed, because edits above a problem change them.
+    /// Problems that were logged and still exist, without line numbers, which change with edits further up.
     reported: BTreeSet<LocatedProblem>,
     /// True if the last attempt to list the directory failed.
     missing: bool,
@@ -154,7 +153,7 @@ impl ManifestSource {
         }
     }
 
-    /// Watches the directory at the path. Reports whether it is another one than before.
+    /// Watches the directory that the configured path now refers to. Returns true if it differs from the previous one.
     async fn watch_path(&mut self) -> bool {
         let identity = tokio::fs::metadata(&self.directory).await.ok().map(|meta| (meta.dev(), meta.ino()));
         match self.watch.follow(&self.directory, identity) {
@@ -205,8 +204,8 @@ impl ManifestSource {
         self.send(contents, keep).await
     }
 
-    /// Returns the objects that the index must keep although they were not read: malformed ones, and those
-    /// last known from files with unidentifiable parts. Objects that are valid in another file are left out.
+    /// Returns the keys of objects whose previous version must stay served: objects that are now malformed, and the former
+    /// objects of files that cannot be fully parsed. Objects that are valid in another file are left out.
     fn objects_to_keep(&self, contents: &DirectoryContents) -> BTreeSet<(ObjectKind, ObjectKey)> {
         let valid: BTreeSet<_> = contents.files.values().flat_map(|file| &file.valid).collect();
         let mut keep = BTreeSet::new();
@@ -307,7 +306,7 @@ impl DirectoryWatch {
         self.identity.is_some() && self.watcher.is_none()
     }
 
-    /// Watches the directory if it is another one than before, and reports whether it is.
+    /// Starts a new watch if `directory`, with the device and inode `identity`, was replaced. Returns true if it was.
     fn follow(&mut self, directory: &Path, identity: Option<(u64, u64)>) -> notify::Result<bool> {
         if self.identity == identity && !self.gone.load(Ordering::Acquire) {
             return Ok(false);

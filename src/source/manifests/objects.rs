@@ -43,7 +43,7 @@ impl DocumentReader<'_, '_> {
         }
     }
 
-    /// Reads the object at `path` in the document. `item_kind` is the kind of a list's items.
+    /// Reads the object at `path` in the YAML document. In a list such as ServiceList, `item_kind` is its default kind.
     fn read_object(&mut self, mut value: Value, item_kind: Option<ObjectKind>, path: &str) {
         let kind = match self.classify(&value, item_kind, path) {
             Some(ManifestType::Object(kind)) => kind,
@@ -116,8 +116,8 @@ impl DocumentReader<'_, '_> {
         }
     }
 
-    /// Reports whether this is the first definition of the object in the order of files. The first one counts
-    /// even if it is malformed. Otherwise, an error in one file would activate another file's definition.
+    /// Reports whether no earlier manifest defines the same object; a duplicate is reported as a problem. A malformed
+    /// definition counts too, so that a typing error in one file does not activate a duplicate in another file.
     fn is_first_definition(&mut self, kind: ObjectKind, key: &ObjectKey) -> bool {
         match self.reader.seen.entry((kind, key.clone())) {
             hash_map::Entry::Vacant(vacant) => {
@@ -133,7 +133,7 @@ impl DocumentReader<'_, '_> {
         }
     }
 
-    /// Returns the type of a manifest. `None`: it is invalid, which has been reported.
+    /// Determines from `apiVersion` and `kind` what a manifest contains. Reports an invalid one and returns `None` for it.
     fn classify(&mut self, value: &Value, item_kind: Option<ObjectKind>, path: &str) -> Option<ManifestType> {
         if !value.is_object() {
             let path = if path.is_empty() { "the document" } else { path };
@@ -177,7 +177,7 @@ impl DocumentReader<'_, '_> {
     }
 }
 
-/// Replaces missing conditions with true ones, because no controller writes the status of manifests.
+/// Sets missing status conditions, such as `Accepted`, to true, because no controller writes them for manifests.
 fn assume_missing_conditions(object: &mut Object) {
     let assume = |condition: &mut Condition| {
         if *condition == Condition::Missing {

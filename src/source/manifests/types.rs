@@ -6,16 +6,16 @@ use signpost_core::index::{KindSelector, ObjectKind, Requirement};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ManifestType {
     Object(ObjectKind),
-    /// List whose items name their kind, or list of one kind, whose items may omit it.
+    /// List of objects. The value is the kind of the items, such as Service for a `ServiceList`; `None` for a `List`.
     List(Option<ObjectKind>),
     /// Kind of a known API group that Signpost does not use. Directories of manifests usually contain such
     /// objects.
     Other,
-    /// Kind that does not exist in a group that Signpost uses: probably a misspelt name of a used kind.
+    /// Unknown kind in an API group that Signpost reads, probably a misspelling such as `Servcie`.
     Unknown,
 }
 
-/// Returns the type of a manifest whose `kind` is `name`. `hosts` is true if the cluster's host names are read.
+/// Returns the type of a manifest whose `kind` is `name`. `hosts` is true if routes, Ingresses and Gateways are used.
 pub(super) fn manifest_type(
     api_version: &str,
     name: &str,

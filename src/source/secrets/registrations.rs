@@ -11,11 +11,11 @@ use tokio::sync::Notify;
 use super::validation::SecretError;
 use crate::source::status::SourceStatus;
 
-/// Currently registered clusters and the state of their Secrets.
+/// Clusters that are registered through Secrets (`clusterSecrets`) instead of the configuration file, and their state.
 #[derive(Debug)]
 pub struct Registrations {
     state: Mutex<RegistrationState>,
-    /// Connection to the API server with the Secrets.
+    /// Status of the connection to the API server that has the Secrets.
     pub status: Arc<SourceStatus>,
     /// Notification that the registered clusters or their data have changed.
     pub changed: Notify,
@@ -30,7 +30,7 @@ struct RegistrationState {
     registered: BTreeMap<Label, Registration>,
     /// Rejected Secrets by name.
     rejected: BTreeMap<String, SecretError>,
-    /// Clusters that the last configuration could not accept.
+    /// Registered clusters that could not be added to the configuration at the last attempt, each with the reason.
     conflicts: Vec<(Label, RegistrationConflict)>,
     held_deletions: usize,
 }
@@ -48,13 +48,14 @@ impl Default for RegistrationState {
     }
 }
 
-/// Numbers of Secrets by state.
+/// Numbers of the Secrets that register clusters, by state, for the metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegistrationCounts {
     pub registered: usize,
     /// Number of rejected Secrets for each of [`SecretError::REASONS`].
     pub rejected: Vec<(&'static str, usize)>,
-    /// Deletions that a later list must confirm.
+    /// Number of clusters that stay registered although their Secrets were deleted. When many Secrets disappear at once, a
+    /// later list must confirm the deletions.
     pub held_deletions: usize,
 }
 
@@ -67,7 +68,7 @@ impl Registrations {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Restores the clusters that an earlier process knew. Others may exist until the Secrets are listed.
+    /// Restores the registered clusters that an earlier process knew. They count as incomplete until Secrets are listed.
     pub fn restore(&self, registered: BTreeMap<Label, Registration>) {
         *self.state() =
             RegistrationState { is_enabled: true, listed: false, registered, ..RegistrationState::default() };
@@ -77,7 +78,7 @@ impl Registrations {
         self.state().is_enabled = true;
     }
 
-    /// Replaces all registrations after a list or event.
+    /// Replaces the registered clusters and rejected Secrets with the state after a list or watch event of the Secrets.
     pub fn set_all(
         &self,
         registered: BTreeMap<Label, Registration>,
@@ -99,8 +100,8 @@ impl Registrations {
         *self.state() = RegistrationState::default();
     }
 
-    /// Makes the registered clusters part of the configuration. Returns the conflicts that the last call did
-    /// not return.
+    /// Adds the registered clusters to the configuration. Returns those that conflict with it, except for conflicts that
+    /// the previous call already found.
     pub fn apply_to(&self, config: &mut Config) -> Vec<(Label, RegistrationConflict)> {
         let mut state = self.state();
         let conflicts = config.set_registered(&state.registered);

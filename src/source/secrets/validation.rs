@@ -116,7 +116,7 @@ struct SecretData {
     kubeconfig: Option<ByteString>,
 }
 
-/// Parses the Secret `name`. `local_servers` permits API servers on this machine and its links.
+/// Parses the Secret `name` into a cluster's registration. `local_servers` permits loopback and link-local API servers.
 pub fn read(name: &str, raw: &[u8], local_servers: bool) -> Result<(Label, Registration), SecretError> {
     let name = Label::parse(name).map_err(|_| SecretError::InvalidName)?;
     let RegistrationSecret { metadata, data } = serde_json::from_slice(raw).map_err(|_| SecretError::InvalidObject)?;
@@ -134,7 +134,7 @@ pub fn read(name: &str, raw: &[u8], local_servers: bool) -> Result<(Label, Regis
     Ok((name, Registration { credentials, region, labels: metadata.labels.unwrap_or_default() }))
 }
 
-/// Returns a new kubeconfig with the harmless fields of the current context.
+/// Validates the kubeconfig `text` and returns a copy with only the current context's server, TLS data and token.
 fn build_credentials(text: &str, local_servers: bool) -> Result<Credentials, SecretError> {
     use kube::config::KubeconfigError::Parse;
     let kubeconfig = Kubeconfig::from_yaml(text).map_err(|error| match error {
@@ -191,7 +191,7 @@ fn build_credentials(text: &str, local_servers: bool) -> Result<Credentials, Sec
     Ok(Credentials::new(&text))
 }
 
-/// Returns an error for the first field that is set.
+/// Rejects forbidden kubeconfig fields. `fields` has (name, is set) pairs; `field` turns a name into the error's path.
 fn forbid(fields: &[(&str, bool)], field: &dyn Fn(&str) -> String) -> Result<(), SecretError> {
     match fields.iter().find(|(_, is_set)| *is_set) {
         Some((name, _)) => Err(SecretError::ForbiddenField { field: field(name) }),
@@ -245,7 +245,7 @@ fn is_set(field: &Option<String>) -> bool {
     field.as_ref().is_some_and(|value| !value.is_empty())
 }
 
-/// Parses the host of a URL and reports whether it belongs to this machine or its links. `None`: not a host.
+/// Reports whether a URL's host is local, such as a loopback or link-local address. `None`: `text` is not a valid host.
 ///
 /// Names are not resolved, because the result could be another address when the connection is made.
 fn is_local_host(text: &str) -> Option<bool> {

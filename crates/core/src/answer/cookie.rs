@@ -12,11 +12,11 @@ use crate::model::{CookieSecret, CookieSecrets};
 use crate::names::octets_at;
 use crate::wire::{COOKIE_LENGTH, QueryCookie, ServerCookieForm};
 
-/// Version of the format (RFC 9018 section 4.1).
+/// Version of the server cookie format (RFC 9018 section 4.1).
 const VERSION: u8 = 1;
 /// Age in seconds at which a cookie becomes invalid (RFC 9018 section 4.3).
 const MAX_AGE: i32 = 3600;
-/// Accepted difference in seconds to the clock of another server that is ahead (RFC 9018 section 4.3).
+/// Seconds by which a cookie's timestamp may be in the future, as server clocks differ (RFC 9018 section 4.3).
 const MAX_CLOCK_DIFFERENCE: i32 = 300;
 /// Age in seconds at which a valid cookie is replaced by a new one (RFC 9018 section 4.3).
 const RENEWAL_AGE: i32 = 1800;
@@ -37,7 +37,7 @@ pub(super) enum CookieStanding {
     /// The query has no server cookie.
     Missing,
     Invalid,
-    /// The client has received an answer at its address within the last hour.
+    /// The server cookie is valid, which proves that the client received an answer at its address in the last hour.
     Valid,
 }
 

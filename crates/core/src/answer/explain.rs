@@ -14,7 +14,7 @@ use crate::table::entry::{CandidateEntry, flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
 use crate::wire::{Question, rtype};
 
-/// Cluster backend of a service, with its role in the answers to one client.
+/// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CandidateExplanation {
     pub cluster: ClusterId,
@@ -36,26 +36,27 @@ pub struct CandidateExplanation {
     pub view: Option<CandidateView>,
 }
 
-/// Addresses, weight and health of a candidate as one client sees them.
+/// Addresses, weight and health of a service in one cluster, as one client sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CandidateView {
     pub band: Band,
     /// Weight among the equally preferred candidates, after load has reduced it.
     pub weight: u16,
-    /// IPv4 addresses, then IPv6 addresses, each in the order of the service's entry.
+    /// IPv4 addresses, then IPv6 addresses, each in the order in which the record table stores them.
     pub addresses: Vec<IpAddr>,
     /// Host names that are returned as CNAME records instead of the addresses.
     pub aliases: Vec<String>,
-    /// True for an address family (IPv4, IPv6) whose addresses are all down. Otherwise, `addresses` omits those that
-    /// are down.
+    /// `[IPv4, IPv6]`: true if all of the cluster's addresses of that family are down. `addresses` then still lists them.
+    /// If only some addresses of a family are down, `addresses` omits those.
     pub down: [bool; 2],
-    /// True if no address works, which puts the candidate behind others of its band.
+    /// True if no address works. Answers then list the candidate behind otherwise equally preferred ones.
     pub failing: bool,
-    /// True if the failing addresses are suspect, which puts the candidate behind the working ones of all bands.
+    /// True if no address of this cluster works, and probes from other clusters do not reach them either. Answers then list
+    /// this cluster behind all working ones.
     pub suspect: bool,
-    /// True if the cluster's API server is unresponsive, which puts the candidate behind others of its band.
+    /// True if the cluster's API server is unresponsive. Answers then list the cluster last among equally preferred ones.
     pub unresponsive: bool,
-    /// True for an address family (IPv4, IPv6) whose answers include the candidate, as far as they have space.
+    /// `[A, AAAA]`: true if answers of that type include this cluster's addresses, as long as there is space for them.
     pub returned: [bool; 2],
 }
 
@@ -68,18 +69,18 @@ pub struct ServiceExplanation {
     pub name: String,
     /// TTL in seconds.
     pub ttl: u32,
-    /// True for an address family (IPv4, IPv6) that has records at the service's own name.
+    /// For IPv4 and for IPv6: true if the service's name itself has address records of that family.
     pub families: [bool; 2],
     /// True if the service's own name has no AAAA records, because an available cluster has only IPv4.
     pub withholds_ipv6: bool,
-    /// True if the zone file replaces the queried name: with addresses, or by a zone cut or DNAME at or above it.
+    /// True if the zone file hides the service: it has addresses at this name, or a delegation or DNAME at or above it.
     pub is_static: bool,
-    /// Candidates, ordered by cluster.
+    /// Clusters that have the service, ordered by cluster ID.
     pub candidates: Vec<CandidateExplanation>,
 }
 
-/// Reports whether a name exists in the client's view because of a service: a namespace, a service, or one of its
-/// ports, clusters and pods. Host names and the names above them count, too. Queries for other names can have answers from the zone file.
+/// Reports whether the queried name exists for this client because of Kubernetes objects. Such names are namespaces,
+/// services with their ports, clusters and pods, and host names with their ancestors. The zone file is not considered.
 pub fn has_service_name(
     table: &PinnedTable<'_>,
     query: &Question,
@@ -171,8 +172,8 @@ pub fn explain_service(
     })
 }
 
-/// Returns the table entry of the service or host name for the queried name. The flag is true if the entry is a
-/// wildcard, and a wildcard of the zone file replaces it.
+/// Returns the table entry of the service or host name that matches the query. The flag is true if the entry is a wildcard
+/// host name, and the zone file overrides it with a wildcard of its own.
 fn find_entry<'a>(
     table: &'a PinnedTable<'_>,
     query: &Question,

@@ -23,11 +23,11 @@ use crate::wire::{
     PlainQuery, QUESTION_POINTER, pointer_to, rtype,
 };
 
-/// Number of labels of `SERVICE.NAMESPACE`, and of `_port._proto` before it.
+/// Number of labels in `SERVICE.NAMESPACE`, the part of a service's name before the zone.
 const SERVICE_LABELS: usize = 2;
 const PORT_LABELS: usize = 2;
 
-/// Maximum length of the A records of a [uniform](ServiceEntry::is_uniform) service in octets.
+/// Maximum length in octets of the A records for a service whose clusters have equal weights and one address each.
 const MAX_UNIFORM_ANSWER: usize = MAX_UNIFORM_CANDIDATES * A_RECORD;
 
 /// Reports whether the fast path can answer a query. `labels` is the number of labels before the zone's name.
@@ -80,10 +80,10 @@ impl FastAnswer<'_> {
         Some(finish(self.plain, self.use_subnet, RcodeClass::NoError, counts, 0, buffer, question_end + length))
     }
 
-    /// Writes the answer over an [eligible](is_eligible) UDP query. Returns its length and response code.
-    /// Returns `None` and writes nothing if the full path has to answer.
+    /// Overwrites an [eligible](is_eligible) UDP query with its answer, and returns the length and response code. Returns
+    /// `None` and writes nothing if the full path has to answer.
     ///
-    /// `entry` is the service's entry, if it exists. `client_context` is only called for services.
+    /// `entry` is the service's data in the record table, if any. `client_context` is only called for services.
     #[inline(always)]
     pub fn answer<'t>(
         self,
@@ -110,9 +110,8 @@ impl FastAnswer<'_> {
         }
     }
 
-    /// Writes the answer for a uniform service: all its clusters have the same weight and ports. With
-    /// `ONLY_READY`, the service is [uniform among its ready
-    /// candidates](ServiceEntry::is_uniform_among_ready).
+    /// Writes the answer for a service whose clusters all have the same weight and ports, and returns its length and
+    /// response code. With `ONLY_READY`, some of the clusters are unready, and the answer leaves them out.
     // A and SRV share this function, because most of the code is common and then needs less instruction cache.
     #[inline(always)]
     pub fn answer_uniform<'t, const ONLY_READY: bool>(
@@ -165,7 +164,9 @@ impl FastAnswer<'_> {
     }
 }
 
-/// Appends the OPT record at `end` and writes the header. Returns the answer's length.
+/// Completes the answer whose records end at offset `end`: appends the OPT record, writes the header and returns the
+/// length. `counts` are the numbers of records in the answer, authority and additional sections; `scope` is the client
+/// subnet's scope prefix length.
 #[inline(always)]
 fn finish(
     plain: &PlainQuery,
@@ -204,8 +205,8 @@ fn active_subnet(edns: &Edns, use_subnet: bool) -> Option<&ClientSubnet> {
     edns.subnet.as_ref().filter(|_| use_subnet)
 }
 
-/// Writes the OPT record at `end` and returns the end of the message. The last octets are left for the cookie, which
-/// [`Responder`](super::Responder) writes.
+/// Writes the OPT record at offset `end`, after the last record, and returns the new length of the message. The last octets
+/// are left for the cookie, which [`Responder`](super::Responder) writes.
 #[inline(always)]
 fn write_opt(edns: &Edns, use_subnet: bool, scope: u8, buffer: &mut [u8], end: usize) -> usize {
     let subnet = active_subnet(edns, use_subnet);
@@ -226,7 +227,7 @@ fn write_opt(edns: &Edns, use_subnet: bool, scope: u8, buffer: &mut [u8], end: u
 // The following functions are not inlined, so that A queries need fewer registers. They do not take a
 // `FastAnswer`, which would have to be stored in memory for each answer.
 
-/// Returns the space after the question up to the client's payload size, without the space for the OPT record.
+/// Returns the part of `buffer` for records: from the question's end to the client's size limit, less the OPT record.
 #[inline]
 fn available_space<'b>(plain: &PlainQuery, use_subnet: bool, buffer: &'b mut [u8]) -> Option<&'b mut [u8]> {
     let limit = match &plain.edns {

@@ -25,7 +25,7 @@ use crate::wire::{
 const MAX_ALIASES: usize = 8;
 
 impl Responder {
-    /// Answers a query on the full path. `entry` is the service's entry if the fast path already found it.
+    /// Answers any query that the fast path cannot. `entry` is the service's table entry, if already looked up.
     // Kept out of line, so that the fast path needs fewer registers and a smaller stack frame.
     #[inline(never)]
     pub(super) fn answer_full_path(
@@ -95,7 +95,7 @@ impl Responder {
     }
 }
 
-/// State of one answer on the full path.
+/// State for building one response on the general code path, which handles all queries that the fast path cannot.
 struct AnswerBuilder<'a, 't> {
     table: &'a PinnedTable<'t>,
     client_context: ClientContext<'a>,
@@ -107,7 +107,7 @@ struct AnswerBuilder<'a, 't> {
     scratch: &'a mut Scratch,
     random: &'a mut Random,
     zone: Option<ZoneIndex>,
-    /// Hash of the service's name in the question. After a CNAME record, the new name needs a hash of its own.
+    /// Precomputed hash for the table lookup of the queried service. It is used once: a CNAME target needs its own hash.
     hash: Option<NameHash>,
     /// Table entry of the service in the question, if it was already looked up.
     entry: Option<ServiceEntry<'a>>,
@@ -226,8 +226,9 @@ impl<'a> AnswerBuilder<'a, '_> {
         RcodeClass::NoError
     }
 
-    /// Writes the result of a search for the name at offset `owner`. After an alias, the answer continues with the
-    /// name at the returned offset.
+    /// Writes the records for `result`, the outcome of searching one name. `owner` is that name's offset in the response.
+    /// Returns `Break` with the response code if the answer is complete. Returns `Continue` with the offset of a CNAME's
+    /// target if that name must be searched next.
     #[inline]
     fn write_result(
         &mut self,
@@ -300,8 +301,8 @@ impl<'a> AnswerBuilder<'a, '_> {
         })
     }
 
-    /// Writes an RRset of a service. `owner` and `service` are the offsets of the owner name and of its part
-    /// `SERVICE.NAMESPACE.ZONE`.
+    /// Writes an RRset of a service to the response. `owner` is the message offset of the owner name. `service` is the
+    /// offset of that name's suffix `SERVICE.NAMESPACE.ZONE`, which skips leading labels such as `_http._tcp`.
     #[inline]
     fn write_service(
         &mut self,
@@ -340,7 +341,8 @@ impl<'a> AnswerBuilder<'a, '_> {
         }
     }
 
-    /// Writes a referral (RFC 1034 section 4.3.2 step 3b).
+    /// Writes a referral (RFC 1034 section 4.3.2 step 3b). `zone_cut` and `owner` are the message offsets of the delegated
+    /// name and of the searched name.
     fn write_referral(&mut self, node: &ZoneNode, zone_cut: usize, owner: usize, mandatory_glue: bool) -> RcodeClass {
         if owner == HEADER_LENGTH {
             self.writer.set_authoritative(false);
@@ -377,7 +379,7 @@ impl<'a> AnswerBuilder<'a, '_> {
         self.write_cname(owner, node.rrsets.first_ttl(rrset), query.prefix(labels), node.rrsets.first_rdata(rrset))
     }
 
-    /// Writes a CNAME record for the labels `prefix` before the name `target`. Returns the offset of its data.
+    /// Writes a CNAME record whose target is `prefix` followed by `target`. Returns the message offset of that target name.
     #[cold]
     fn write_cname(&mut self, owner: usize, ttl: u32, prefix: &[u8], target: &[u8]) -> Result<usize, RcodeClass> {
         let length = prefix.len() + target.len();

@@ -20,7 +20,7 @@ pub enum ResponseAction {
 const _: () = assert!(wire::MAX_TCP_MESSAGE <= u16::MAX as usize && size_of::<ResponseAction>() <= size_of::<u64>());
 
 impl ResponseAction {
-    /// Returns the action for a complete UDP answer, which has at most [`wire::MAX_UDP_PAYLOAD`] octets.
+    /// Returns the action that sends an untruncated UDP answer of `length` octets, at most [`wire::MAX_UDP_PAYLOAD`].
     #[inline(always)]
     pub(super) fn send(length: usize, rcode: RcodeClass, view: View, has_valid_cookie: bool) -> ResponseAction {
         let outcome = AnswerOutcome {
@@ -45,16 +45,16 @@ pub struct AnswerOutcome {
     pub fails_open: bool,
     /// True if the query has a valid server cookie (RFC 7873), so that its source address is not forged.
     pub has_valid_cookie: bool,
-    /// True if the client's network has exceeded the limit for responses.
+    /// True if the client's network has exceeded the response rate limit.
     pub is_limited: bool,
 }
 
-/// Responses that the response rate limit counts together.
+/// Group of similar responses that share one counter in response rate limiting (RRL).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ResponseClass<'a> {
     /// Positive and NODATA answers for this name, which is in wire format and lower case.
     Name(&'a [u8]),
-    /// NXDOMAIN answers of this zone. Attackers can invent any number of names.
+    /// All NXDOMAIN answers of this zone. They share a counter, because attackers can invent any number of names.
     NxDomain(ZoneIndex),
     Error,
 }

@@ -25,7 +25,7 @@ pub(super) struct ZoneSearch<'a, 't, 'q> {
     pub(super) address: IpAddr,
     pub(super) query: &'q Question,
     pub(super) qtype: u16,
-    /// Hash of the service's name, if known.
+    /// Lookup hash of `SERVICE.NAMESPACE` in the queried name, if the caller has already computed it.
     pub(super) hash: Option<NameHash>,
     /// Table entry of the service in the question, if it was already looked up.
     pub(super) entry: Option<ServiceEntry<'a>>,
@@ -56,7 +56,7 @@ pub(super) enum SearchResult<'a> {
         pending: bool,
     },
     NxDomain,
-    /// A zone cut is at or above the name. `labels` is the number of its labels.
+    /// The queried name is at or below a delegation (zone cut). `labels` is the label count of the delegated name.
     Referral {
         node: &'a ZoneNode,
         labels: usize,
@@ -67,7 +67,7 @@ pub(super) enum SearchResult<'a> {
         node: &'a ZoneNode,
         labels: usize,
     },
-    /// The name is `_acme-challenge.NAME`, which is an alias of `NAME.DOMAIN`.
+    /// The queried name is `_acme-challenge.NAME`. The answer is a CNAME to `NAME.DOMAIN`, where `DOMAIN` is `domain`.
     ChallengeAlias {
         domain: &'a Name,
     },
@@ -76,8 +76,8 @@ pub(super) enum SearchResult<'a> {
 }
 
 impl SearchResult<'_> {
-    /// Shortens the TTL of an answer from a wildcard of the zone file, if a cluster that is not synced yet could have a
-    /// service with the queried name. That service would take precedence over the wildcard.
+    /// Limits the TTL of an answer from a zone file's wildcard to the TTL of NXDOMAIN, if `may_be_unsynced` is true. In
+    /// that case, a cluster that is still loading may have a service with this name, which would soon replace the answer.
     fn with_short_ttl(self, may_be_unsynced: bool, zone: &Zone) -> Self {
         match self {
             SearchResult::NoData { .. } => SearchResult::NoData { pending: may_be_unsynced },
@@ -154,9 +154,9 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         if static_node.is_some() { SearchResult::NoData { pending: false } } else { SearchResult::NxDomain }
     }
 
-    /// Reports whether an unsynced cluster could have the name. Names that no service can have are excluded, for
-    /// example those of other domains with the zone's name as a search domain. Call it before the search, see
-    /// [`PinnedTable::may_miss_services`].
+    /// Reports whether the queried name could belong to a service in a cluster whose objects are still loading. Call it
+    /// before searching for the service. Otherwise, a cluster could finish loading between the failed search and this
+    /// check, and an existing name would get NXDOMAIN.
     #[cold]
     fn may_be_unsynced(self) -> bool {
         let ZoneSearch { table, zone, query, .. } = self;
@@ -175,8 +175,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         (label_count == apex_labels + 1 || is_label(label(2))) && table.may_miss_services(label(1), cluster)
     }
 
-    /// Reports whether the name starts with `_port._proto`, and the service exists in a synced cluster. Clusters
-    /// usually export the same ports of a service, so the answer need not wait for the others.
+    /// Reports whether the query is for a port (`_port._proto.SERVICE.NAMESPACE`) of a service that is already known. If
+    /// so, a missing port gets NXDOMAIN even while clusters are loading, because they usually have the same ports.
     #[cold]
     fn is_port_of_known_service(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
         let ZoneSearch { table, zone, client_context, query, .. } = self;
@@ -192,8 +192,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         })
     }
 
-    /// Converts the result of a lookup in a service. Returns `None` if the name does not exist. `labels` is the number of
-    /// labels of the service's name, and `static_node` has the zone file's data at the queried name.
+    /// Converts `lookup`, the records found in the service `entry`, to a search result; `None` if the name does not exist.
+    /// `labels` is the label count of the service's name. `static_node` has the zone file's records for the queried name.
     #[inline(always)]
     fn service_result(
         self,
@@ -269,8 +269,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
     }
 }
 
-/// Returns the zone file's RRset of this type, or its CNAME record. Returns `None` if the search must continue, because
-/// a service may have records of the type.
+/// Answers from the zone file's records at `node`: the RRset of `qtype`, else a CNAME. Without either, the result is NODATA
+/// if the node overrides services of the same name (as A records do). Otherwise it is `None`: search the services next.
 fn match_static(node: &ZoneNode, qtype: u16) -> Option<SearchResult<'_>> {
     match node.rrsets.find(qtype, qtype == rtype::ANY).or_else(|| node.rrsets.find(rtype::CNAME, false)) {
         Some(rrset) => Some(SearchResult::Static { rrsets: &node.rrsets, rrset, max_ttl: None }),
@@ -281,15 +281,15 @@ fn match_static(node: &ZoneNode, qtype: u16) -> Option<SearchResult<'_>> {
 /// Result of searching a zone's services.
 enum ServiceSearch<'a> {
     Found(SearchResult<'a>),
-    /// The name does not exist. `encloser_labels` is the number of labels of its closest encloser among the
-    /// services and namespaces that exist in the client's view. It is only exact if the zone has wildcards.
+    /// No service has the name. `encloser_labels` is the label count of the name's longest existing ancestor, such as
+    /// `NAMESPACE.ZONE`. It selects the wildcard that applies (RFC 4592), so it is exact only in zones with wildcards.
     NotFound {
         encloser_labels: usize,
     },
 }
 
-/// Returns start and end of the labels `SERVICE.NAMESPACE` in the name, or `None` if it is neither a service's name nor
-/// below one.
+/// Returns the start and end offsets of the labels `SERVICE.NAMESPACE` in the queried name, or `None` if that name is
+/// neither a service's name nor below one.
 #[inline]
 fn service_part(zone: &Zone, query: &Question) -> Option<[u8; 2]> {
     let apex_labels = zone.label_count();
@@ -298,7 +298,7 @@ fn service_part(zone: &Zone, query: &Question) -> Option<[u8; 2]> {
     is_service_name.then(|| [query.suffix_at(apex_labels + 2) as u8, query.suffix_at(apex_labels) as u8])
 }
 
-/// Returns the first of the name's last `count` labels.
+/// Returns the label at position `count` of the queried name, counted from the right and starting at 1.
 fn first_label(query: &Question, count: usize) -> &[u8] {
     NameLabels::new(query.suffix(count)).next().unwrap_or_default()
 }

@@ -21,7 +21,7 @@ use crate::routing::{
 use crate::table::entry::{BindingEntry, PortEntry, flag};
 use crate::wire::{MessageWriter, rtype};
 
-/// Type of the records that are made from services. CNAME is not listed, because it answers queries of every type.
+/// Record type that is generated for services. CNAME is not listed, because it answers queries of every type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceRecordType {
     A,
@@ -41,7 +41,7 @@ pub enum ServiceName {
     /// Name of the service in one cluster, or of a pod in it: `CLUSTER.SERVICE.NAMESPACE.ZONE` or
     /// `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Backend,
-    /// Host name in a zone with the schema `hosts`
+    /// Host name of an Ingress, a route or an annotated Service, such as `shop.example.com`.
     Host,
     /// Name for SVCB and HTTPS records (RFC 9460): `_PORT._https` or `_SCHEME` before the name of a service or host.
     Binding,
@@ -53,9 +53,9 @@ struct TypeProperties {
     mnemonic: &'static str,
     /// Names that can have records of the type.
     names: &'static [ServiceName],
-    /// True if the fast path must expect records of this type at the name of a
-    /// [uniform](crate::table::ServiceEntry::is_uniform) service. If false, the fast path answers with NODATA, unless
-    /// it has code for the type.
+    /// True if a uniform service (all clusters ready and equally weighted) can have records of this type. The fast path for
+    /// such services answers NODATA for the other types. The exception is HTTPS, for which it checks the service's ports
+    /// first.
     in_uniform_services: bool,
 }
 
@@ -87,7 +87,7 @@ impl ServiceRecordType {
         self.properties().mnemonic
     }
 
-    /// Reports whether uniform services can have records of the type with this number.
+    /// Reports whether services whose clusters are all ready and equally weighted can have records of type `qtype`.
     #[inline(always)]
     pub(super) fn is_in_uniform_services(qtype: u16) -> bool {
         let mut types = Self::ALL.iter().map(|record_type| record_type.properties());
@@ -121,12 +121,12 @@ enum RrsetData<'a> {
     },
     Srv(Targets<'a>),
     Bindings(BindingEntry<'a>, Selection),
-    /// CNAME record with an alias of the candidate at this index in `Scratch::candidates`.
+    /// CNAME record to a load balancer's host name. The value is its cluster's index in `Scratch::candidates`.
     Alias(u16),
 }
 
 impl ServiceRrset<'_> {
-    /// Reports whether the answer fails open: it includes down candidates, because all are drained or down.
+    /// Reports whether the answer fails open: it includes down clusters, because all clusters are drained or down.
     pub fn fails_open(&self) -> bool {
         self.selection.is_some_and(Selection::fails_open)
     }
@@ -135,7 +135,7 @@ impl ServiceRrset<'_> {
         matches!(self.data, RrsetData::Alias(_))
     }
 
-    /// Reports whether these are the A records of the whole service.
+    /// Reports whether these are the A records of the whole service, and not those of one cluster or pod.
     pub fn is_ipv4_of_service(&self) -> bool {
         matches!(self.data, RrsetData::Addresses { v4: true, source: AddressSource::Service })
     }
@@ -163,7 +163,7 @@ enum ServicePart<'a> {
 /// Name at or below a service that exists in the client's view.
 enum ServiceNode<'a> {
     Records(ServicePart<'a>),
-    /// Name with a CNAME record for the candidate at this index.
+    /// Name with a CNAME record to a load balancer's host name. `candidate` indexes `Scratch::candidates`.
     Alias {
         candidate: u16,
         selection: Option<Selection>,
@@ -171,11 +171,11 @@ enum ServiceNode<'a> {
     EmptyNonTerminal,
 }
 
-/// Looks up the name with the labels `prefix` before `SERVICE.NAMESPACE.ZONE`. Returns `None` if the service does not
-/// exist in this view.
+/// Looks up `PREFIX.SERVICE.NAMESPACE.ZONE` in one service; `prefix` may be empty. Returns `None` if the service does not
+/// exist in the client's view.
 ///
-/// `tie_breaker` selects the candidate if the name stands for only one. [`RrsetEncoder`] continues with the contents
-/// of `scratch`.
+/// `tie_breaker` chooses among equally good clusters if the answer can name only one. The service's clusters are left in
+/// `scratch` for [`RrsetEncoder`].
 pub(super) fn look_up_service<'a>(
     view: &ServiceView<'a>,
     prefix: &[u8],
@@ -259,7 +259,7 @@ fn find_rrset<'a>(
 /// Encoder for one RRset of a service. The submodules implement the record types.
 pub(super) struct RrsetEncoder<'a, 'm> {
     pub view: &'a ServiceView<'a>,
-    /// Candidates that the lookup has collected, and buffers for ordering their addresses.
+    /// Clusters of the service that the lookup has collected, and buffers for ordering their addresses.
     pub scratch: &'a mut Scratch,
     pub random: &'a mut Random,
     /// Key that determines this client's order of addresses if the service has session affinity; `None`: the order is
@@ -292,7 +292,7 @@ impl RrsetEncoder<'_, '_> {
     }
 }
 
-/// Finds the name with the labels `prefix` before `SERVICE.NAMESPACE.ZONE`.
+/// Finds what `PREFIX.SERVICE.NAMESPACE.ZONE` refers to, such as a port or a pod; `None` if the name does not exist.
 fn find_node<'a>(
     view: &ServiceView<'a>,
     prefix: &[u8],
@@ -338,7 +338,7 @@ fn find_node<'a>(
     }
 }
 
-/// Finds the name `_proto.SERVICE.NAMESPACE.ZONE`, or with a `label` the name `_port._proto.SERVICE.NAMESPACE.ZONE`.
+/// Looks up the SRV name `_port._proto` below a service. `label` is `_port`; without it, looks up the parent `_proto`.
 fn find_port_node<'a>(
     view: &ServiceView<'a>,
     label: Option<&[u8]>,
@@ -360,8 +360,8 @@ fn find_port_node<'a>(
     })
 }
 
-/// Finds the name `_SCHEME.SERVICE.NAMESPACE.ZONE`, or with a `label` the name `_PORT._https.SERVICE.NAMESPACE.ZONE`
-/// (RFC 9460 section 2.3).
+/// Looks up the owner name of SVCB or HTTPS records below a service (RFC 9460 section 2.3). The name starts with `_SCHEME`,
+/// or with a port as in `_8443._https`. `label` is the port's label, if there is one.
 #[cold]
 fn find_binding_node<'a>(
     view: &ServiceView<'a>,

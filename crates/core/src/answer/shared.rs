@@ -14,11 +14,11 @@ use crate::wire::{self, HEADER_LENGTH, OPT_LENGTH, rtype};
 /// Maximum number of addresses in [`SharedResponse::addresses`].
 pub const MAX_SHARED_ADDRESSES: usize = 8;
 
-/// Address of the client for which shared responses are computed. It has no effect on them.
+/// Placeholder client address for computing responses that are valid for all clients. Its value has no effect.
 const ANY_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// Response that is right for all clients of a listener until the table changes. It is also right for queries that
-/// differ in their ID or in the case of the name, if the response repeats these.
+/// Response that is valid for all clients of a listener until the record table changes. It can be reused for a query with
+/// another ID or letter case, if the ID and the name are copied from that query.
 #[derive(Debug, Clone, Copy)]
 pub struct SharedResponse {
     /// Length of the message in octets.
@@ -31,7 +31,7 @@ pub struct SharedResponse {
     addresses: EqualAddresses,
 }
 
-/// Addresses that are equally likely at each position of an answer.
+/// IPv4 addresses from which a cached response picks its A records at random, each with the same probability.
 #[derive(Debug, Clone, Copy, Default)]
 struct EqualAddresses {
     list: [[u8; 4]; MAX_SHARED_ADDRESSES],
@@ -39,17 +39,17 @@ struct EqualAddresses {
 }
 
 impl SharedResponse {
-    /// Returns no addresses if the response is constant. Otherwise, the answer section consists of A records with
-    /// compressed names, and each response needs a new random selection and order of these addresses.
+    /// Returns the IPv4 addresses from which each response must draw its A records anew, in random order. These records
+    /// have compressed names and form the whole answer section. The list is empty if the response is constant.
     pub fn addresses(&self) -> &[[u8; 4]] {
         &self.addresses.list[..self.addresses.count]
     }
 }
 
 impl Responder {
-    /// Answers a UDP query like [`answer`](Responder::answer) if the response can be shared. Returns `None` if it
-    /// can depend on the client or on the time, or if it is random in another way than [`SharedResponse`] describes.
-    /// The buffer's content is then undefined.
+    /// Answers a UDP query like [`answer`](Responder::answer), but only if the response can be cached for all clients.
+    /// Returns `None` if the response can depend on the client, the time or chance; `buffer` is then undefined. A random
+    /// choice and order of A records is allowed, because the cache can repeat it.
     pub fn answer_for_all(
         &mut self,
         table: &PinnedTable<'_>,
@@ -79,8 +79,8 @@ impl Responder {
         Some(SharedResponse { length: length.into(), question_end, outcome, zone_label: self.zone_label(0), addresses })
     }
 
-    /// Searches the zone for the parsed question. Returns `None` if the result can depend on the client. Otherwise,
-    /// returns the addresses from which each response draws at random; there are none if the response is constant.
+    /// Looks up the parsed query to check that all clients can share its response, and returns `None` if they cannot. The
+    /// result has the addresses from which the A records are picked at random. It is empty for a constant response.
     fn search_for_all(&mut self, table: &PinnedTable<'_>, view: View) -> Option<EqualAddresses> {
         let Responder { query, scratch, random, .. } = self;
         let qtype = query.qtype;

@@ -29,8 +29,8 @@ pub fn write_static(
     is_complete
 }
 
-/// Writes the records that belong into the additional section of an answer with `rrset`, such as the addresses of name
-/// servers, while there is space. `rrset` must be the direct answer to the question.
+/// Writes the additional section for the zone file's `rrset`, such as the addresses of the name servers in an NS RRset.
+/// Stops when the message is full. `rrset` must answer the question directly.
 pub fn write_static_additional(
     rrsets: &PreparedRrsets,
     rrset: &PreparedRrset,
@@ -64,7 +64,7 @@ pub(super) fn write_soa(soa: &NegativeSoa, target: &mut [u8], zone: [u8; 2], ttl
     target[TTL..TTL + 4].copy_from_slice(&ttl.to_be_bytes());
 }
 
-/// Returns the first records that have at most `space` octets together, and their number.
+/// Returns the longest prefix of whole `records` that fits into `space` octets, and the number of records in it.
 fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
     let (mut end, mut count) = (0, 0);
     while end < records.len() {
@@ -77,7 +77,7 @@ fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
     (&records[..end], count)
 }
 
-/// Replaces the owner 0xC00C of each record by a pointer to offset `owner`.
+/// Replaces each record's owner name, a compression pointer to the question (0xC00C), by a pointer to offset `owner`.
 fn set_owner(mut records: &mut [u8], owner: usize) {
     let pointer = pointer_to(owner);
     while !records.is_empty() {

@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 
 use crate::model::{ClusterId, FederatedKey};
 
-/// Queue of services to compile. Clusters that sync at the same time mostly have the same services: each of
-/// them is compiled once, with the state of all clusters.
+/// Queue of services whose entries in the record table have to be rebuilt (compiled). Clusters that sync at the same time
+/// mostly have the same services: each entry is rebuilt only once, with the state of all clusters.
 #[derive(Default)]
 pub struct Backlog {
     lists: VecDeque<PendingList>,
 }
 
 struct PendingList {
-    /// Sorted and without duplicates. Services that are still pending in an earlier list are left out.
+    /// Services whose table entries are outdated, sorted and unique. Those still pending in an earlier list are left out.
     services: Vec<FederatedKey>,
-    /// Number of services already taken.
+    /// Number of `services` that `next_services` has already returned, so that their table entries get rebuilt.
     taken: usize,
-    /// Cluster that is synced once all these services are compiled.
+    /// Cluster that counts as synced as soon as the table entries of all these services are rebuilt.
     synced: Option<ClusterId>,
 }
 
@@ -31,12 +31,13 @@ impl Backlog {
         self.lists.is_empty()
     }
 
-    /// Returns the number of lists with services left to compile.
+    /// Returns the number of queued lists of services whose table entries are not all rebuilt yet.
     pub fn len(&self) -> usize {
         self.lists.len()
     }
 
-    /// Adds a list of services to compile. `services` must be sorted and free of duplicates.
+    /// Queues `services` (sorted and unique) for a rebuild of their entries in the record table. `synced` is a cluster that
+    /// counts as synced once this rebuild is complete.
     pub fn add(&mut self, mut services: Vec<FederatedKey>, synced: Option<ClusterId>) {
         for list in &self.lists {
             let mut rest = list.rest();
@@ -49,8 +50,8 @@ impl Backlog {
         self.lists.push_back(PendingList { services, taken: 0, synced });
     }
 
-    /// Returns the next services to compile, at most `count`. The result is empty at the end of a list, so
-    /// that [`finished`](Backlog::finished) can report its cluster.
+    /// Returns the next services whose table entries have to be rebuilt, at most `count`. The result is empty at the end of
+    /// a queued list, until [`finished`](Backlog::finished) has removed that list.
     pub fn next_services(&mut self, count: usize) -> &[FederatedKey] {
         let Some(list) = self.lists.front_mut() else { return &[] };
         let from = list.taken;
@@ -58,7 +59,7 @@ impl Backlog {
         &list.services[from..list.taken]
     }
 
-    /// Removes finished lists and returns their clusters. Call it once all taken services are compiled.
+    /// Removes finished lists and returns the clusters that are now synced. Call it after rebuilding all taken services.
     pub fn finished(&mut self) -> Vec<ClusterId> {
         let mut synced = Vec::new();
         while let Some(list) = self.lists.pop_front_if(|list| list.rest().is_empty()) {

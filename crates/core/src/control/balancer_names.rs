@@ -39,24 +39,24 @@ const MAX_LOOKUP_TTL: u32 = 3_600;
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Hostnames that services need, with their addresses and the times of their next lookups.
+/// Resolver state for the load balancer hostnames of all services: their addresses and next lookup times.
 pub struct BalancerNameTracker {
     /// Zones of this server. Names in them are not resolved, because the lookup would return to this server.
     own_zones: Vec<Name>,
     /// Names of the clusters in the order of the configuration.
     cluster_names: Vec<Label>,
     hostnames: HashMap<Arc<str>, BalancerNameState>,
-    /// Hostnames of each service that has any, with their clusters.
+    /// Load balancer hostnames of each service that has any, as pairs of cluster name and hostname.
     services: HashMap<FederatedKey, Vec<(Label, Arc<str>)>>,
-    /// Clusters that have hostnames.
+    /// Load balancer hostnames and their lookups, by cluster name. Clusters without hostnames have no entry.
     clusters: HashMap<Label, ClusterBalancerNames>,
     /// Number of running lookups.
     running: usize,
     /// Number of hostnames whose last lookup failed for at least one family.
     unresolved: usize,
-    /// Number of failed lookups of each family since the start.
+    /// Number of failed DNS lookups for IPv4 and for IPv6 since the process started.
     failed_lookups: [u64; 2],
-    /// Selects the addresses of hostnames that have more than [`MAX_RESOLVED_ADDRESSES`].
+    /// Random generator that picks the addresses to keep if a hostname has more than [`MAX_RESOLVED_ADDRESSES`].
     random: Random,
 }
 
@@ -66,10 +66,10 @@ struct BalancerNameState {
     families: [FamilyState; 2],
     /// Clusters that have this hostname.
     clusters: BTreeSet<Label>,
-    /// Time of the next lookup. `None` while a lookup runs, and for names in own zones.
+    /// Time of the next DNS lookup. `None` while a lookup runs, and for names in zones that this server serves itself.
     due: Option<Moment>,
-    /// True if some services need new answers even if the next lookup returns the same addresses, because the hostname
-    /// was omitted for them.
+    /// True if some services that use this hostname have not received its addresses yet, because their cluster had too many
+    /// hostnames. The next lookup then updates the services even if the addresses are unchanged.
     has_late_services: bool,
     /// [`MAX_RESOLVED_ADDRESSES`] was exceeded and this was logged.
     limit_logged: bool,
@@ -88,7 +88,7 @@ impl BalancerNameState {
         self.families.iter().any(|family| family.failures > 0)
     }
 
-    /// Returns the results of the families that have addresses.
+    /// Returns the hostname's resolved IPv4 addresses and IPv6 addresses as one item each, omitting an empty family.
     fn resolved(&self) -> impl Iterator<Item = &ResolvedAddresses> {
         self.families.iter().map(|family| &family.resolved).filter(|resolved| !resolved.addresses.is_empty())
     }
@@ -127,7 +127,7 @@ impl BalancerNameTracker {
         self.own_zones.iter().any(is_in_zone)
     }
 
-    /// Sets the time of the next lookup in the queues of all clusters that have the hostname.
+    /// Moves the next DNS lookup of `hostname` to `due` (`None`: no lookup) in the queue of each cluster that uses it.
     fn set_due(&mut self, hostname: &Arc<str>, due: Option<Moment>) {
         let Some(state) = self.hostnames.get_mut(hostname) else { return };
         let before = std::mem::replace(&mut state.due, due);
@@ -140,8 +140,8 @@ impl BalancerNameTracker {
         }
     }
 
-    /// Adds the resolved addresses of their hostnames to the backends. The TTL of the lookup limits that of
-    /// the answers.
+    /// Adds to each backend the addresses to which its load balancer hostnames resolve. The TTL of the lookup limits the
+    /// TTL of the answers.
     pub fn add_addresses(&self, backends: &mut [ClusterBackend]) {
         for backend in backends {
             for hostname in &backend.hostnames {
@@ -153,8 +153,8 @@ impl BalancerNameTracker {
         }
     }
 
-    /// Returns the addresses of a cluster's hostname by family. There are none if the hostname is omitted for this
-    /// cluster.
+    /// Returns the resolved addresses of a load balancer hostname, one item per address family. There are none if the
+    /// hostname exceeds the limit of hostnames of `cluster`.
     fn resolved(&self, cluster: &Label, hostname: &str) -> impl Iterator<Item = &ResolvedAddresses> {
         let state = self.hostnames.get(hostname).filter(|state| state.clusters.contains(cluster));
         state.into_iter().flat_map(BalancerNameState::resolved)
@@ -169,14 +169,14 @@ impl BalancerNameTracker {
         backend.hostnames.iter().find(resolves_to_address).cloned()
     }
 
-    /// Returns the IPv4 and IPv6 addresses of each hostname, for the next process.
+    /// Returns the resolved IPv4 and IPv6 addresses of each hostname, so that the process replacing this one can use them.
     pub fn memory(&self) -> BTreeMap<String, [ResolvedAddresses; 2]> {
         let addresses = |state: &BalancerNameState| state.families.each_ref().map(|family| family.resolved.clone());
         self.hostnames.iter().map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
     }
 
-    /// Gives the addresses of an earlier process to the hostnames that have none yet. Returns the services
-    /// that may need new answers.
+    /// Restores the addresses that the previous process had resolved, for hostnames that have none yet. Returns the
+    /// services that may need new answers.
     pub fn restore(&mut self, memory: BTreeMap<String, [ResolvedAddresses; 2]>) -> Vec<FederatedKey> {
         for (hostname, resolved) in memory {
             let state = self.hostnames.get_mut(hostname.as_str()).filter(|state| state.resolved().next().is_none());
@@ -186,7 +186,7 @@ impl BalancerNameTracker {
         self.services().cloned().collect()
     }
 
-    /// Returns the services that have hostnames.
+    /// Returns the services whose load balancers have hostnames that need DNS lookups.
     pub fn services(&self) -> impl Iterator<Item = &FederatedKey> {
         self.services.keys()
     }
@@ -248,7 +248,7 @@ impl BalancerNameTracker {
         }
     }
 
-    /// Adds a cluster to the users of a hostname. A new hostname is looked up at once.
+    /// Records that the cluster `name` uses a load balancer hostname. A new hostname is looked up at once.
     fn add_cluster(&mut self, name: &Label, hostname: &Arc<str>, now: Moment) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         if let Some(state) = self.hostnames.get_mut(hostname) {
@@ -288,7 +288,7 @@ impl BalancerNameTracker {
         }
     }
 
-    /// Resolves hostnames of the cluster that were omitted, as far as there is room again.
+    /// Starts to resolve hostnames that were skipped because the cluster `name` had too many, as far as there is room now.
     fn include_omitted(&mut self, name: &Label, now: Moment) {
         while let Some(hostname) = self.clusters.get_mut(name).and_then(ClusterBalancerNames::include_omitted) {
             self.add_cluster(name, &hostname, now);
@@ -302,7 +302,7 @@ impl BalancerNameTracker {
         }
     }
 
-    /// Returns the number of a cluster's hostnames that are not resolved because it has too many.
+    /// Returns how many load balancer hostnames of `cluster` are not looked up, because it exceeds the limit of hostnames.
     pub fn omitted_count(&self, cluster: &Label) -> usize {
         self.clusters.get(cluster).map_or(0, ClusterBalancerNames::omitted_count)
     }
@@ -312,7 +312,7 @@ impl BalancerNameTracker {
         self.unresolved
     }
 
-    /// Returns the number of failed lookups of IPv4 and IPv6 addresses since the start.
+    /// Returns the number of failed DNS lookups for IPv4 and for IPv6 since the process started.
     pub fn failed_lookups(&self) -> [u64; 2] {
         self.failed_lookups
     }
@@ -331,7 +331,7 @@ impl BalancerNameTracker {
         started
     }
 
-    /// Returns the next lookup that is due, of the cluster with the fewest running lookups.
+    /// Returns cluster and hostname of the next due lookup. The cluster with the fewest running lookups comes first.
     fn next_lookup(&self, now: Moment) -> Option<(Label, Arc<str>)> {
         let next = self.startable_clusters().filter_map(|(name, cluster)| {
             let (at, hostname) = cluster.due.first().filter(|(at, _)| *at <= now)?;
@@ -340,7 +340,8 @@ impl BalancerNameTracker {
         next.min().map(|(_, _, name, hostname)| (name.clone(), hostname.clone()))
     }
 
-    /// Returns the clusters that may start a lookup.
+    /// Returns the clusters that may start a DNS lookup now. Once `MAX_CONCURRENT_LOOKUPS` are running, only clusters
+    /// without a running lookup may start one.
     fn startable_clusters(&self) -> impl Iterator<Item = (&Label, &ClusterBalancerNames)> {
         let is_full = self.running >= MAX_CONCURRENT_LOOKUPS;
         self.clusters.iter().filter(move |(_, cluster)| !is_full || cluster.running == 0)
@@ -352,7 +353,7 @@ impl BalancerNameTracker {
         self.startable_clusters().filter_map(|(_, cluster)| cluster.due.first()).map(|(at, _)| *at).min()
     }
 
-    /// Ends a lookup. Returns the services whose addresses change.
+    /// Records the `answer` of a finished DNS lookup of a load balancer. Returns the services whose addresses change.
     pub fn finish_lookup(&mut self, lookup: &Lookup, answer: LookupResult, now: Moment) -> Vec<FederatedKey> {
         self.running -= 1;
         if let Some(cluster) = self.clusters.get_mut(&lookup.cluster) {
@@ -429,8 +430,8 @@ impl BalancerNameTracker {
     }
 }
 
-/// Replaces the errors of families that the hostname does not have with an empty list of addresses. All other
-/// errors remain, and with them the last addresses.
+/// Replaces a negative `answer` for IPv4 or IPv6 with an empty address list, if the hostname evidently has no such
+/// addresses. All other errors stay errors, for which the caller keeps the last known addresses.
 fn accept_missing_families(state: &BalancerNameState, mut answer: LookupResult) -> LookupResult {
     let is_negative = |error: &LookupError| matches!(error, LookupError::NoData | LookupError::NxDomain);
     let has_addresses = |n: usize| !state.families[n].resolved.addresses.is_empty();

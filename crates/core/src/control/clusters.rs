@@ -9,57 +9,57 @@ use crate::index::{HeldDeletions, ObjectKind};
 use crate::model::{ClusterId, Moment};
 use crate::table::Publisher;
 
-/// Time without an event or bookmark after which a cluster is unresponsive. API servers send a bookmark at
-/// least every 25 s, and a watch restarts after 35 s without one. The rest is sufficient for a second
-/// attempt.
+/// Time without a watch event or bookmark after which a cluster counts as unresponsive. API servers send a bookmark at
+/// least every 25 s, and a watch restarts after 35 s without one. The remaining 25 s leave time for the restarted watch to
+/// deliver one.
 pub(super) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(60);
-/// Time between two requested lists that may confirm held deletions.
+/// Time between two list requests that check whether a mass deletion is real. Until then, the objects are kept.
 const RELIST_INTERVAL: Duration = Duration::from_secs(30);
 
-/// State of a cluster besides its objects.
+/// Sync and liveness state of a cluster, such as whether its data is loaded and its API server responds.
 #[derive(Debug, Default)]
 pub struct TrackedCluster {
-    /// True once the table contains all services of the cluster's first lists, or of its snapshot.
+    /// True once the record table has all services from the cluster's initial LIST requests or from its snapshot on disk.
     pub is_synced: bool,
     /// True after 60 s without an event or bookmark. Answers then prefer other clusters at the same distance.
     pub is_unresponsive: bool,
-    /// True after most services became unready at once. Usually, the cluster's control plane lost its nodes, and their pods
-    /// still serve. The index keeps such services ready, and answers list the cluster behind all others.
+    /// True after most services became unready at once. This usually means that the control plane lost contact with nodes
+    /// whose pods still serve. The services then count as ready, but answers rank the cluster last.
     pub is_mass_unready: bool,
-    /// True if the cluster was registered after the first list of Secrets. Unknown names are not SERVFAIL while such a
-    /// cluster is not synced, because no client knew it before.
+    /// True if a Secret added this cluster at run time, after the first list of Secrets. Unknown names then get NXDOMAIN
+    /// instead of SERVFAIL while the cluster is still loading, because no client can depend on its names yet.
     pub(super) is_late_registration: bool,
-    /// Kinds whose objects still come from a snapshot.
+    /// Kinds whose objects were restored from the snapshot on disk and have not been listed from the cluster yet.
     pub(super) restored_kinds: Vec<ObjectKind>,
     pub(super) snapshot_written: Timestamp,
-    /// Time at which the cluster becomes unresponsive without a contact of this process; `None`:
-    /// [`UNRESPONSIVE_AFTER`] from the start.
+    /// Time at which the cluster counts as unresponsive if this process has not heard from it yet. `None`:
+    /// [`UNRESPONSIVE_AFTER`] after the process started.
     pub(super) contact_deadline: Option<Moment>,
-    /// Times of the last requested lists that may confirm held deletions.
+    /// Time of the last list request for each kind whose mass deletion awaits confirmation by a new list.
     pub(super) last_relists: BTreeMap<ObjectKind, Moment>,
 }
 
 impl TrackedCluster {
-    /// Returns the time of the snapshot, as long as any of its objects are in use.
+    /// Returns when the cluster's snapshot on disk was written; `None` once no served object comes from it.
     pub fn snapshot_time(&self) -> Option<Timestamp> {
         (!self.restored_kinds.is_empty()).then_some(self.snapshot_written)
     }
 
-    /// Returns the time from which the cluster is unresponsive, unless there is another contact.
+    /// Returns the time at which the cluster will count as unresponsive if nothing arrives after `last_contact`.
     pub(super) fn unresponsive_from(&self, last_contact: Option<Moment>) -> Moment {
         let deadline = last_contact.map(|at| at + UNRESPONSIVE_AFTER).or(self.contact_deadline);
         deadline.unwrap_or(Moment(UNRESPONSIVE_AFTER))
     }
 
-    /// Writes the state that affects the rank of the cluster to the table.
+    /// Writes the flags that affect the cluster's position in answers, such as "unresponsive", to the record table.
     pub(super) fn apply_to(&self, cluster: ClusterId, table: &mut Publisher) {
         table.set_from_snapshot(cluster, self.snapshot_time().is_some());
         table.set_unresponsive(cluster, self.is_unresponsive);
         table.set_mass_unready(cluster, self.is_mass_unready);
     }
 
-    /// Returns the time of the next list that may confirm held deletions: the first one as soon as it may
-    /// confirm them, and further ones every [`RELIST_INTERVAL`].
+    /// Returns when to list the cluster again to confirm a postponed mass deletion (`held`): first as soon as a list can
+    /// confirm it, then every [`RELIST_INTERVAL`].
     pub(super) fn next_relist(&self, held: &HeldDeletions) -> Moment {
         match self.last_relists.get(&held.kind) {
             Some(&last) if last >= held.relist_at => last + RELIST_INTERVAL,
@@ -68,7 +68,7 @@ impl TrackedCluster {
     }
 }
 
-/// Reports whether snapshots contain the objects of a kind. Loads and votes are outdated too soon.
+/// Reports whether snapshots contain the objects of a kind. Load reports and health votes expire too soon for that.
 pub(super) fn is_in_snapshots(kind: ObjectKind) -> bool {
     !kind.is_load() && !kind.is_vote()
 }

@@ -7,40 +7,40 @@ use super::backlog::Backlog;
 use super::notes::{NoteLog, Notes};
 use crate::model::{ClusterId, FederatedKey};
 
-/// Maximum number of services that one turn takes from each queue.
+/// Maximum number of services whose table entries one `Event::Compile` rebuilds from `batch`, and also from `backlog`.
 pub(super) const SERVICES_PER_TURN: usize = 256;
 
-/// Urgency of the next [`Event::Compile`](super::Event::Compile).
+/// Urgency of the remaining work on the record table, which tells the caller when to send the next `Event::Compile`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PendingWork {
-    /// Changes of single services are left. Compile them before further updates are passed.
+    /// The table entries of a few changed services are outdated. Rebuild them before passing further cluster updates.
     Batch,
-    /// Long lists are left. Compile them whenever no other event waits.
+    /// Many table entries are outdated, as after a cluster's first sync. Rebuild them whenever no other event waits.
     Backlog,
-    /// The answers are already correct, so there can be pauses between the turns.
+    /// Only cleanup is left: the answers are already correct, so the caller may pause between compilation steps.
     Cleanup,
 }
 
-/// Services that wait for compilation, and the work that follows it.
+/// Changed services whose entries in the record table still have to be rebuilt (compiled), and the work that follows.
 #[derive(Default)]
 pub(super) struct Compilation {
-    /// Services of short updates.
+    /// Services changed by small updates. Their table entries are rebuilt before those of the services in `backlog`.
     pub batch: Vec<FederatedKey>,
-    /// Clusters that are synced once the batch is compiled.
+    /// Clusters that count as synced as soon as the table entries of all services in `batch` are rebuilt.
     pub synced_by_batch: Vec<ClusterId>,
     pub backlog: Backlog,
-    /// Clusters that lost most of their services while the backlog still contains some of these services.
+    /// Clusters that lost most of their services. The table hides those services until their entries are rebuilt.
     pub shrunken_clusters: BTreeSet<ClusterId>,
-    /// Clusters whose snapshots have become outdated since the last turn.
+    /// Clusters whose snapshots on disk have become outdated since the last step of rebuilding table entries.
     pub dirty_clusters: BTreeSet<ClusterId>,
-    /// True after much memory was freed. It goes back to the system once the backlog is empty.
+    /// True if much memory was freed. The allocator returns it to the operating system once `backlog` is empty.
     pub trim_memory: bool,
     pub notes: Notes,
     pub note_log: NoteLog,
 }
 
 impl Compilation {
-    /// Returns `None` if the table contains all changes.
+    /// Returns how urgently entries of the record table have to be rebuilt; `None` if the table contains all changes.
     pub fn pending_work(&self) -> Option<PendingWork> {
         let Compilation { batch, synced_by_batch, backlog, shrunken_clusters, .. } = self;
         if !batch.is_empty() || !synced_by_batch.is_empty() {

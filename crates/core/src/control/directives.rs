@@ -29,26 +29,27 @@ const MAX_DIRECTIVES_PER_CLUSTER: usize = 1_000;
 /// Number of steps of a gradual drain; a short drain has fewer because of [`MIN_STEP_INTERVAL`].
 const SHIFT_STEPS: u32 = 50;
 const MIN_STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a directive counts as lost if no list has confirmed the deletion of its object.
+/// Time to wait, after a directive's ConfigMap is deleted, for a new list to show that its namespace still exists. Without
+/// this confirmation the whole namespace may have been deleted, so the directive stays in force.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Effect of all current directives on a cluster or on its backend of one service.
+/// Combined effect of operators' directives (such as drains) on a cluster or on its backend of one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DirectiveEffect {
     /// Other clusters come first in all answers. The backend is still returned if the service has no others.
     pub drained: bool,
     /// Share of the answers that list other clusters first, in 1/255.
     pub shifted_share: u8,
-    /// Health that overrides probes and votes.
+    /// Health that an operator has forced (`force-up` or `force-down`). It overrides the results of probes and votes.
     pub forced_health: Option<Health>,
     /// Answers have the shortest TTL, because the backend will be removed soon.
     pub short_ttl: bool,
-    /// The instances of this cluster remove endpoints from answers, regardless of how many are down.
+    /// True if a `release` directive overrides the circuit breaker that keeps endpoints in answers when too many are down.
     pub breaker_released: bool,
 }
 
 impl DirectiveEffect {
-    /// Returns the shifted share in the form of load shedding.
+    /// Returns the share of answers that a gradual drain moves to other clusters, as a load-shedding value.
     pub fn shedding(self) -> Shedding {
         Shedding { fraction: self.shifted_share, overloaded: false }
     }
@@ -70,7 +71,7 @@ impl DirectiveEffect {
 pub enum DirectivePhase {
     /// The start time is in the future.
     Scheduled,
-    /// A gradual drain is in progress; the value is the shifted share in 1/255.
+    /// A gradual drain is in progress. The value is the share of answers that list other clusters first, in 1/255.
     Shifting(u8),
     Active,
     Over,
@@ -90,14 +91,14 @@ impl DirectivePhase {
 /// Seconds since the start of the process; negative before it.
 type ProcessSeconds = f64;
 
-/// Directive with its times converted to the clock of the process.
+/// Directive (an operator's instruction, such as a drain) with its start and end converted to seconds since process start.
 #[derive(Debug, Clone, PartialEq)]
 struct ScheduledDirective {
     directive: Directive,
     from: ProcessSeconds,
     until: Option<ProcessSeconds>,
     object: DirectiveObject,
-    /// [`DirectiveNamespace::uid`] when the object was last read.
+    /// UID that the directive's namespace had when the directive was last read. Another UID reveals a recreated namespace.
     namespace_uid: Option<Arc<str>>,
 }
 
@@ -105,9 +106,9 @@ struct ScheduledDirective {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum DirectiveObject {
     Present,
-    /// Deleted at this time. The next list shows whether the namespace still exists.
+    /// The object was deleted at this time. The directive applies until a relist shows that its namespace still exists.
     Deleted(ProcessSeconds),
-    /// Deleted together with its namespace, or with everything in it.
+    /// Deleted together with its namespace, or with everything in it. The directive stays in force.
     Lost,
 }
 
@@ -126,29 +127,29 @@ pub struct TrackedDirective<'a> {
 /// Directives of all clusters and their combined effects.
 #[derive(Debug, Default)]
 pub struct DirectiveTracker {
-    /// Time before a removal during which answers have a short TTL.
+    /// Time before a directive removes a backend from answers, during which those answers already have a short TTL.
     lead_time: Duration,
     scheduled: HashMap<ClusterId, BTreeMap<ObjectKey, ScheduledDirective>>,
-    /// Namespaces that the sources last found. Clusters of manifests have none.
+    /// Namespace from which each cluster's directives were last read. Clusters read from manifest files have none.
     namespaces: HashMap<ClusterId, DirectiveNamespace>,
     effects: HashMap<LoadSubject, DirectiveEffect>,
     /// True if at least one cluster or backend is drained.
     has_drains: bool,
-    /// Time at which the phase or the shifted share of any directive changes next.
+    /// Next time at which any directive changes its phase, or a gradual drain takes its next step.
     next: Option<ProcessSeconds>,
 }
 
-/// Differences after an update or after time has passed.
+/// Changes in the effects of directives (such as drains), after an update or after time has passed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DirectiveChanges {
-    /// Clusters and backends whose answers have to be compiled again.
+    /// Clusters and backends on which the effect of directives has changed, so that their table entries must be rebuilt.
     pub changed_subjects: Vec<LoadSubject>,
-    /// Clusters whose shifted share changed. The share is one value in the table, so no service is compiled
-    /// for it.
+    /// Clusters whose gradual drain has advanced, so that a different share of answers lists other clusters first. The
+    /// record table stores this share once per cluster, so no service's entry has to be rebuilt.
     pub shifted_clusters: Vec<ClusterId>,
-    /// The cluster has more than [`MAX_DIRECTIVES_PER_CLUSTER`].
+    /// True if directives were ignored, because the updated cluster has more than [`MAX_DIRECTIVES_PER_CLUSTER`].
     pub exceeded_limit: bool,
-    /// Directives that are lost and stay in force.
+    /// Directives that stay in force although their objects are gone, for example because the namespace was deleted.
     pub lost: Vec<(ClusterId, ObjectKey)>,
 }
 
@@ -166,7 +167,8 @@ impl ScheduledDirective {
         self.phase(now).0 == DirectivePhase::Over
     }
 
-    /// Reports whether the directive stays in force without its object. `namespace` is the current one.
+    /// Reports whether the directive may stay in force after its ConfigMap has vanished, as when its namespace is deleted.
+    /// It must not have ended, and must come from `namespace`, the one from which directives are currently read.
     fn outlives_object(&self, key: &ObjectKey, namespace: Option<&DirectiveNamespace>, now: ProcessSeconds) -> bool {
         let is_read = namespace.is_some_and(|namespace| *key.namespace == *namespace.name.as_str());
         // The configuration may name another namespace now, whose directives replace the former ones.
@@ -200,7 +202,8 @@ impl ScheduledDirective {
         (DirectivePhase::Active, self.until)
     }
 
-    /// Returns the effect and the time of its next change.
+    /// Returns the directive's effect on answers at `now`, and the time at which the effect next changes. For a drain or
+    /// `force-down`, answers already get a short TTL `lead_time` before the directive starts.
     fn effect(&self, now: ProcessSeconds, lead_time: Duration) -> (DirectiveEffect, Option<ProcessSeconds>) {
         let (phase, next) = self.phase(now);
         let removes_backend = match self.directive.action {
@@ -241,7 +244,7 @@ impl DirectiveTracker {
         DirectiveTracker { lead_time, ..DirectiveTracker::default() }
     }
 
-    /// Replaces the numbers of the clusters. `new_id` returns `None` for a removed cluster.
+    /// Converts the state to the cluster IDs of a new configuration. `new_id` returns `None` for a removed cluster.
     pub fn renumbered(
         self,
         lead_time: Duration,
@@ -257,12 +260,12 @@ impl DirectiveTracker {
         tracker
     }
 
-    /// Sets the namespace from which the next updates of the cluster were read.
+    /// Records the Kubernetes namespace from which the cluster's following directive updates come.
     pub fn set_namespace(&mut self, cluster: ClusterId, namespace: DirectiveNamespace) {
         self.namespaces.insert(cluster, namespace);
     }
 
-    /// Sets the UIDs of the namespaces in which an earlier process has read the directives.
+    /// Restores, after a restart, the UID of the namespace in which each of the cluster's directives was last read.
     pub fn restore_namespaces(&mut self, cluster: ClusterId, mut uids: BTreeMap<ObjectKey, Arc<str>>) {
         for (key, scheduled) in self.scheduled.get_mut(&cluster).into_iter().flatten() {
             scheduled.namespace_uid = uids.remove(key);
@@ -336,8 +339,9 @@ impl DirectiveTracker {
         self.next.map(|at| Moment(Duration::from_secs_f64(at.max(0.0)) + Duration::from_millis(1)))
     }
 
-    /// Returns the effect on a cluster's backend of a service. It does not contain the share that the whole
-    /// cluster shifts, which the table applies itself.
+    /// Returns the combined effect of the directives for `service` in `cluster` and of those for the whole cluster. The
+    /// result omits the progress of a gradual drain of the whole cluster, which is applied separately when a query is
+    /// answered.
     pub fn service_effect(&self, cluster: ClusterId, service: &FederatedKey) -> DirectiveEffect {
         if self.effects.is_empty() {
             return DirectiveEffect::default();
@@ -349,8 +353,8 @@ impl DirectiveTracker {
         }
     }
 
-    /// Returns the same as [`service_effect`](DirectiveTracker::service_effect). For a host name whose routes lead to
-    /// exactly one Service, it includes the effect on this Service.
+    /// Returns the effect of operators' instructions, such as a drain, on one cluster's part of a service or host name. If
+    /// the routes of a host name lead to exactly one Service, the instructions for this Service apply too.
     pub fn backend_effect(&self, key: &FederatedKey, backend: &ClusterBackend) -> DirectiveEffect {
         let own = self.service_effect(backend.cluster, key);
         match backend.routed_services() {
@@ -359,12 +363,12 @@ impl DirectiveTracker {
         }
     }
 
-    /// Returns the effect of the directives for exactly this cluster or backend.
+    /// Returns the effect of the directives that name `subject` itself. For a service, cluster-wide ones are not included.
     pub fn effect(&self, subject: &LoadSubject) -> DirectiveEffect {
         self.effects.get(subject).copied().unwrap_or_default()
     }
 
-    /// Reports whether a directive releases the breaker in one of these clusters.
+    /// Reports whether one of these clusters has a `release` directive, which overrides the health circuit breaker.
     pub fn is_released(&self, mut clusters: impl Iterator<Item = ClusterId>) -> bool {
         clusters.any(|cluster| self.effect(&LoadSubject::Cluster(cluster)).breaker_released)
     }
@@ -393,8 +397,8 @@ impl DirectiveTracker {
         Some(service)
     }
 
-    /// Reports whether any cluster or backend is drained. If so, readiness can decide whether a service
-    /// [fails open](DirectiveTracker::drains_all_backends).
+    /// Reports whether a directive drains any cluster or backend. Callers need this when readiness changes: if only drained
+    /// backends of a service remain ready, its answers must contain them again.
     pub fn has_drains(&self) -> bool {
         self.has_drains
     }
@@ -411,7 +415,7 @@ impl DirectiveTracker {
         scheduled.map(|(key, scheduled)| (key, &scheduled.directive, scheduled.namespace_uid.as_ref()))
     }
 
-    /// Returns the number of a cluster's directives that are in force although they are lost.
+    /// Returns the number of a cluster's directives that stay in force although their objects have vanished.
     pub fn lost_count(&self, cluster: ClusterId) -> usize {
         let scheduled = self.scheduled.get(&cluster).into_iter().flat_map(BTreeMap::values);
         scheduled.filter(|scheduled| scheduled.object == DirectiveObject::Lost).count()

@@ -17,22 +17,22 @@ use crate::settings::HealthConfig;
 use crate::table::{GeoMap, Retired};
 use crate::zonefile::ZoneData;
 
-/// Input of the state machine.
+/// Input of `Control`, the state machine that turns cluster objects and probe results into DNS answers.
 pub enum Event {
     /// Objects of a cluster were listed, changed or deleted.
     ClusterUpdate(ClusterId, Update),
-    /// Time of the cluster's last event or bookmark, if there was any. Pass it regularly: only this event makes a synced
-    /// cluster with an API server unresponsive, or responsive again.
+    /// Time of the last watch event or bookmark from the cluster's API server; `None`: never. Send this event regularly,
+    /// because it triggers the check whether the API server has become unresponsive.
     Contact(ClusterId, Option<Moment>),
-    /// Namespace from which the cluster's next directives were read.
+    /// Kubernetes namespace from which the cluster's directives (such as drains) in later events were read.
     DirectiveNamespace(ClusterId, DirectiveNamespace),
-    /// Snapshot of an earlier process. Its services are compiled at once.
+    /// Objects of a cluster that an earlier process has saved. Their services are written to the record table at once.
     Restored(ClusterId, RestoredCluster),
-    /// State of the process that this one replaces. It follows the [`Event::Restored`] of all clusters of that process,
-    /// and is compiled at once.
+    /// State of the process that this one replaces. Send it after the [`Event::Restored`] of all clusters of that process.
+    /// The record table is updated at once.
     HandedOver(Box<ControlMemory>),
-    /// Directives of the predecessor for a cluster that this process lists itself, with the UIDs of the namespaces in which
-    /// they were read.
+    /// Directives (overrides such as drains) from the previous process, for a cluster whose other objects are not taken
+    /// over. The map gives the UID of the namespace from which each directive was read.
     InheritedDirectives(ClusterId, Vec<Object>, BTreeMap<ObjectKey, Arc<str>>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
@@ -40,38 +40,38 @@ pub enum Event {
     BalancerNameResolved(Lookup, LookupResult),
     /// New configuration, which replaces the whole table at once. Later events must use its cluster IDs.
     SettingsChanged(Box<NewSettings>),
-    /// Current time of the wall clock, which may have been set. Only the start and end times of directives refer to it.
+    /// Current wall-clock time, which can jump. It only decides when directives (such as drains) start and end.
     WallClock(Timestamp),
     /// The [next deadline](super::Control::next_deadline) has passed.
     Timeout,
-    /// Request to write changed services to the table. One turn writes a few hundred of them at most.
+    /// Request to write changed services to the record table. One such event writes a few hundred of them at most.
     Compile,
 }
 
-/// I/O that the driver has to perform. A driver without a network can ignore all actions.
+/// I/O that the state machine `Control` asks its caller to perform. A caller without a network can ignore all actions.
 pub enum Action {
-    /// List the cluster's objects again, to confirm held deletions.
+    /// List the cluster's objects again, to confirm a mass deletion that was postponed as a precaution.
     Relist(ClusterId),
-    /// List the cluster's vote reports again.
+    /// List the cluster's ConfigMaps with votes on endpoint health again.
     RelistReports(ClusterId),
-    /// Prefer these running replicas when reading the cluster's vote reports.
+    /// Tell the task that reads the cluster which Signpost replicas are running, so that it prefers their health votes.
     SelectReplicas(ClusterId, BTreeSet<Arc<str>>),
-    /// Pass a command to the prober. The first one is [`ProberCommand::Configure`].
+    /// Pass a command to the task that probes endpoints. The first command is always [`ProberCommand::Configure`].
     Probe(ProberCommand),
     /// Stop all probes.
     StopProber,
-    /// Start to publish a new, empty vote report of this instance. It replaces the previous one.
+    /// Start to publish this instance's votes on endpoint health, beginning with none. This replaces earlier votes.
     StartReporter(Box<ReporterSettings>, ReplicaIdentity),
-    /// Change the vote report of this instance.
+    /// Change the votes on endpoint health that this instance publishes.
     WriteReport(VoteUpdate),
     StopReporter,
     /// Look up the addresses of a load balancer, and reply with [`Event::BalancerNameResolved`].
     Resolve(Lookup),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
-    /// Report that further clusters [are synced](super::TrackedCluster::is_synced).
+    /// Update the server's status, because more clusters [are synced](super::TrackedCluster::is_synced) now.
     ReportSynced,
-    /// Count an update of the cluster that has exceeded a limit.
+    /// Count in the metrics that an update of this cluster exceeded a size limit, such as the number of objects.
     CountExceededLimit(ClusterId),
     /// Show a change on the status page.
     Notify(Change),
@@ -87,7 +87,7 @@ pub struct NewSettings {
     /// Zone files in the order of `config.zones`.
     pub zones: Arc<Vec<ZoneData>>,
     pub geo_map: GeoMap,
-    /// Identity to use if the configuration starts a new vote report.
+    /// Identity under which this instance publishes its health votes. Only used if the change restarts the publishing.
     pub replica: ReplicaIdentity,
 }
 
@@ -97,22 +97,24 @@ pub struct RestoredCluster {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// UIDs of the namespaces in which the directives were read.
+    /// UID of the Kubernetes namespace from which each directive (an override such as a drain) was read.
     pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
-    /// Endpoints that the probes have reached, in the form of [`ProbedEndpoint::to_text`].
+    /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
     pub reached_endpoints: Vec<String>,
 }
 
-/// Command from the health monitor.
+/// Command from the health monitor to the task that probes endpoints.
 #[derive(Debug)]
 pub enum ProberCommand {
     Start(Probe),
-    /// Adds a cluster whose Services ask for a started probe. The probe counts for the limits of one of its clusters.
+    /// Records that the cluster has an endpoint at the target of this probe. If several clusters share a target, each probe
+    /// counts against the rate limit of only one of them.
     AddCluster(Probe, Label),
     Stop(Probe),
-    /// Calls [`hurry`](crate::health::ProbeHistory::hurry) for a target.
+    /// Probes a target sooner because another cluster votes Down, see [`hurry`](crate::health::ProbeHistory::hurry).
     Hurry(Probe),
-    /// Calls [`reset_failure_rate`](crate::health::ProbeHistory::reset_failure_rate) for all targets of a family.
+    /// Discards past results from the [failure rate](crate::health::ProbeHistory::reset_failure_rate) of all probe targets
+    /// of an address family, because this instance's own network had failed.
     ResetFailureRates(AddressFamily),
     Configure(HealthConfig),
 }
@@ -133,7 +135,7 @@ pub enum VoteUpdate {
     Republish,
 }
 
-/// Entry for the list of recent changes.
+/// Entry in the status page's list of recent changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub kind: ChangeKind,
@@ -143,7 +145,7 @@ pub struct Change {
     pub text: String,
 }
 
-/// Subject of a change.
+/// Category of an entry in the status page's list of recent changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ChangeKind {

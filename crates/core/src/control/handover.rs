@@ -15,8 +15,8 @@ use crate::index::GraceMemory;
 use crate::load::LoadMemory;
 use crate::model::Label;
 
-/// State of [`Control`](super::Control) besides objects and directives. Missing and unknown fields are accepted, because the two
-/// processes can have different versions.
+/// State that an upgrade passes to the new process besides objects and directives, such as health and loads. Missing and
+/// unknown fields are accepted, because the two processes can have different versions.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ControlMemory {
@@ -29,11 +29,12 @@ pub struct ControlMemory {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ClusterMemory {
-    /// Time of the snapshot on disk, if its objects are still in use.
+    /// Time of the cluster's snapshot on disk, if answers still use objects that were restored from it.
     pub(super) snapshot_time: Option<Timestamp>,
-    /// Time until the cluster is unresponsive, unless there is another contact.
+    /// Time left until the cluster counts as unresponsive, unless its API server sends something before.
     pub(super) unresponsive_in: Duration,
-    /// Time until names that only this cluster may have are NXDOMAIN, unless it is synced.
+    /// Time left to wait for the cluster's first sync. Afterwards, names that no synced cluster has get NXDOMAIN, even
+    /// though this cluster might have them.
     pub(super) absent_in: Duration,
     pub(super) grace: GraceMemory,
     pub(super) loads: Vec<LoadMemory>,
@@ -41,7 +42,7 @@ pub(super) struct ClusterMemory {
 }
 
 impl ControlMemory {
-    /// Removes the state of a cluster whose objects the successor does not take over.
+    /// Removes the state of a cluster. The new process of an upgrade calls it if it cannot use the old process's objects.
     pub fn forget(&mut self, cluster: &Label) {
         self.clusters.remove(cluster);
     }

@@ -22,14 +22,14 @@ use crate::model::{ClusterBackend, ClusterId, Exposure, FederatedKey, Label, Mom
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use crate::table::IngressAddresses;
 
-/// Maximum number of refused addresses that are logged and counted.
+/// Maximum number of forbidden probe targets (such as link-local addresses) that are logged and counted.
 const MAX_REFUSED_ADDRESSES: usize = 100;
 
 /// Health checks of one configuration, with all state that they need.
 pub struct HealthMonitor {
     config: HealthConfig,
     tracker: HealthTracker,
-    /// `None` if the instance does not vote.
+    /// Publisher of this instance's health votes; `None` if the instance does not vote.
     reporter: Option<Reporter>,
     /// Probed endpoints of each service that has any.
     endpoints_by_service: HashMap<FederatedKey, Vec<ProbedEndpoint>>,
@@ -37,20 +37,20 @@ pub struct HealthMonitor {
     services_by_endpoint: HashMap<ProbedEndpoint, BTreeSet<Box<FederatedKey>>>,
     /// Addresses that must not be probed, with their clusters.
     refused_addresses: BTreeSet<(Label, IpAddr)>,
-    /// Number of vote objects from clusters that are not voters, or have too many replicas.
+    /// Number of ignored heartbeats and vote reports: their cluster is not a voter, or has too many Signpost replicas.
     rejected_objects: u64,
-    /// State at the last log message, to log changes only.
+    /// Whether this instance was cut off from the network at the last log message. Only changes are logged.
     isolated: bool,
     frozen: bool,
-    /// Actions since the last call of [`take_actions`](HealthMonitor::take_actions).
+    /// Work for the caller, such as commands for the prober, queued until [`take_actions`](HealthMonitor::take_actions).
     actions: Vec<Action>,
 }
 
-/// Maximum number of endpoints that one step adds to the recent changes by name.
+/// Maximum number of endpoints that one update names in the status page's recent changes. The rest is only counted.
 const MAX_NAMED_ENDPOINTS: usize = 10;
 
-/// Function that returns the load balancer's host name that resolved to an address, or `None` if the Service
-/// names the address itself.
+/// Function that finds the load balancer host name from which an IP address of a backend was resolved. It returns `None` if
+/// the Service's status contains the IP address directly.
 pub type BalancerNameLookup<'a> = dyn Fn(&ClusterBackend, IpAddr) -> Option<Arc<str>> + 'a;
 
 /// Returns the port to probe: the one of the probe specification, or else the first TCP port. Returns `None`
@@ -64,7 +64,7 @@ fn probe_port(backend: &ClusterBackend) -> Option<NonZeroU16> {
     specified.or_else(|| backend.ports.iter().find(|port| port.protocol == Protocol::Tcp).map(|port| port.number))
 }
 
-/// Returns an empty vote counter, or `None` if this instance decides alone.
+/// Returns an empty counter for the clusters' health votes, or `None` if this instance relies on its own probes alone.
 fn new_vote_counter(config: &Config, health: &HealthConfig) -> Option<VoteCounter> {
     match &health.quorum {
         QuorumConfig::Local => None,
@@ -72,14 +72,14 @@ fn new_vote_counter(config: &Config, health: &HealthConfig) -> Option<VoteCounte
     }
 }
 
-/// Returns the time for which few enough probes must fail before an isolation ends. It is sufficient for an
-/// Up vote.
+/// Returns how long an instance that was cut off from the network still counts as cut off once its probes succeed again.
+/// This is the time that the probes need to declare an address up.
 fn isolation_hold(health: &HealthConfig) -> Duration {
     health.interval.unwrap_or(MAX_DEFAULT_INTERVAL) * u32::from(health.thresholds.rise.get())
 }
 
-/// Returns the service's key if it has its own probe specification. Its endpoints then share their verdicts
-/// with no other service.
+/// Returns `key` if the service defines its own health probe, otherwise `None`. The key becomes part of the probed
+/// endpoint's identity, so that other services with the same address do not share the probe's results.
 fn exclusive_service(key: &FederatedKey, backend: &ClusterBackend) -> Option<FederatedKey> {
     backend.probe.is_some().then(|| key.clone())
 }
@@ -106,7 +106,7 @@ impl HealthMonitor {
         monitor
     }
 
-    /// Logs settings that keep the votes from having an effect.
+    /// Logs if there are too few voters to remove an address, or if this instance does not vote.
     fn log_quorum(&self, health: &HealthConfig) {
         let Some(vote_counter) = self.tracker.vote_counter() else { return };
         let (voters, needed) = (vote_counter.voters().count(), vote_counter.quorum().removal_threshold());
@@ -233,7 +233,7 @@ impl HealthMonitor {
         }
     }
 
-    /// Turns the effects of a step into actions. Returns the services that need new answers.
+    /// Turns the health tracker's `effects` into actions for the caller. Returns the services that need new answers.
     fn apply_effects(&mut self, effects: Effects) -> Vec<FederatedKey> {
         let Effects {
             changed,
@@ -300,8 +300,8 @@ impl HealthMonitor {
         self.notify(None, text.to_owned());
     }
 
-    /// Reports each changed endpoint, up to [`MAX_NAMED_ENDPOINTS`], and the number
-    /// of further changes.
+    /// Adds the endpoints whose health changed to the status page's recent changes: up to [`MAX_NAMED_ENDPOINTS`] by name,
+    /// the rest as a number.
     fn record_changes(&mut self, changed: &BTreeSet<ProbedEndpoint>) {
         for endpoint in changed.iter().take(MAX_NAMED_ENDPOINTS) {
             // An endpoint without a status has been removed together with its service.
@@ -319,13 +319,13 @@ impl HealthMonitor {
         self.actions.push(Action::Notify(Change { kind: ChangeKind::Health, cluster, service: None, text }));
     }
 
-    /// Returns the actions since the last call.
+    /// Returns and clears the queued work that the caller must perform, such as commands for the prober.
     pub fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// Sets whether a release directive is in effect, which allows the removal of any number of addresses
-    /// from answers. Returns the services that need new answers.
+    /// Records whether an operator's `release` directive is in effect. The directive lifts the limit on how many failed
+    /// addresses may be removed from answers. Returns the services that need new answers.
     pub fn set_released(&mut self, released: bool, now: Moment) -> Vec<FederatedKey> {
         let effects = self.tracker.set_released(released, now);
         self.apply_effects(effects)
@@ -337,7 +337,7 @@ impl HealthMonitor {
         self.apply_effects(effects)
     }
 
-    /// Returns how answers treat an address of a backend.
+    /// Returns the health of a backend's address, which decides whether answers list it normally, last, or not at all.
     pub fn health_of(
         &self,
         key: &FederatedKey,
@@ -380,7 +380,7 @@ impl HealthMonitor {
         self.apply_effects(effects)
     }
 
-    /// Returns the running replicas of a cluster, and the size of its stored votes in bytes.
+    /// Returns the names of the Signpost replicas that run in `cluster`, and the size of its vote reports in bytes.
     pub fn reporting_replicas(&self, cluster: ClusterId, now: Moment) -> (BTreeSet<Arc<str>>, usize) {
         let cluster = &self.tracker.clusters()[cluster.index()];
         let vote_counter = self.tracker.vote_counter();
@@ -388,7 +388,7 @@ impl HealthMonitor {
         replicas.unwrap_or_default()
     }
 
-    /// Applies the passing of time. Returns the services that need new answers.
+    /// Updates the health state for timers that have expired by `now`. Returns the services that need new answers.
     pub fn tick(&mut self, now: Moment) -> Vec<FederatedKey> {
         let effects = self.tracker.tick(now);
         self.apply_effects(effects)
@@ -428,33 +428,34 @@ impl HealthMonitor {
         self.endpoints_by_service.get(service).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the voting clusters. There are none if this instance decides alone.
+    /// Returns the clusters that vote on the health of endpoints; none if this instance relies on its own probes alone.
     pub fn voters(&self) -> Vec<VoterStatus> {
         self.tracker.vote_counter().into_iter().flat_map(VoteCounter::voters).collect()
     }
 
-    /// Reports whether this instance has read its own report back and the report counts. Returns `None` if this instance
-    /// decides alone.
+    /// Reports whether the health votes that this instance published have come back from the API server and are counted.
+    /// Returns `None` if this instance relies on its own probes alone.
     pub fn is_own_report_counted(&self) -> Option<bool> {
         let vote_counter = self.tracker.vote_counter()?;
         let own = self.reporter.as_ref().map(Reporter::own_voter);
         Some(own.is_some_and(|own| vote_counter.check_replica(&own.cluster, &own.replica).is_ok()))
     }
 
-    /// Returns the number of addresses that must not be probed, up to a limit.
+    /// Returns the number of load balancer addresses that are forbidden to probe (such as link-local ones), at most 100.
     pub fn refused_addresses(&self) -> usize {
         self.refused_addresses.len()
     }
 
-    /// Returns the number of vote objects from clusters that are not voters, or have too many replicas.
+    /// Returns how many heartbeats and vote reports were ignored because of a non-voting cluster or too many replicas.
     pub fn rejected_objects(&self) -> u64 {
         self.rejected_objects
     }
 }
 
-/// Reports whether an address is in the ingress ranges of another cluster, and not in those of its own. The ranges of
-/// registered clusters do not count: they are a common limit for all of them, and other clusters may have addresses in
-/// the same ranges.
+/// Reports whether `address`, which `cluster` publishes, belongs to another cluster according to the configured load
+/// balancer ranges. An address within the ranges of `cluster` itself never does.
+///
+/// Clusters registered by Secrets never count as the owner, because they all share the same ranges.
 fn belongs_to_another_cluster(address: IpAddr, cluster: ClusterId, clusters: &[ClusterConfig]) -> bool {
     let contains = |cluster: &ClusterConfig| cluster.ingress.contains(address);
     !contains(&clusters[cluster.index()]) && clusters.iter().any(|other| !other.is_registered() && contains(other))

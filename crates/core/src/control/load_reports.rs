@@ -14,19 +14,21 @@ use crate::load::{LoadSource, LoadSubject, LoadTracker};
 use crate::model::{ClusterId, FederatedKey, LoadReport, Moment};
 use crate::pacing::yield_if_due;
 
-/// Current reports of each cluster by object. Only ServiceLoads have a namespace, so keys of the two kinds
-/// differ.
+/// Current load reports (ServiceLoad and ClusterLoad objects) of each cluster, by object key. Only ServiceLoads have a
+/// namespace, so keys of the two kinds cannot collide.
 #[derive(Debug, Default)]
 pub struct LoadReports(HashMap<ClusterId, HashMap<ObjectKey, StoredReport, FixedState>>);
 
-/// Cluster or backend that a load report describes, and a stamp that changes with each new report.
+/// Record of a load report that was already applied. `subject` is the cluster, or service in a cluster, that it describes.
+/// A report that arrives again with the same fingerprint (`stamp`) is ignored.
 #[derive(Debug)]
 struct StoredReport {
     subject: LoadSubject,
     stamp: u64,
 }
 
-/// Report that an earlier process has received. Its validity does not start again with the next list.
+/// Record of an applied load report, which is handed to the new process in an upgrade. That process reads the report again,
+/// and would otherwise take it for a new one and extend its validity.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReceivedReport {
     key: ObjectKey,
@@ -35,7 +37,7 @@ pub struct ReceivedReport {
     stamp: u64,
 }
 
-/// Result of applying an update.
+/// Result of applying an update of a cluster's load reports (ServiceLoad and ClusterLoad objects).
 #[derive(Debug, PartialEq, Eq)]
 pub struct LoadReportChanges {
     /// Clusters and backends whose load shedding changed.
@@ -122,7 +124,7 @@ impl LoadReports {
         LoadReportChanges { changed_subjects: changed, exceeded_limit }
     }
 
-    /// Returns the reports of a cluster, for the next process.
+    /// Returns the current load reports of a cluster, to be handed over to the next server process.
     pub fn received(&self, cluster: ClusterId) -> Vec<ReceivedReport> {
         let received = |(key, stored): (&ObjectKey, &StoredReport)| {
             let (_, service) = stored.subject.clone().into_parts();
@@ -139,7 +141,7 @@ impl LoadReports {
         self.0.entry(cluster).or_default().extend(reports.into_iter().map(stored));
     }
 
-    /// Replaces the numbers of the clusters. `new_id` returns `None` for a removed cluster.
+    /// Converts the state to the cluster IDs of a new configuration. `new_id` returns `None` for a removed cluster.
     pub fn renumbered(self, new_id: impl Fn(ClusterId) -> Option<ClusterId>) -> LoadReports {
         let renumber_cluster = |(id, reports): (ClusterId, HashMap<ObjectKey, StoredReport, FixedState>)| {
             let id = new_id(id)?;

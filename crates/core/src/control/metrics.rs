@@ -8,7 +8,7 @@ use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
 
-/// Adds the current values of all metrics of the state machine.
+/// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     let help = "Names of services and namespaces in the answer table.";
     scrape.gauge("signpost_table_names", help, &[], control.publisher.name_count());

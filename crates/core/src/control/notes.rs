@@ -9,22 +9,22 @@ use tracing::{info, warn};
 use crate::model::{Category, FederatedKey, FederatedService, Moment, Note};
 use crate::settings::Config;
 
-/// Maximum number of a service's new notes that are logged one by one.
+/// Maximum number of a service's new notes (reasons why answers omit something) that are logged one by one.
 const MAX_PER_SERVICE: usize = 20;
-/// Maximum number of services whose notes are logged within [`WINDOW`]. One wrong rule can affect 100,000 names.
+/// Maximum number of services per [`WINDOW`] whose omitted records are logged. One wrong rule can affect 100,000 names.
 const MAX_SERVICES: usize = 1_000;
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Notes that the last compilation of each service and host name has recorded.
+/// Current notes (reasons why answers omit something) of each service and host name.
 #[derive(Default)]
 pub struct Notes {
     by_service: BTreeMap<FederatedKey, Vec<Note>>,
-    /// Counting on demand would be slow, because each of 100,000 services may have notes.
+    /// Number of notes in each category. Counting on demand would be slow, as 100,000 services may have notes.
     counts: BTreeMap<Category, u64>,
 }
 
 impl Notes {
-    /// Replaces the notes of a service, which are sorted. Returns those that the service did not have before.
+    /// Replaces a service's notes (reasons why answers omit something) with the sorted `notes`. Returns the new ones.
     pub(super) fn set(&mut self, key: &FederatedKey, notes: Vec<Note>) -> Vec<Note> {
         if self.get(key) == notes {
             return Vec::new();
@@ -47,8 +47,8 @@ impl Notes {
         self.counts.get(&category).copied().unwrap_or_default()
     }
 
-    /// Returns the notes of the selected categories, sorted by service. The search ends at the last such note, so
-    /// usually nothing is searched.
+    /// Returns the notes (reasons why answers omit something) of the selected categories, sorted by service. Their number
+    /// is known, so the scan stops after the last one, and does not start if there are none.
     pub fn select(&self, is_selected: impl Fn(Category) -> bool) -> impl Iterator<Item = (&FederatedKey, &Note)> {
         let count: u64 = Category::VARIANTS.iter().filter(|all| is_selected(**all)).map(|all| self.count(*all)).sum();
         let all = self.by_service.iter().flat_map(|(key, notes)| notes.iter().map(move |note| (key, note)));
@@ -56,7 +56,7 @@ impl Notes {
     }
 }
 
-/// Returns the complete sentence for a note of the service `key`. `config` has the names of the clusters.
+/// Formats a note (reason why answers omit something) of the service `key` as a sentence. `config` has the cluster names.
 pub fn note_sentence(config: &Config, key: &FederatedKey, note: &Note) -> String {
     match note.cluster {
         Some(cluster) => format!("{} {key}: {note}", config.cluster(cluster).name),
@@ -68,7 +68,7 @@ pub fn note_sentence(config: &Config, key: &FederatedKey, note: &Note) -> String
 #[derive(Default)]
 pub(super) struct NoteLog {
     window_start: Moment,
-    /// Number of services with warnings, and with only informational messages, since `window_start`.
+    /// Number of services logged since `window_start`: those with warnings, and those with only informational notes.
     services: [usize; 2],
 }
 
@@ -91,7 +91,8 @@ impl NoteLog {
         }
     }
 
-    /// Counts a service, and reports whether its notes may be logged.
+    /// Counts one more service against the log's rate limit, and reports whether its notes may still be logged. Services
+    /// with only informational notes (`is_harmless`) have a separate limit, so that they do not displace warnings.
     fn has_space(&mut self, is_harmless: bool, now: Moment) -> bool {
         if now - self.window_start >= WINDOW {
             *self = NoteLog { window_start: now, services: [0; 2] };

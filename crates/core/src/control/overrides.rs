@@ -11,18 +11,19 @@ use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Mo
 use crate::settings::Config;
 use crate::table::{Publisher, RuntimeOverrides};
 
-/// Resolved hostnames, directives, health and loads.
+/// Runtime state that modifies services before they are served: resolved hostnames, directives, health and load.
 pub(super) struct Overrides {
     pub hostnames: BalancerNameTracker,
     pub directives: DirectiveTracker,
-    /// `None` if nothing is probed.
+    /// Monitor for the health of endpoints; `None` if health checks are off.
     pub health: Option<HealthMonitor>,
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
     pub assumed_health: std::collections::BTreeMap<std::net::IpAddr, Health>,
     pub loads: LoadTracker,
     pub load_reports: LoadReports,
-    /// Services whose load annotation has changed their shedding. Host names that lead to them need new answers.
+    /// Services that now shed a different share of traffic because their load annotation changed. The answers for host
+    /// names that route to these Services must be rebuilt.
     pub changed_annotations: Vec<(ClusterId, ServiceKey)>,
 }
 
@@ -68,8 +69,8 @@ impl Overrides {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Writes a service to the table. Resolved hostnames, directives, health and published loads modify it
-    /// first. Returns notes on what its answers omit.
+    /// Writes a service to the table from which queries are answered. It first applies the addresses of load balancer host
+    /// names, directives, health and load. Returns notes that explain what is missing from the service's answers.
     pub fn publish(
         &mut self,
         publisher: &mut Publisher,
@@ -130,15 +131,14 @@ impl Overrides {
         publisher.publish_with(key, service, &RuntimeOverrides { shedding: &shedding, health: &health })
     }
 
-    /// Returns the share of answers that a whole cluster sheds because of load or a gradual drain.
+    /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.
     pub fn cluster_shedding(&self, cluster: ClusterId) -> Shedding {
         let subject = LoadSubject::Cluster(cluster);
         self.loads.shedding(&subject).combine(self.directives.effect(&subject).shedding())
     }
 }
 
-/// Returns the share of answers that a cluster's backend of one service sheds because of load or a gradual
-/// drain.
+/// Returns the share of one service's answers that are steered away from `cluster` because of load or a gradual drain.
 pub(super) fn service_shedding(
     loads: &LoadTracker,
     directives: &DirectiveTracker,
@@ -148,7 +148,8 @@ pub(super) fn service_shedding(
     loads.service_shedding(cluster, service).combine(directives.service_effect(cluster, service).shedding())
 }
 
-/// Returns the same as [`service_shedding`]. A host name also sheds as much as its most loaded backend Service.
+/// Returns the share of answers for `key` that are steered away from `backend`'s cluster because of load or a gradual
+/// drain. For a host name, the share is at least that of the most loaded Service to which it routes.
 pub fn backend_shedding(
     loads: &LoadTracker,
     directives: &DirectiveTracker,
@@ -162,8 +163,8 @@ pub fn backend_shedding(
         .fold(own, Shedding::combine)
 }
 
-/// Returns the rules of load shedding. Clients cache answers for the longest TTL of all zones, so a change of
-/// load takes at least this long.
+/// Returns the timing of load shedding, derived from the longest TTL of all zones with services. Clients cache answers for
+/// that long, so a change of answers needs this time to affect the load.
 fn shedding_rules(config: &Config) -> SheddingRules {
     let ttl = config.zones.iter().filter(|zone| zone.schema.has_services()).map(|zone| zone.ttl).max();
     SheddingRules::new(Duration::from_secs(ttl.unwrap_or(1).into()))

@@ -12,41 +12,41 @@ use crate::model::{Label, Moment};
 use crate::settings::Config;
 use crate::table::Publisher;
 
-/// Time limit of clusters that have not synced since the start. It begins after `limits.syncWait`, when queries are
-/// answered. Until its end, SERVFAIL makes resolvers ask another instance.
+/// Time for which a server that has just started to answer keeps waiting for clusters that have not synced yet. Meanwhile,
+/// names that such a cluster might have get SERVFAIL, so that resolvers ask another instance.
 const LIMIT_AFTER_START: Duration = Duration::from_secs(60);
-/// Time limit of clusters that a reload adds, or whose objects it discards. Reachable clusters sync within a few
-/// seconds, and few clients know names that only these clusters have.
+/// Time to wait for a cluster to sync after a reload has added the cluster or discarded its stored objects. It is short,
+/// because reachable clusters sync within seconds, and few clients know names that only such a cluster has.
 const LIMIT_AFTER_RELOAD: Duration = Duration::from_secs(10);
 
-/// Source of services that was not read yet.
+/// Cluster, or list of clusters, whose initial data has not been read yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum UnsyncedSource {
     Cluster(Label),
-    /// All clusters that Secrets may register.
+    /// List of the Secrets that register clusters. Until it is read, unknown clusters may exist.
     ClusterSecrets,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct TimeLimit {
     ends: Moment,
-    /// True after the end, if the source has not synced until then.
+    /// True if the time limit ended before the source synced. Answers then no longer wait for it.
     is_absent: bool,
 }
 
-/// Sources that were not read yet, with their time limits. Reloads keep the time limits.
+/// Clusters (and the list of cluster Secrets) that were not read yet, with deadlines that survive reloads.
 #[derive(Debug, Default)]
 pub struct UnsyncedSources(BTreeMap<UnsyncedSource, TimeLimit>);
 
 impl UnsyncedSources {
-    /// Returns the sources of a configuration at the start.
+    /// Returns the initial state: every cluster of `config` awaits its first sync, with the deadline for a process start.
     pub fn at_start(config: &Config) -> UnsyncedSources {
         let mut sources = UnsyncedSources::default();
         sources.replace(config, |_| false, Moment(config.limits.sync_wait + LIMIT_AFTER_START));
         sources
     }
 
-    /// Replaces the sources after a reload. `was_synced` returns the states of the clusters before it.
+    /// Updates the set of awaited clusters after a reload. `was_synced` reports whether a cluster was synced before it.
     pub fn reconfigure(&mut self, config: &Config, was_synced: impl Fn(&Label) -> bool, now: Moment) {
         // The clusters of the first list of Secrets take over the time limit of the wait for this list.
         let first_list = self.0.get(&UnsyncedSource::ClusterSecrets).map(|limit| limit.ends);
@@ -54,8 +54,8 @@ impl UnsyncedSources {
         self.replace(config, was_synced, first_list.map_or(ends, |first_list| ends.max(first_list)));
     }
 
-    /// Takes the sources from `config`. Sources that are still unsynced keep their time limits, and all others
-    /// get the time limit `ends`.
+    /// Rebuilds the set of awaited clusters from `config`. Those that were already awaited keep the deadline for their
+    /// first sync. All others get the deadline `ends`.
     fn replace(&mut self, config: &Config, was_synced: impl Fn(&Label) -> bool, ends: Moment) {
         let before = std::mem::take(&mut self.0);
         let clusters = config.clusters.iter().map(|cluster| UnsyncedSource::Cluster(cluster.name.clone()));
@@ -69,24 +69,24 @@ impl UnsyncedSources {
         self.0 = sources.map(with_limit).collect();
     }
 
-    /// Marks the absent sources in a new table.
+    /// Tells a new record table which clusters missed the deadline for their first sync, so that answers ignore them.
     pub fn apply_to(&self, table: &mut Publisher) {
         for (source, _) in self.0.iter().filter(|(_, limit)| limit.is_absent) {
             ignore(source, table);
         }
     }
 
-    /// Returns the end of a cluster's time limit. It has no meaning once the cluster is synced.
+    /// Returns the deadline for a cluster's first sync. It has no meaning once the cluster is synced.
     pub fn limit_end(&self, cluster: &Label) -> Option<Moment> {
         self.0.get(&UnsyncedSource::Cluster(cluster.clone())).map(|limit| limit.ends)
     }
 
-    /// Moves the end of a cluster's time limit.
+    /// Sets the deadline for a cluster's first sync.
     pub fn set_limit_end(&mut self, cluster: &Label, ends: Moment) {
         self.0.entry(UnsyncedSource::Cluster(cluster.clone())).and_modify(|limit| limit.ends = ends);
     }
 
-    /// Ignores the sources whose time limits have ended, and adds a notification for each to `actions`.
+    /// Stops waiting for clusters that missed the deadline for their first sync. Adds a notification for each to `actions`.
     pub fn check(&mut self, now: Moment, index: &Index, publisher: &mut Publisher, actions: &mut Vec<Action>) {
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return;
@@ -115,18 +115,18 @@ impl UnsyncedSources {
         }
     }
 
-    /// Reports whether the time limit of a cluster has ended. It has no meaning once the cluster is synced.
+    /// Reports whether a cluster has missed the deadline for its first sync. It has no meaning once it is synced.
     pub fn is_absent(&self, cluster: &Label) -> bool {
         self.0.get(&UnsyncedSource::Cluster(cluster.clone())).is_some_and(|limit| limit.is_absent)
     }
 
-    /// Returns the end of the next time limit.
+    /// Returns the next time at which the wait for a cluster's first sync expires.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()
     }
 }
 
-/// Makes names nonexistent that only this source may have.
+/// Stops waiting for a cluster's first sync. Unknown names that it might have then get NXDOMAIN instead of SERVFAIL.
 fn ignore(source: &UnsyncedSource, table: &mut Publisher) {
     match source {
         UnsyncedSource::Cluster(name) => {

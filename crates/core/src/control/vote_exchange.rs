@@ -17,9 +17,9 @@ use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, Quoru
 /// Identity under which this instance votes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicaIdentity {
-    /// Name of the Kubernetes objects that contain the votes.
+    /// Name of this instance as a voter. The Lease and ConfigMaps with its health votes are named after it.
     pub name: Arc<str>,
-    /// Random number that distinguishes a report from earlier ones with the same name. Other instances can read it.
+    /// Random number that tells this process's votes from those of earlier processes with the same name. It is not secret.
     pub incarnation: u64,
 }
 
@@ -29,13 +29,13 @@ pub struct ReporterSettings {
     /// Cluster for which this instance votes.
     pub cluster: ClusterConfig,
     pub majority: MajorityConfig,
-    /// Hash of the configured voters.
+    /// Hash of the configured set of clusters that vote on endpoint health.
     pub electorate: u64,
     kubeconfig_digest: Option<u64>,
 }
 
 impl ReporterSettings {
-    /// Returns `None` if this instance does not vote.
+    /// Returns the settings for writing this instance's health votes, or `None` if it does not vote.
     pub(super) fn new(config: &Config, health: &HealthConfig) -> Option<ReporterSettings> {
         let QuorumConfig::Majority(majority) = &health.quorum else { return None };
         let cluster = config.cluster(majority.own_cluster?);
@@ -48,11 +48,11 @@ impl ReporterSettings {
     }
 }
 
-/// This instance in its role as a voter.
+/// State of this instance as a publisher of votes on endpoint health.
 pub struct Reporter {
     pub settings: ReporterSettings,
     pub replica: ReplicaIdentity,
-    /// A heartbeat of this instance was read from the API server.
+    /// True once this instance has read one of its own heartbeats back from the API server.
     was_read_back: bool,
     /// Another instance writes under the same name.
     has_duplicate: bool,
@@ -99,8 +99,8 @@ pub enum ReportChange {
     Deleted(ObjectKind, Arc<str>),
 }
 
-/// Splits an update into changes of single objects. Known objects that a complete list does not contain are
-/// deleted first.
+/// Converts an update of a cluster's heartbeats or vote reports into one change per object. For a complete list, the result
+/// begins with deletions of the known objects that the list lacks.
 pub fn report_changes(vote_counter: &VoteCounter, cluster: &Label, update: Update) -> Vec<ReportChange> {
     let (kind, objects, keep) = match update {
         Update::Apply(object) => return vec![ReportChange::Applied(object)],
@@ -118,8 +118,8 @@ pub fn report_changes(vote_counter: &VoteCounter, cluster: &Label, update: Updat
     deleted.chain(objects.into_iter().map(ReportChange::Applied)).collect()
 }
 
-/// Passes a change to the vote counter. It counts as a change of the votes of `cluster`, whatever cluster the
-/// object names.
+/// Applies a changed heartbeat or vote report to the vote counter. The votes count for `cluster`, where the object was
+/// read, even if the object itself names another cluster.
 pub fn apply_change(vote_counter: &mut VoteCounter, cluster: &Label, change: ReportChange, now: Moment) -> VoteChanges {
     match change {
         ReportChange::Applied(Object::Heartbeat(heartbeat)) => vote_counter.apply_heartbeat(cluster, heartbeat, now),

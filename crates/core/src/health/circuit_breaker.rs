@@ -8,17 +8,17 @@ use std::time::Duration;
 use super::max_tolerated_losses;
 use crate::model::Moment;
 
-/// Period in which the losses of several clusters count as one event.
+/// Period within which the failures of several clusters count as simultaneous, which can open the circuit breaker.
 pub const LOSS_WINDOW: Duration = Duration::from_secs(60);
 /// Time for which no endpoint is removed after the breaker has opened.
 const FREEZE_TIME: Duration = Duration::from_secs(600);
-/// Time after which a removal no longer counts. It is not longer than a freeze, so the removals before a freeze
-/// cannot cause the next one.
+/// Time after which an endpoint's removal no longer counts towards opening the breaker. It is at most `FREEZE_TIME`, so the
+/// removals that opened the breaker once cannot open it again.
 const SETTLING_TIME: Duration = FREEZE_TIME;
-/// Number of Down endpoints outside lost clusters that never opens the breaker. Above this number,
-/// [`MAX_DOWN_PERCENT`] applies.
+/// Number of endpoints that may go Down in a short time without opening the breaker, even if they exceed
+/// [`MAX_DOWN_PERCENT`]. Clusters with at least half of their endpoints Down are left out of this count.
 const ALWAYS_REMOVABLE: usize = 10;
-/// Highest percentage of Down endpoints outside lost clusters.
+/// Percentage of Down endpoints above which the breaker opens, not counting lost clusters (at least half Down).
 const MAX_DOWN_PERCENT: usize = 30;
 
 /// Pairs of the number of all endpoints and the number of Down endpoints, one for each cluster.
@@ -26,22 +26,23 @@ const MAX_DOWN_PERCENT: usize = 30;
 pub struct EndpointLosses(pub Vec<(usize, usize)>);
 
 impl EndpointLosses {
-    /// Reports whether at least half of a cluster's endpoints are lost.
+    /// Reports whether at least half of a cluster's endpoints are Down. `all` and `lost` count all and Down endpoints.
     pub fn is_cluster_lost((all, lost): (usize, usize)) -> bool {
         all > 0 && lost * 2 >= all
     }
 
-    /// Returns the number of clusters that may be lost at the same time.
+    /// Returns how many clusters may be lost at the same time without opening the breaker. A cluster is lost if at least
+    /// half of its endpoints are Down.
     ///
-    /// Clusters without endpoints, such as witnesses that only vote, cannot be lost. They therefore do not raise this
-    /// number. The exception is a single cluster with endpoints: beside a witness, its loss is tolerated.
+    /// The result is based on the number of clusters that have endpoints. It is at least 1 if there are two or more
+    /// clusters, including those that only vote.
     pub fn tolerated_losses(&self) -> usize {
         let with_endpoints = self.0.iter().filter(|(all, _)| *all > 0 || defect!(WitnessesRaiseTolerance)).count();
         max_tolerated_losses(with_endpoints).max(max_tolerated_losses(self.0.len()).min(1))
     }
 }
 
-/// Circuit breaker that stops removals when too many endpoints go Down at the same time.
+/// Circuit breaker that stops removing endpoints from answers when too many of them go Down at the same time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CircuitBreaker {
     /// Recent losses of endpoints in each cluster, by the cluster's position in the configuration.
@@ -51,15 +52,15 @@ pub struct CircuitBreaker {
     released: bool,
 }
 
-/// Times of the losses in one cluster.
+/// Record of when one cluster's endpoints were removed from answers, and of whether the cluster as a whole has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct ClusterLosses {
     state: LossState,
-    /// Times of the counted removals whose endpoints are still Down, oldest first.
+    /// Times at which endpoints that are still Down were removed from answers and counted by the breaker, oldest first.
     removals: VecDeque<Moment>,
 }
 
-/// State of a cluster according to [`EndpointLosses::is_cluster_lost`].
+/// Whether and since when a cluster is lost (at least half Down), see [`EndpointLosses::is_cluster_lost`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum LossState {
     #[default]
@@ -70,7 +71,8 @@ enum LossState {
 }
 
 impl ClusterLosses {
-    /// Reports whether the cluster was lost so recently that its loss counts as one event with a loss that happens now.
+    /// Reports whether this cluster reached the state "at least half of the endpoints are Down" within `LOSS_WINDOW`.
+    /// `NotLost` counts as recent, because the caller only asks if the removal that it checks would cause that state.
     fn is_recent_loss(&self, now: Moment) -> bool {
         match self.state {
             // The removal that is being checked causes the loss.
@@ -92,7 +94,7 @@ impl CircuitBreaker {
         CircuitBreaker { clusters: vec![ClusterLosses::default(); clusters], frozen_until: None, released: false }
     }
 
-    /// Sets whether a release directive is in effect, and returns whether that changed.
+    /// Sets whether an operator's `release` directive overrides the breaker, and returns whether that changed.
     pub fn set_released(&mut self, released: bool) -> bool {
         if released {
             self.frozen_until = None;
@@ -100,8 +102,8 @@ impl CircuitBreaker {
         std::mem::replace(&mut self.released, released) != released
     }
 
-    /// Reports whether an endpoint of a cluster may be removed, in addition to those that are `down`. If not,
-    /// all removals stop for [`FREEZE_TIME`].
+    /// Reports whether one more endpoint of `cluster` may be removed from answers. `down` counts the endpoints that are
+    /// Down already. A removal that would be one too many opens the breaker, which stops all removals for [`FREEZE_TIME`].
     pub fn check_removal(&mut self, cluster: usize, down: &EndpointLosses, now: Moment) -> bool {
         if self.is_frozen(now) {
             return false;
@@ -115,8 +117,8 @@ impl CircuitBreaker {
         true
     }
 
-    /// Reports whether an endpoint may be removed that was dead before this instance knew it. Such a removal
-    /// does not count, because its time says nothing about the time of the failure.
+    /// Reports whether an endpoint that was already dead when this instance first probed it may be removed from answers.
+    /// Such a removal does not count towards opening the breaker, because the time of the failure is unknown.
     pub fn check_earlier_loss(&mut self, cluster: usize, down: &EndpointLosses, now: Moment) -> bool {
         if self.is_frozen(now) {
             return false;
@@ -162,7 +164,7 @@ impl CircuitBreaker {
         down > ALWAYS_REMOVABLE && down * 100 > all * MAX_DOWN_PERCENT
     }
 
-    /// Records which endpoints are Down.
+    /// Records which clusters are lost (at least half of their endpoints Down), and since when.
     pub fn record_losses(&mut self, down: &EndpointLosses, now: Moment) {
         for (losses, &cluster) in self.clusters.iter_mut().zip(&down.0) {
             if !EndpointLosses::is_cluster_lost(cluster) {
@@ -173,7 +175,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Stops removals until the time that an earlier process has set, unless a release directive is in effect.
+    /// Restores an open breaker after a restart: no endpoint is removed before `until`, unless an operator has released it.
     pub fn freeze_until(&mut self, until: Moment) {
         self.frozen_until = Some(until).filter(|_| !self.released);
     }
@@ -182,7 +184,7 @@ impl CircuitBreaker {
         self.frozen_until.is_some_and(|until| now < until)
     }
 
-    /// Returns the time until which the breaker last stopped removals; `None` if it never has.
+    /// Returns the end of the latest stop of removals; `None` if the breaker never opened or an operator released it.
     pub fn frozen_until(&self) -> Option<Moment> {
         self.frozen_until
     }

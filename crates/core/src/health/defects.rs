@@ -3,23 +3,23 @@
 
 use std::cell::Cell;
 
-/// Deliberate defect, named after the rule that it breaks. The macro `defect!` marks the line that it
-/// changes. The numbers are those of the rules in the simulator's design.
+/// Bug that a test can switch on in the health checks, to show that the test would notice it. The macro `defect!` marks the
+/// line that it changes. Q1 to Q17 are the violated rules, as numbered in the simulator's design.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
     /// Q1: an endpoint is removed with fewer Down votes than the quorum.
     RemovalWithoutQuorum,
-    /// Q2: the probes of one cluster remove an endpoint.
+    /// Q2: the failed probes of a single cluster suffice to remove an endpoint from answers.
     RemovalByOneCluster,
     /// Q3: an answer is empty because all endpoints are Down.
     EmptyAnswer,
-    /// Q4: a cluster with more replicas has more votes.
+    /// Q4: a cluster gets one health vote per Signpost replica, instead of one in total.
     VotePerReplica,
-    /// Q5: a report counts as the vote of another cluster.
+    /// Q5: the health votes that one cluster reports are counted as those of another cluster.
     VoteForAnotherCluster,
     /// Q6: votes count longer than [`HEARTBEAT_TIMEOUT`](crate::health::HEARTBEAT_TIMEOUT) without a heartbeat.
     StaleVoteCounted,
-    /// Q7: an older report replaces a newer one.
+    /// Q7: an older report of a replica's health votes replaces a newer one.
     OutdatedReportAccepted,
     /// Q8: verdicts depend on the offset of the local clock.
     ClockDependentVerdict,
@@ -31,9 +31,9 @@ pub enum Defect {
     UnboundedFlapping,
     /// Q12: the instances still disagree after all faults have ended.
     DivergentVerdicts,
-    /// Q13: half of the voters remove an endpoint.
+    /// Q13: a tie removes an endpoint from answers: half of the voters vote Down, which is no majority.
     RemovalOnTie,
-    /// Q14: the loss of an API server removes an endpoint.
+    /// Q14: an endpoint is removed from answers only because an API server is unreachable.
     RemovalByApiLoss,
     /// Q15: endpoints of too many clusters are removed at the same time.
     MassRemoval,
@@ -41,74 +41,79 @@ pub enum Defect {
     UnconfirmedRemovalKept,
     /// Q17: the same inputs lead to different verdicts.
     RandomVerdict,
-    /// The circuit breaker stops the removal of a dead cluster before half of its endpoints are removed.
+    /// The circuit breaker (limit on removals from answers) trips before half of a dead cluster's endpoints are removed.
     PartialLossLimited,
-    /// Endpoints that have been dead for long make an instance believe that it is cut off.
+    /// Failed probes of endpoints that are known to be dead make an instance believe that its own network is down.
     DeadEndpointsIsolate,
     /// An endpoint that fails again and again, but never several times in a row, is not noticed.
     FailureRateIgnored,
-    /// A single voter changes the order of answers. See [`scenarios`](crate::simulator::scenarios) for this and the
-    /// next defect.
+    /// A single cluster's Down vote suffices to list an address last in answers, although that vote may be false. The
+    /// simulator's `scenarios` tests detect this and the next defect.
     SuspicionByOneVoter,
-    /// Reports without a heartbeat prevent that the report of a running replica counts.
+    /// Vote reports of replicas that send no heartbeat displace the report of a running replica, whose votes are lost.
     JunkDisplacesReports,
-    /// A directive ends when its namespace is deleted. The tests of the directives find this defect.
+    /// A directive (operator's override, such as a drain) ends when its namespace is deleted. Directive tests detect this.
     DirectiveEndsWithNamespace,
-    /// Endpoints that were dead before the start open the circuit breaker. The tests of the tracker find this and
-    /// all following defects.
+    /// After a restart, endpoints that were already dead trip the circuit breaker, which stops removals from answers. The
+    /// unit tests of `HealthTracker` detect this and all following defects.
     RestartOpensBreaker,
-    /// The circuit breaker counts removals for more than ten minutes.
+    /// Endpoints removed from answers over ten minutes ago still count towards the circuit breaker's limit on removals.
     OldRemovalsCounted,
-    /// Clusters without endpoints raise the number of clusters that may be lost.
+    /// Clusters that only vote and have no endpoints raise the number of cluster failures that the circuit breaker
+    /// tolerates.
     WitnessesRaiseTolerance,
-    /// An instance that decides alone takes an unreachable cluster for dead, and then removes the next one.
+    /// An instance without other voters takes its own Down verdicts as proof that a cluster is dead. It then fails to
+    /// notice that its own network is broken, and removes further clusters from answers.
     OwnVerdictConfirmsLoss,
-    /// Failures of an instance's own network count for the failure rates of the endpoints.
+    /// Outages of an instance's own network are included in the failure rates of the endpoints.
     OwnOutagesCounted,
-    /// Down votes that an isolation has caused are published when it ends.
+    /// Down votes caused by an instance's own network outage are published when the outage ends.
     DownVotesOutlastIsolation,
-    /// An instance without IPv6 does not vote on IPv4 endpoints.
+    /// An instance without IPv6 takes its failed IPv6 probes for a total network outage, and stops voting on IPv4
+    /// endpoints.
     MissingIpv6Isolates,
-    /// A suspect address only comes last in its band. See [`failover`](crate::simulator::failover) for this and all following
-    /// defects.
+    /// An address that no probe reaches stays ahead of the working addresses of less preferred clusters, instead of coming
+    /// last in answers. The simulator's `failover` tests detect this and all following defects.
     SuspectStaysInBand,
-    /// An address leaves its band although another cluster reaches it.
+    /// A failing address is listed behind less preferred clusters, although another cluster reaches it.
     UpVotesDoNotProtect,
-    /// The votes of a cluster that has disappeared keep an address in its band until they expire.
+    /// A cluster's Up vote is still trusted when its heartbeat is overdue. An address that fails this instance's probes
+    /// then keeps its place in answers until that vote expires.
     OverdueVotesProtect,
     /// The last surviving instance does not notice that its own load balancer works again.
     OwnRecoveryIgnored,
-    /// The failed probes of an instance's own cluster do not count.
+    /// An instance ignores failed probes of addresses in its own cluster.
     OwnFailuresIgnored,
-    /// The successful probes of an instance's own cluster count.
+    /// An instance trusts successful probes of its own cluster, although they may bypass the load balancer.
     OwnSuccessCounts,
-    /// The failure of one of two clusters counts as an isolation.
+    /// When one of two clusters fails, an instance concludes that its own network is cut off.
     OneOfTwoIsolates,
-    /// Silence from an address that was never reached changes the answers.
+    /// Probe timeouts of an address that was never reached change the answers, although a firewall may be the cause.
     FirewallMovesClients,
-    /// Refused connections to an address that was never reached do not count.
+    /// Refused connections do not count as failed probes if no probe has ever reached the address.
     RefusalIgnored,
-    /// A restarted instance does not know which addresses it has reached.
+    /// Injected bug: a restart forgets which addresses were ever reached. Dead addresses then stay in use, because
+    /// addresses that were never reached count as hidden by a firewall.
     RestartForgetsReached,
-    /// A successor does not know which votes its predecessor has counted.
+    /// After an upgrade, the new process does not know the health votes that the old process had counted.
     UpgradeForgetsVotes,
-    /// A removed endpoint returns after five minutes without a majority, although the own probes still fail.
+    /// A removed endpoint returns to answers when too few clusters have voted for five minutes, even if local probes fail.
     DeadEndpointReturns,
-    /// A removed endpoint only returns with a vote for Up.
+    /// A removed endpoint returns to answers only if a cluster votes Up, even if this instance's own probes succeed.
     ReturnNeedsUpVote,
-    /// The interval of probes does not depend on the number of targets.
+    /// Probes always use the longest default interval, although few targets could be probed more often.
     FewTargetsProbedRarely,
-    /// A failed probe is only repeated after the interval.
+    /// A failed probe is not retried early, but only after the regular probe interval.
     FailureNotRepeated,
-    /// The probes after a failure follow each other without a pause.
+    /// Probes after a failure follow each other without a pause, so that a very short outage causes a Down vote.
     ShortOutageDecides,
-    /// The vote of another cluster does not speed up the own probes.
+    /// A Down vote of another cluster does not make this instance probe the address sooner.
     VotesDoNotHurry,
-    /// Each probe waits for the whole timeout.
+    /// Each probe waits for the whole configured timeout, instead of a shorter one based on the measured round trip.
     TimeoutIgnoresRoundTrip,
     /// A probe with a short timeout makes only one connection attempt.
     LostPacketFailsProbe,
-    /// A target that is Down keeps its short timeout.
+    /// A target that is Down keeps its short probe timeout, so that it never returns if it has only become slow.
     SlowStaysDown,
 }
 

@@ -14,17 +14,17 @@ pub const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub const MAX_DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a whole probe unless one is configured.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rate of probes that the default interval aims for. More targets lengthen the interval, up to [`MAX_DEFAULT_INTERVAL`].
+/// Budget of probes per second for all targets together. For example, 500 targets get a default probe interval of 2 s.
 const FAST_PROBES_PER_SECOND: u32 = 250;
-/// Minimum time from the first failure to the probe whose failure makes the vote Down. An outage of one second is shorter.
+/// Minimum time from a first failed probe to the probe that makes the vote Down, so that a 1 s outage is ignored.
 const MIN_OUTAGE: Duration = Duration::from_millis(1400);
 /// Shortest time for which a connection attempt waits, however short the round-trip time is.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of latest probe results that the failure rate covers, as a multiple of [`ProbeThresholds::fall`]. At
 /// most 64 results are stored.
 const RATE_WINDOW: u32 = 6;
-/// Number of failures among these results that makes the vote Down, as a multiple of [`ProbeThresholds::fall`].
-/// With the default of 3 failures in a row, these are 6 of 18 results.
+/// Number of failures among the recent probes that makes the vote Down, as a multiple of [`ProbeThresholds::fall`]. With
+/// the default `fall` of 3, the vote is Down if 6 of the last 18 probes have failed.
 const RATE_LIMIT: u32 = 2;
 
 /// Numbers of consecutive probe results that change a vote.
@@ -48,8 +48,8 @@ pub struct ProbeRules {
     pub thresholds: ProbeThresholds,
 }
 
-/// Returns the interval of a target unless one is configured. `targets` is the number of all targets, and
-/// `with_same_address` the number of those with its address, which share one probe per second.
+/// Returns the default time between two probes of a target: 1 to 5 s. `targets` counts all probed targets, and
+/// `with_same_address` those at this target's IP address. Higher counts lengthen the time, to limit the probe traffic.
 pub fn default_probe_interval(targets: usize, with_same_address: usize) -> Duration {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let for_all = Duration::from_secs(1) * count(targets) / FAST_PROBES_PER_SECOND;
@@ -93,7 +93,7 @@ pub enum Connection {
 /// State of a target that the prober reports whenever it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ProbeState {
-    /// Vote that follows from the [`ProbeThresholds`]. It is [`Vote::Abstain`] until enough probes agree.
+    /// This instance's vote on the target's health. It is [`Vote::Abstain`] until enough consecutive probes agree.
     pub vote: Vote,
     /// True if the last probe failed, regardless of the vote.
     pub failing: bool,
@@ -103,24 +103,23 @@ pub struct ProbeState {
 
 /// Vote on one probed target, and the latest results that may change the vote.
 ///
-/// A target that fails for seconds again and again never fails often enough in a row. The failure rate
-/// detects it. Failures of an outage, which is detected by consecutive failures, do not count for the rate, so
-/// that the vote is Up soon after the outage.
+/// Consecutive failures detect an outage. The failure rate detects a target that fails often, but only for seconds.
+/// Failures during a detected outage do not count for the rate, so that the vote is Up soon after the outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ProbeHistory {
     state: ProbeState,
     /// Number of consecutive results that equal the last one.
     run: u8,
-    /// Latest results since the last outage, the newest one in the lowest bit. Failures are ones.
+    /// Bit history of the probe results since the last outage: 1 is a failure, and the lowest bit is the newest result.
     failures: u64,
     /// Start of the last probe.
     last_start: Moment,
-    /// Start of the current series of equal results. If its first probe got a connection, this is the end of that
-    /// probe, because an outage can begin while a probe waits for the response.
+    /// Time when the current series of consecutive successes or failures began. It is the start of the series' first probe,
+    /// or the end of that probe if it connected. An outage may have begun only while the probe waited for the response.
     run_start: Moment,
-    /// Round-trip time. It follows a longer sample at once, and shorter ones slowly.
+    /// Estimated round-trip time. It rises at once to a longer measurement, and falls slowly after shorter ones.
     round_trip: Option<Duration>,
-    /// True if the next probe repeats a first failure at once. Such a probe does not count for the failure rate.
+    /// True if the next probe is the immediate retry after a first failure. The retry does not count for the failure rate.
     is_repetition: bool,
     /// True if another cluster has voted Down since the last success.
     is_urgent: bool,
@@ -129,8 +128,8 @@ pub struct ProbeHistory {
 impl ProbeHistory {
     /// Returns the time limits of the next probe.
     ///
-    /// The wait for a connection grows with each failure, so that a sudden rise of the round-trip time is no outage.
-    /// A target that is Down gets the whole timeout, so that it returns if it has only become slow.
+    /// The wait for a connection is based on the measured round-trip time. It grows with each failure, in case the network
+    /// has only become slower. For the same reason, a target that is Down gets the whole configured timeout.
     pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
         let total = rules.timeout;
         let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
@@ -148,10 +147,11 @@ impl ProbeHistory {
         ProbeTimeouts { first_attempt, last_attempt: (first + margin).min(total - first), total }
     }
 
-    /// Returns the start of the next probe, which may be in the past.
+    /// Returns the start time of the next probe, which may be in the past.
     ///
-    /// A first failure is repeated at once. The next probe follows one interval after the first failure. By
-    /// then, all targets have been probed, so the tracker knows whether this instance is cut off.
+    /// After a first failure, the second probe starts at once. The third starts one probe interval after the first failure.
+    /// This delay lets all other targets be probed first. If they fail too, this instance has probably lost its own
+    /// network.
     pub fn schedule(&mut self, rules: ProbeRules, random: &mut Random) -> Moment {
         let interval = if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval };
         // The time from start to start varies by a tenth, so that the probes spread evenly.
@@ -166,8 +166,8 @@ impl ProbeHistory {
         }
     }
 
-    /// Probes more often until the next success or the next vote for Down, because another cluster votes Down on the
-    /// target. Call [`schedule`](ProbeHistory::schedule) afterwards.
+    /// Shortens the probe interval because another cluster votes Down on the target. This lasts until a probe succeeds or
+    /// this instance votes Down too. Call [`schedule`](ProbeHistory::schedule) afterwards.
     pub fn hurry(&mut self) {
         self.is_urgent = self.state.vote != Vote::Down;
     }
@@ -216,7 +216,7 @@ impl ProbeHistory {
         self.failures = 0;
     }
 
-    /// Reports whether another probe with this result would change nothing.
+    /// Reports whether another probe that succeeds (or fails, if `success` is false) would leave the state unchanged.
     #[cfg(test)]
     pub fn is_settled(&self, success: bool) -> bool {
         let result = if success { Vote::Up } else { Vote::Down };

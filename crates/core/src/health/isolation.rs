@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::EndpointLosses;
 use crate::model::Moment;
 
-/// Time after which an isolated instance checks again whether the failing endpoints are dead.
+/// Interval at which an instance that seems cut off checks whether the failing endpoints are simply dead.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Version of the Internet Protocol over which an endpoint is probed.
@@ -33,8 +33,8 @@ impl AddressFamily {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reachability {
     pub family: AddressFamily,
-    /// True if this instance has reached the endpoint. A long isolation resets this, see
-    /// [`IsolationDetector::starts_review`].
+    /// True if a probe of this instance has ever succeeded. If the instance seems cut off from the network for a long time,
+    /// this is reset for failing endpoints, because they may simply be dead.
     pub was_reached: bool,
     pub is_failing: bool,
 }
@@ -50,8 +50,8 @@ struct EndpointGroup {
 }
 
 impl EndpointGroup {
-    /// Returns the counts that show whether this instance is cut off from the cluster. These are the endpoints that it
-    /// has reached before, if there are any. The others are then probably dead, and their failures prove nothing.
+    /// Returns the numbers of all and of failing endpoints that show whether this instance is cut off from the cluster. If
+    /// it has reached some endpoints before, only those count, because the others are probably dead.
     fn evidence(self) -> Counts {
         if self.reached.0 > 0 { self.reached } else { self.never_reached }
     }
@@ -65,7 +65,7 @@ impl EndpointGroup {
     }
 }
 
-/// Probed endpoints by cluster number and address family.
+/// Numbers of probed and of failing endpoints, by cluster number and address family.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReachableEndpoints(Vec<[EndpointGroup; 2]>);
 
@@ -74,7 +74,7 @@ impl ReachableEndpoints {
         ReachableEndpoints(vec![Default::default(); clusters])
     }
 
-    /// Replaces the state of an endpoint. `None`: the endpoint does not count.
+    /// Updates the counts when an endpoint of `cluster` changes from `before` to `after`. `None`: it is not counted.
     pub fn replace(&mut self, cluster: usize, before: Option<Reachability>, after: Option<Reachability>) {
         if let Some(before) = before {
             let (all, failing) = self.counts_mut(cluster, before);
@@ -91,7 +91,8 @@ impl ReachableEndpoints {
         if endpoint.was_reached { &mut group.reached } else { &mut group.never_reached }
     }
 
-    /// Returns all clusters except the `own` one, whose probes may bypass its load balancers.
+    /// Returns the endpoint counts of all clusters except `own`, the cluster in which this instance runs. Probes within
+    /// that cluster may bypass its load balancers, so they do not show whether the network works.
     fn others(&self, own: Option<usize>) -> impl Iterator<Item = &[EndpointGroup; 2]> {
         self.0.iter().enumerate().filter(move |(cluster, _)| Some(*cluster) != own).map(|(_, groups)| groups)
     }
@@ -101,8 +102,10 @@ impl ReachableEndpoints {
         self.others(own).any(|groups| !groups[family as usize].is_empty())
     }
 
-    /// Returns the number of clusters other than `own` in which at least half of a family's endpoints fail.
-    /// If there are any, failing clusters without this family count too, because the cause may be the same.
+    /// Counts the clusters, except `own`, in which at least half of the endpoints of `family` fail their probes.
+    ///
+    /// If there are any, it also counts failing clusters that have no endpoints of `family`. The same outage may affect
+    /// them.
     pub fn failing_clusters(&self, family: AddressFamily, own: Option<usize>) -> usize {
         let failing = self.others(own).filter(|groups| groups[family as usize].is_failing()).count();
         if failing == 0 {
@@ -117,14 +120,15 @@ impl ReachableEndpoints {
 /// in too many clusters at once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IsolationDetector {
-    /// Start of the isolation, or its last review. `None`: not isolated.
+    /// Time at which this instance became cut off, or at which that was last rechecked. `None`: it is not cut off.
     reviewed_at: Option<Moment>,
-    /// Start of the period in which few enough clusters fail again.
+    /// Time since which the number of failing clusters has been low enough to end the isolation.
     recovering_since: Option<Moment>,
 }
 
 impl IsolationDetector {
-    /// Updates the state. An isolation ends after `hold` without too many failing clusters.
+    /// Records whether probes fail in too many clusters, which marks this instance as cut off. The mark is removed once
+    /// `too_many_fail` has been false for the duration `hold`.
     pub fn update(&mut self, too_many_fail: bool, hold: Duration, now: Moment) {
         if too_many_fail {
             self.reviewed_at.get_or_insert(now);
@@ -137,8 +141,9 @@ impl IsolationDetector {
         }
     }
 
-    /// Reports whether [`REVIEW_INTERVAL`] has passed. The caller then marks all failing endpoints as never
-    /// reached. The isolation ends if this instance reaches other endpoints of the same clusters.
+    /// Returns true once per [`REVIEW_INTERVAL`] while this instance seems cut off from the network. The caller then treats
+    /// the failing endpoints as never reached, that is, as dead. If their clusters have working endpoints, the isolation
+    /// ends.
     pub fn starts_review(&mut self, now: Moment) -> bool {
         let is_due = self.reviewed_at.is_some_and(|at| now - at >= REVIEW_INTERVAL);
         if is_due {
@@ -151,7 +156,7 @@ impl IsolationDetector {
         self.reviewed_at.is_some()
     }
 
-    /// Reports whether too many clusters failed at the last update.
+    /// Reports whether this instance's probes failed in so many clusters at the last update that it seems cut off.
     pub fn too_many_fail(&self) -> bool {
         self.is_isolated() && self.recovering_since.is_none()
     }

@@ -63,16 +63,17 @@ use crate::model::probe_spec::ProbeSpec;
 /// Effect of an address's health on answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum Health {
-    /// Up, or without a verdict.
+    /// Served normally: the clusters' votes say that the address is up, or have not decided yet.
     #[default]
     Fine,
-    /// Failing, but never reached, which a firewall or missing IPv6 can explain. It is served like a working address,
-    /// unless all other addresses of the service in its cluster are suspect or down.
+    /// Probes have never reached the address. A firewall may block only the probes, so the address is served normally. It
+    /// counts as suspect only if the service's other addresses in its cluster are all suspect or down.
     Unreached,
-    /// Failing for this instance or for two clusters, but reached by another one: listed last in its band.
+    /// Some clusters reach the address, but this instance or at least two clusters do not. Answers list it after the
+    /// working addresses that are equally preferred.
     Disputed,
-    /// Failing and reached by nobody, but not removed: listed behind the working addresses of all bands. The modes
-    /// `nearest` and `single` omit it if any address works.
+    /// No cluster reaches the address, but it is not Down yet, for example because votes are missing. Answers list it after
+    /// all working addresses. The answer modes `nearest` and `single` omit it if another address works.
     Suspect,
     /// Omitted from answers, unless all addresses of the service are down.
     Down,
@@ -88,7 +89,7 @@ pub struct Probe {
     pub spec: Option<Arc<ProbeSpec>>,
 }
 
-/// Vote of one cluster on one endpoint.
+/// Opinion of one cluster, based on its probes, on whether a load balancer endpoint works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub enum Vote {
     Up,
@@ -97,8 +98,8 @@ pub enum Vote {
     Abstain,
 }
 
-/// Returns the maximum number of `clusters` that can plausibly fail at the same time. If more seem to fail,
-/// the observer itself is probably isolated. These are fewer than half of the clusters, but one of two.
+/// Returns how many of `clusters` can plausibly fail at the same time: fewer than half, but one if there are two. If more
+/// seem to fail, the observer itself is probably cut off.
 pub fn max_tolerated_losses(clusters: usize) -> usize {
     if clusters == 2 && !defect!(OneOfTwoIsolates) { 1 } else { clusters.saturating_sub(1) / 2 }
 }

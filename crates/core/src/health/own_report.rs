@@ -13,39 +13,39 @@ use crate::model::votes::{EndpointVote, ProbedEndpoint, VoteReport};
 /// Maximum size of a shard (part of a vote report) in bytes. A larger report is divided into more shards. A
 /// written shard is slightly larger than this limit and must stay below 256 KiB.
 const MAX_SHARD_BYTES: usize = 192 << 10;
-/// Limit for the votes on one cluster's endpoints, as a multiple of the space that is still free in the report. A
-/// single cluster can thus use three quarters of a report, and several large ones leave space for the others.
+/// Factor that keeps one cluster from filling the whole vote report. The votes on a cluster's endpoints may take at most
+/// this many times the space that is still free. With 3, that is at most three quarters of the report.
 const MAX_CLUSTER_SHARE: usize = 3;
 /// Size of the quotes and the comma around each endpoint in a written report, in bytes.
 const ENDPOINT_OVERHEAD: usize = 3;
 
-/// Vote report of this instance, with the state of its shards in the API server.
+/// Health votes of this instance, divided into shards (one ConfigMap each), with the write state of each shard.
 #[derive(Debug, Clone)]
 pub struct OwnReport {
     max_shard_bytes: usize,
     shards: Vec<Shard>,
-    /// Size of all votes in the memory of a reader, in bytes. Readers ignore a report above
+    /// Memory in bytes that the decoded votes need in an instance that reads this report. Readers ignore a report above
     /// [`ReportLimits::replica`].
     size: usize,
-    /// Part of `size` that the endpoints of each cluster need.
+    /// Share of `size` in bytes that the votes on each cluster's endpoints take.
     size_by_cluster: BTreeMap<Label, usize>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Shard {
     votes: BTreeMap<ProbedEndpoint, bool>,
-    /// Size of the endpoints in the written report, in bytes.
+    /// Bytes that this shard's endpoints take in the report's JSON.
     bytes: usize,
     /// Generation of the last attempt to write the shard. Each attempt gets a new one, because a failed write
     /// may still have reached the API server.
     attempted_generation: u64,
-    /// Generation of the last successful write.
+    /// Version number (generation) of this shard's last successful write; `None` before the first one.
     written_generation: Option<u64>,
     is_dirty: bool,
 }
 
 impl Default for OwnReport {
-    /// Returns an empty report, which has to be written too.
+    /// Returns an empty report that is marked as unwritten, because even a report without votes must be published.
     fn default() -> OwnReport {
         OwnReport::with_max_shard_bytes(MAX_SHARD_BYTES)
     }
@@ -126,7 +126,7 @@ impl OwnReport {
         }
     }
 
-    /// Marks all shards to be written again, because the API server does not return the written content.
+    /// Marks all shards as unwritten. Call it when the report in the API server differs from what was written.
     pub fn rewrite_all(&mut self) {
         self.shards.iter_mut().for_each(|shard| shard.is_dirty = true);
     }
@@ -136,7 +136,7 @@ impl OwnReport {
         self.shards.iter().any(|shard| shard.is_dirty)
     }
 
-    /// Returns the shards that have to be written, each with its number and a new generation.
+    /// Returns the report's unwritten shards (parts), each as its index, a new version number and its votes.
     pub fn begin_write(&mut self) -> Vec<(u8, u64, Arc<[EndpointVote]>)> {
         let dirty = (0u8..).zip(&mut self.shards).filter(|(_, shard)| shard.is_dirty);
         dirty
@@ -155,13 +155,13 @@ impl OwnReport {
         (shard.written_generation, shard.is_dirty) = (Some(shard.attempted_generation), false);
     }
 
-    /// Returns the written generation of each shard, up to the first shard that was never written.
+    /// Returns the version number (generation) last written for each report shard, up to the first unwritten shard.
     pub fn generations(&self) -> Vec<u64> {
         self.shards.iter().map_while(|shard| shard.written_generation).collect()
     }
 }
 
-/// Returns the size of an endpoint in a written report.
+/// Returns the number of bytes that an endpoint takes in the JSON of a vote report.
 fn written_size(endpoint: &ProbedEndpoint) -> usize {
     endpoint.to_text().len() + ENDPOINT_OVERHEAD
 }

@@ -2,28 +2,28 @@
 
 use super::IgnoreReason;
 
-/// Maximum number of replicas per cluster that count: the first ones by name.
+/// Maximum number of Signpost replicas per cluster whose votes are counted. The first ones by name are chosen.
 const MAX_COUNTED_REPLICAS: usize = 8;
 
-/// Maximum sizes of the votes of one cluster in memory, in bytes.
+/// Memory limits in bytes for the health votes that the Signpost replicas of one cluster publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReportLimits {
     /// Maximum size of all votes of one replica.
     pub replica: usize,
     /// Maximum size of the votes of all replicas whose reports are counted.
     pub counted: usize,
-    /// Maximum size of the votes of replicas that are not counted, or not yet. A report above this limit is dropped,
-    /// and read again when its replica turns out to be running.
+    /// Maximum total size of votes that are stored but not counted yet, such as those of a replica without a heartbeat.
+    /// Further votes are dropped. They are fetched again when their replica is known to be running.
     pub waiting: usize,
 }
 
 impl ReportLimits {
-    /// A replica can vote on about 70,000 addresses. The votes of a cluster, with their counts, need at most
-    /// about 80 MiB.
+    /// Default limits. They let a replica vote on about 70,000 addresses, and keep the memory for one cluster's votes and
+    /// their counts below about 80 MiB.
     pub const DEFAULT: ReportLimits = ReportLimits { replica: 8 << 20, counted: 16 << 20, waiting: 4 << 20 };
 }
 
-/// Number of replicas and size of votes that may still be counted for one cluster.
+/// Remaining budget for counting one cluster's health votes: how many more replicas, and how many more bytes of votes.
 pub struct FreeSpace {
     replicas: usize,
     size: usize,
@@ -35,7 +35,7 @@ impl FreeSpace {
         FreeSpace { replicas: MAX_COUNTED_REPLICAS, size: limits.counted, limits }
     }
 
-    /// Takes the space for a replica whose votes have this size, or returns the reason to ignore the replica.
+    /// Reserves space for a replica with `size` bytes of votes. Returns `None` on success, or else why it is ignored.
     pub fn take(&mut self, size: usize) -> Option<IgnoreReason> {
         if size > self.limits.replica {
             return Some(IgnoreReason::Oversized);

@@ -26,33 +26,33 @@ use super::{
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{Label, Moment};
 
-/// Minimum time between two requests to write the whole vote report again.
+/// Minimum time between two rewrites of this instance's whole vote report after it was lost or changed in the API server.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum time for which the votes that the previous process had counted replace missing ones. It includes two
-/// heartbeats of each voter.
+/// Time after an upgrade for which this process may use the health votes that its predecessor handed over. They bridge the
+/// gap until it has read the voters' reports itself. The time covers two heartbeats of each voter.
 const INHERITED_VOTES_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Actions that follow from an input. The caller performs them.
+/// Actions that the caller must perform after it has passed an event, such as a probe result, to the health tracker.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Effects {
     /// Endpoints whose [`Health`] changed. Services that use them need new answers.
     pub changed: BTreeSet<ProbedEndpoint>,
-    /// Changed votes of this instance, which belong into its report.
+    /// Changed health votes of this instance, which the caller must write to its vote report.
     pub votes: Vec<(ProbedEndpoint, Vote)>,
-    /// True if the API server returned another report than the written one, so that all of it must be written
-    /// again.
+    /// True if this instance must write its whole vote report again, because the copy in the API server differs from what
+    /// it wrote.
     pub rewrite_report: bool,
-    /// Clusters whose vote reports must be listed again.
+    /// Clusters whose health votes the caller must fetch again, because a running replica's votes are incomplete here.
     pub requested_reports: Vec<Label>,
     /// Targets to probe periodically from now on.
     pub started_probes: Vec<Probe>,
     pub ended_probes: Vec<Probe>,
-    /// Targets on which another cluster has begun to vote Down. They need [`ProbeHistory::hurry`](super::ProbeHistory::hurry).
+    /// Probe targets to probe more often (`ProbeHistory::hurry`), because another cluster has begun to vote them Down.
     pub urgent_probes: Vec<Probe>,
     /// Clusters with an endpoint that this instance has reached for the first time. Their snapshots record this.
     pub reached_clusters: BTreeSet<Label>,
-    /// Address families (IPv4, IPv6) in which the network of this instance works again. All their targets need
-    /// [`ProbeHistory::reset_failure_rate`](super::ProbeHistory::reset_failure_rate).
+    /// Address families (IPv4, IPv6) in which this instance's network works again. The caller must discard the failures
+    /// that the outage caused, with `ProbeHistory::reset_failure_rate` on each probe target of the family.
     pub reconnected: Vec<AddressFamily>,
 }
 
@@ -77,11 +77,11 @@ pub struct StatusCounts {
 pub enum KeptReason {
     /// This instance has never reached the endpoint, so a firewall may block its probes. Answers do not change.
     NeverReached,
-    /// Another cluster or this instance reaches the endpoint.
+    /// The probes of another cluster, or those of this instance, still reach the endpoint.
     Reached,
     /// Too many endpoints have failed at once.
     CircuitBreaker,
-    /// Probes fail in so many clusters that this instance abstains.
+    /// Probes fail in so many clusters that this instance suspects its own network and abstains from voting.
     Isolation,
     TooFewVotes {
         down: usize,
@@ -92,7 +92,7 @@ pub enum KeptReason {
 /// Everything that this instance knows about one endpoint.
 #[derive(Debug, Clone, Copy)]
 struct Evidence {
-    /// Votes of all clusters. If this instance decides alone, its vote is the only one.
+    /// Votes of all clusters on the endpoint. If this instance decides alone, its own vote is the only one.
     votes: ReceivedVotes,
     /// Result of this instance's probes alone. It differs from the published vote if the probes prove nothing, for
     /// example because they may bypass the load balancer.
@@ -108,17 +108,17 @@ pub struct HealthTracker {
     /// Counter of the other instances' votes; `None` if this instance decides alone.
     vote_counter: Option<VoteCounter>,
     own_voter: Option<OwnVoter>,
-    /// Time of the last request to write the whole vote report again.
+    /// Time at which the tracker last asked its caller to rewrite this instance's whole vote report.
     last_rewrite: Option<Moment>,
-    /// Time without too many failures after which this instance no longer counts as isolated.
+    /// Time for which probes must work again before this instance no longer counts as cut off from the network.
     isolation_hold: Duration,
     /// Names of the clusters. Their positions are the cluster numbers in this module.
     clusters: Vec<Label>,
     endpoints: BTreeMap<ProbedEndpoint, TrackedEndpoint>,
     probes: HashMap<Probe, ProbeStatus>,
-    /// Knowledge of an earlier process about endpoints that are not tracked yet, with the time of its arrival.
+    /// Health state from the previous process for endpoints that are not tracked yet, with the time of its receipt.
     remembered: HashMap<ProbedEndpoint, (EndpointMemory, Moment)>,
-    /// Next deadline of each endpoint that has one.
+    /// Times at which the health of endpoints must be evaluated again even if no vote changes, earliest first.
     deadlines: BTreeSet<(Moment, ProbedEndpoint)>,
     /// Down endpoints of each cluster.
     down: EndpointLosses,
@@ -130,13 +130,13 @@ pub struct HealthTracker {
     breaker: CircuitBreaker,
     /// Detectors for a failure of this instance's own network, one for each [`AddressFamily`].
     isolation: [IsolationDetector; 2],
-    /// Result of [`HealthTracker::is_isolated`].
+    /// True if this instance seems to be cut off from the network, see [`HealthTracker::is_isolated`].
     isolated: bool,
-    /// True if the circuit breaker has postponed a removal.
+    /// True while the circuit breaker keeps failing endpoints in answers, because too many have failed at once.
     frozen: bool,
     /// Number of endpoints by [`EndpointStatus`].
     status_counts: [usize; 4],
-    /// Number of endpoints by the published [`Vote`] of this instance.
+    /// Number of endpoints on which this instance votes Up, Down or Abstain, indexed by [`Vote`].
     own_vote_counts: [usize; 3],
     /// Number of times that an endpoint has changed to each value of [`Health`].
     transitions: [u64; 5],
@@ -145,8 +145,9 @@ pub struct HealthTracker {
 }
 
 impl HealthTracker {
-    /// Creates a tracker without endpoints. `own_voter` is `None` if this instance does not vote, and `vote_counter` is
-    /// `None` if it decides alone. See [`IsolationDetector::update`] for `isolation_hold`.
+    /// Creates a tracker without endpoints. `own_voter` is `None` if this instance does not vote. `vote_counter` is `None`
+    /// if it ignores the votes of other clusters. After an outage of this instance's network, probes must work for
+    /// `isolation_hold` before it votes again.
     pub fn new(
         clusters: Vec<Label>,
         own_voter: Option<OwnVoter>,
@@ -166,8 +167,8 @@ impl HealthTracker {
         }
     }
 
-    /// Moves the state to another configuration. Endpoints of removed clusters are dropped. With
-    /// `is_new_report`, the report starts empty, so all votes are published again.
+    /// Returns a tracker for a reloaded configuration, with this tracker's state for the clusters that remain. Set
+    /// `is_new_report` if this instance publishes its votes to a new, empty report: all are then published again.
     pub fn reconfigured(
         self,
         clusters: Vec<Label>,
@@ -200,7 +201,7 @@ impl HealthTracker {
         (tracker, effects)
     }
 
-    /// Adds an endpoint, or changes how it is probed.
+    /// Starts to track the health of an endpoint, or changes the targets through which it is probed.
     pub fn track(&mut self, endpoint: &ProbedEndpoint, mut targets: ProbeTargets) -> Effects {
         /// Maximum number of addresses that are probed per host name.
         const MAX_PROBES_PER_HOSTNAME: usize = 3;
@@ -330,7 +331,7 @@ impl HealthTracker {
         effects
     }
 
-    /// Lets `update` change the received votes, and evaluates the affected endpoints.
+    /// Calls `update` to change the stored votes, then updates the health of the endpoints whose votes changed.
     pub fn update_votes(&mut self, now: Moment, update: impl FnOnce(&mut VoteCounter) -> VoteChanges) -> Effects {
         let mut effects = Effects::default();
         if let Some(vote_counter) = &mut self.vote_counter {
@@ -342,8 +343,8 @@ impl HealthTracker {
         effects
     }
 
-    /// Reports whether this instance has to write its report again, because the report that it reads back is
-    /// not the written one. The objects may have been deleted, overwritten or restored from a backup.
+    /// Reports whether this instance must publish all its health votes again. This is the case if the votes that it reads
+    /// back from the API server differ from those it wrote, for example because someone deleted them.
     fn must_rewrite_report(&mut self, now: Moment) -> bool {
         let (Some(own_voter), Some(vote_counter)) = (&self.own_voter, &self.vote_counter) else { return false };
         let counted = vote_counter.check_replica(&own_voter.cluster, &own_voter.replica);
@@ -355,7 +356,7 @@ impl HealthTracker {
         is_due
     }
 
-    /// Applies the passing of time. Call it at [`next_deadline`](HealthTracker::next_deadline).
+    /// Expires old votes and re-evaluates endpoints whose timers are due. Call it at `next_deadline`.
     pub fn tick(&mut self, now: Moment) -> Effects {
         let mut effects = self.update_votes(now, |vote_counter| vote_counter.tick(now));
         // The results of an earlier process may show an isolation.
@@ -374,8 +375,8 @@ impl HealthTracker {
         effects
     }
 
-    /// Sets whether a release directive is in effect, which allows the removal of any number of endpoints
-    /// from answers.
+    /// Sets whether an operator has overridden the circuit breaker with a `release` directive. While `released` is true,
+    /// any number of failing endpoints may be removed from answers.
     pub fn set_released(&mut self, released: bool, now: Moment) -> Effects {
         let mut effects = Effects::default();
         if self.breaker.set_released(released) {
@@ -394,7 +395,7 @@ impl HealthTracker {
         endpoints.into_iter().chain(votes).chain(freeze).chain(isolation).min()
     }
 
-    /// Returns the effect on answers. Endpoints that are not probed are [`Health::Fine`].
+    /// Returns how the endpoint's health affects DNS answers. Endpoints that are not probed are [`Health::Fine`].
     pub fn health(&self, endpoint: &ProbedEndpoint) -> Health {
         self.endpoints.get(endpoint).map_or(Health::Fine, |tracked| tracked.health)
     }
@@ -404,7 +405,7 @@ impl HealthTracker {
         self.endpoints.get(endpoint).map(|tracked| tracked.state.verdict())
     }
 
-    /// Returns the status that operators see, or `None` for an unknown endpoint.
+    /// Returns the endpoint's health as shown to operators (up, unknown, suspect, down); `None` if it is not tracked.
     pub fn status(&self, endpoint: &ProbedEndpoint) -> Option<EndpointStatus> {
         self.endpoints.get(endpoint).map(TrackedEndpoint::status)
     }
@@ -420,7 +421,7 @@ impl HealthTracker {
         self.endpoints.get(endpoint).map(|tracked| tracked.targets.probes.as_slice()).unwrap_or_default()
     }
 
-    /// Describes the probe in the syntax of the annotation.
+    /// Returns how the endpoint is probed, such as `tcp`, in the syntax of the Service annotation that configures probes.
     pub fn probe_description(&self, endpoint: &ProbedEndpoint) -> String {
         let first = self.endpoints.get(endpoint).and_then(|tracked| tracked.targets.probes.first());
         first.and_then(|probe| probe.spec.as_ref()).map_or_else(|| "tcp".to_owned(), ToString::to_string)
@@ -435,7 +436,7 @@ impl HealthTracker {
         self.vote_counter.as_ref()
     }
 
-    /// Takes the vote counter out, to continue with it after a change of the configuration.
+    /// Removes and returns the counter of health votes, so that the tracker for a new configuration can reuse it.
     pub fn take_vote_counter(&mut self) -> Option<VoteCounter> {
         self.vote_counter.take()
     }
@@ -449,13 +450,13 @@ impl HealthTracker {
         self.endpoints.keys()
     }
 
-    /// Reports whether the circuit breaker stops removals.
+    /// Reports whether the circuit breaker keeps failing endpoints in answers, because too many have failed at once.
     pub fn is_frozen(&self) -> bool {
         self.frozen
     }
 
-    /// Reports whether this instance seems to be cut off and therefore abstains. Missing IPv6 is common, so it
-    /// is only reported if the other clusters have no IPv4 endpoints.
+    /// Reports whether this instance's own network seems to be down. IPv4 connectivity decides this, because many hosts
+    /// have no IPv6. IPv6 connectivity counts only if the other clusters have no IPv4 endpoints to probe.
     pub fn is_isolated(&self) -> bool {
         self.isolated
     }
@@ -465,7 +466,7 @@ impl HealthTracker {
         StatusCounts { up, unknown, suspect, down }
     }
 
-    /// Returns the number of endpoints by the published [`Vote`] of this instance.
+    /// Returns the number of endpoints on which this instance votes Up, Down or Abstain, indexed by [`Vote`].
     pub fn own_vote_counts(&self) -> [usize; 3] {
         self.own_vote_counts
     }
@@ -486,7 +487,7 @@ impl HealthTracker {
     }
 }
 
-/// Verdicts, which follow from the votes.
+/// Methods that decide from the votes whether each endpoint is up or down (its verdict).
 impl HealthTracker {
     /// Returns the reason why a failing endpoint is still in answers. Returns `None` if the endpoint is unknown, works,
     /// or is removed.
@@ -611,9 +612,10 @@ impl HealthTracker {
     }
 }
 
-/// Votes of this instance, and those of the other clusters.
+/// Methods that compute this instance's health votes and look up those of the other clusters.
 impl HealthTracker {
-    /// Publishes this instance's vote if it changed. Returns `None` for an unknown endpoint.
+    /// Recomputes this instance's health vote on an endpoint, and adds it to `effects` if it changed. Returns the votes and
+    /// probe results for the endpoint, or `None` if it is not tracked.
     fn update_own_vote(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) -> Option<Evidence> {
         let evidence = self.evidence(endpoint, self.endpoints.get(endpoint)?);
         let (tracked, vote) = (self.endpoints.get_mut(endpoint)?, evidence.own_vote);
@@ -626,7 +628,7 @@ impl HealthTracker {
         Some(evidence)
     }
 
-    /// Decides what the probes of this instance prove, and how it votes.
+    /// Returns all votes on an endpoint, the conclusion from this instance's probes, and the vote it should publish.
     fn evidence(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Evidence {
         let received = self.received_votes(endpoint, tracked);
         let probes = &tracked.targets.probes;
@@ -658,7 +660,7 @@ impl HealthTracker {
         Evidence { votes: received.unwrap_or_else(alone), probed, own_result, own_vote }
     }
 
-    /// Returns the votes of all clusters on an endpoint, or `None` if this instance decides alone.
+    /// Returns the votes of all clusters on an endpoint, or `None` if this instance relies on its own probes alone.
     fn received_votes(&self, endpoint: &ProbedEndpoint, tracked: &TrackedEndpoint) -> Option<ReceivedVotes> {
         let vote_counter = self.vote_counter.as_ref()?;
         let tally = vote_counter.tally(endpoint);
@@ -686,10 +688,10 @@ impl HealthTracker {
     }
 }
 
-/// Safeguards against wrong verdicts.
+/// Methods that prevent wrong removals of endpoints: detection of an own network outage, and the circuit breaker.
 impl HealthTracker {
-    /// Checks whether this instance is isolated, and whether the circuit breaker still stops removals. Evaluates all
-    /// endpoints if one of these has changed.
+    /// Checks whether this instance's own network is down, and whether the circuit breaker still keeps failing endpoints in
+    /// answers. If either has changed, re-evaluates the health of all endpoints.
     fn update_safeguards(&mut self, now: Moment, effects: &mut Effects) {
         let own_cluster = self.own_voter.as_ref().map(|own_voter| &own_voter.cluster);
         let own = self.clusters.iter().position(|name| Some(name) == own_cluster);
@@ -709,7 +711,7 @@ impl HealthTracker {
         self.isolation.each_ref().map(IsolationDetector::is_isolated)
     }
 
-    /// Reports whether this instance is isolated in the address family of an endpoint.
+    /// Reports whether this instance's own network seems to be down for the address family of an endpoint.
     fn is_cut_off_from(&self, tracked: &TrackedEndpoint) -> bool {
         self.isolation[tracked.family() as usize].is_isolated()
     }
@@ -730,7 +732,7 @@ impl HealthTracker {
         }
     }
 
-    /// Discards the Down votes on targets that respond again after an isolation, but have too few results for Up.
+    /// Resets Down votes to Abstain for probe targets that respond again. Called when this instance's network recovers.
     fn discard_outdated_votes(&mut self, family: AddressFamily) {
         for (probe, status) in &mut self.probes {
             if status.vote == Vote::Down && !status.failing && AddressFamily::of(probe.address) == family {
@@ -739,7 +741,7 @@ impl HealthTracker {
         }
     }
 
-    /// Marks the failing endpoints of a family as never reached, see [`IsolationDetector::starts_review`].
+    /// Stops counting the currently failing endpoints of `family` as evidence that this instance's own network is down.
     fn forget_failing_endpoints(&mut self, family: AddressFamily) {
         let failing = self.endpoints.iter().filter(|(_, tracked)| tracked.failing && tracked.family() == family);
         for endpoint in failing.map(|(endpoint, _)| endpoint.clone()).collect::<Vec<_>>() {
@@ -750,7 +752,7 @@ impl HealthTracker {
         }
     }
 
-    /// Updates the contribution of an endpoint to the counts that show whether this instance is cut off.
+    /// Updates whether the endpoint counts as working or failing. These counts reveal an outage of this instance's network.
     fn update_reachability(&mut self, endpoint: &ProbedEndpoint) {
         let Some(tracked) = self.endpoints.get_mut(endpoint) else { return };
         let reachability = tracked.reachability(&self.probes, self.vote_counter.is_none());
@@ -760,7 +762,7 @@ impl HealthTracker {
         }
     }
 
-    /// Asks the circuit breaker whether an endpoint may go Down.
+    /// Reports whether the circuit breaker, which stops mass removals, allows removing this endpoint from answers.
     fn check_removal(&mut self, endpoint: &ProbedEndpoint, now: Moment) -> bool {
         let Some(tracked) = self.endpoints.get_mut(endpoint) else { return false };
         // The endpoint has never worked although its cluster is reachable. A restart finds all of these at once.
@@ -773,9 +775,9 @@ impl HealthTracker {
     }
 }
 
-/// State that one process passes to the next.
+/// Methods that pass the health state from a process to its successor.
 impl HealthTracker {
-    /// Returns the state for a successor of this process.
+    /// Returns the health of all endpoints and the circuit breaker's state, for the process that replaces this one.
     pub fn memory(&self, now: Moment) -> HealthMemory {
         let mut endpoints = BTreeMap::<Label, BTreeMap<_, _>>::new();
         for (endpoint, tracked) in &self.endpoints {
@@ -793,8 +795,8 @@ impl HealthTracker {
         HealthMemory { endpoints, frozen_for: frozen_until.map(|until| until - now) }
     }
 
-    /// Continues with the state of an earlier process. The state of an endpoint that is not tracked yet applies as soon
-    /// as it is. Newer probe results of this process take precedence.
+    /// Restores the health state of the previous process. State for an endpoint that is not tracked yet is kept until
+    /// tracking starts. Newer probe results of this process take precedence.
     pub fn restore(&mut self, memory: HealthMemory, now: Moment) -> Effects {
         let mut effects = Effects::default();
         if let Some(duration) = memory.frozen_for {
@@ -810,7 +812,7 @@ impl HealthTracker {
         effects
     }
 
-    /// Applies the remembered state of an endpoint if it is tracked. The next tick evaluates the endpoint.
+    /// Gives a tracked endpoint the health state that the previous process had for it. The next `tick` evaluates it.
     fn apply_memory(&mut self, endpoint: &ProbedEndpoint, effects: &mut Effects) {
         if !self.endpoints.contains_key(endpoint) {
             return;

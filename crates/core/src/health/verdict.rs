@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::{Health, Vote};
 use crate::model::Moment;
 
-/// Minimum time for which the votes must allow a Down endpoint to return before it returns to answers. Each
-/// transition in the last [`FLAP_WINDOW`] doubles the time, up to [`MAX_HOLD_TIME`].
+/// Time for which a Down endpoint must be voted healthy before it returns to answers. Each removal or return in the last
+/// [`FLAP_WINDOW`] doubles the time, up to [`MAX_HOLD_TIME`].
 const MIN_HOLD_TIME: Duration = Duration::from_secs(10);
 const MAX_HOLD_TIME: Duration = Duration::from_secs(300);
-/// Period in which transitions count as flapping.
+/// Period in which an endpoint's removals from answers and returns count as flapping, which delays its next return.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
-/// Maximum number of transitions of one endpoint within [`FLAP_WINDOW`]. The last one is always a removal,
-/// because only returns are delayed.
+/// Maximum number of times that an endpoint may leave or rejoin answers within [`FLAP_WINDOW`]. The limit is enforced by
+/// delaying returns, so a failing endpoint can always be removed at once.
 const MAX_TRANSITIONS: usize = 6;
-/// Maximum time for which an endpoint stays Down while neither the voters nor the own probes confirm the verdict.
+/// Time after which a Down endpoint returns to answers if too few voters are available and local probes do not fail.
 const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of voters, and the votes that are needed for a decision.
@@ -50,8 +50,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the number of Down votes that make an endpoint suspect in an instance whose own probes succeed.
-    /// A single voter must not decide which addresses come first, because its report may be false.
+    /// Returns how many Down votes move an endpoint back in answers even if this instance's own probes succeed. This is
+    /// usually two, so that one voter with false results cannot change the order of addresses.
     pub fn suspicion_threshold(self) -> usize {
         if defect!(SuspicionByOneVoter) { 1 } else { self.removal_threshold().min(2) }
     }
@@ -67,8 +67,8 @@ pub struct VoteTally {
 }
 
 impl VoteTally {
-    /// Returns the tally of an instance that decides alone. `counted` is false while the instance seems to be
-    /// isolated.
+    /// Returns a tally with only this instance's `vote`, for use without a quorum. `counted` is false while the instance
+    /// seems to be cut off from the network.
     pub fn single(vote: Vote, counted: bool) -> VoteTally {
         VoteTally {
             down: usize::from(vote == Vote::Down),
@@ -103,9 +103,9 @@ pub struct EndpointState {
     verdict: HealthVerdict,
     /// Times at which the endpoint went Down or returned, oldest first, within [`FLAP_WINDOW`].
     transitions: Vec<Moment>,
-    /// Start of the period in which the votes allow the endpoint to return.
+    /// Time since which the votes have allowed this Down endpoint to return to answers.
     recovering_since: Option<Moment>,
-    /// Start of the period in which fewer than a majority of the voters are counted, and the own probes do not fail.
+    /// Time since which too few voters are available to confirm a Down verdict, and local probes do not confirm it either.
     unconfirmed_since: Option<Moment>,
 }
 
@@ -115,8 +115,8 @@ impl EndpointState {
         EndpointState { verdict, ..EndpointState::default() }
     }
 
-    /// Applies the current votes and the passing of time. Returns whether the verdict changed. While
-    /// `frozen`, no endpoint goes Down.
+    /// Applies the current votes and the passing of time, and returns whether the verdict changed. `own` is the result of
+    /// local probes. While the circuit breaker is open (`frozen`), no endpoint goes Down.
     pub fn update(&mut self, tally: VoteTally, own: OwnResult, quorum: Quorum, frozen: bool, now: Moment) -> bool {
         self.transitions.retain(|&at| now - at < FLAP_WINDOW);
         let before = self.verdict;
@@ -190,7 +190,8 @@ impl EndpointState {
         self.verdict
     }
 
-    /// Returns the effect on answers. `is_reached_by_others` is true if another cluster votes Up.
+    /// Returns how answers treat the endpoint. `own` is the result of local probes. `is_reached_by_others` is true if
+    /// another cluster votes Up.
     pub fn health(&self, tally: VoteTally, own: OwnResult, is_reached_by_others: bool, quorum: Quorum) -> Health {
         let is_failing = own == OwnResult::Failed || tally.down >= quorum.suspicion_threshold();
         let is_reached = (is_reached_by_others || own == OwnResult::Reached) && !defect!(UpVotesDoNotProtect);

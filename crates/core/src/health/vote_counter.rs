@@ -21,15 +21,17 @@ use super::{Quorum, ReportLimits, Vote, VoteTally};
 use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, VoteReport};
 use crate::model::{Label, Moment};
 
-/// Time without a heartbeat after which a voter may have disappeared. Heartbeats are written every 5 s. The voter still
-/// counts for removals. But its votes for Up no longer prevent that a failing address moves behind all working ones.
+/// Time after a cluster's last heartbeat (written every 5 s) at which the next one is overdue: the cluster may be gone. Its
+/// Up votes then no longer keep an address that fails for others from moving to the end of answers. The cluster still
+/// counts in the majority vote that removes an address.
 const OVERDUE_AFTER: Duration = Duration::from_secs(7);
-/// Minimum time between two requests for the report of one replica.
+/// Minimum time between two requests to read the missing vote report of one replica again.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum time between two requests for reports of one cluster.
+/// Minimum time between two requests to list the vote reports of one cluster again.
 const CLUSTER_REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Voters, and the reports that were received from them.
+/// Tally of health votes. Clusters probe external endpoints and report them as Up or Down; this stores and counts the
+/// reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteCounter {
     quorum: Quorum,
@@ -49,11 +51,11 @@ struct VotingCluster {
     replicas: BTreeMap<Arc<str>, ReplicaState>,
     /// Time at which the next heartbeat is overdue. `None`: it is overdue already, or there was none.
     overdue_at: Option<Moment>,
-    /// Time of the last request for reports.
+    /// Time at which this process last asked to list the cluster's vote reports again, because one was missing.
     requested_at: Option<Moment>,
 }
 
-/// Number of replicas of one cluster that vote Up and Down.
+/// Numbers of a cluster's Signpost replicas that vote Up and Down on the health of one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct ReplicaVotes {
     up: u8,
@@ -81,7 +83,7 @@ pub struct VoteChanges {
     pub endpoints: BTreeSet<ProbedEndpoint>,
     /// True if a voter was gained or lost, or its heartbeat became overdue or arrived late. This affects all endpoints.
     pub all: bool,
-    /// True if the object was ignored, because its cluster is not a voter or has too many replicas.
+    /// True if the heartbeat or vote report was ignored, because its cluster is not a voter or has too many replicas.
     pub rejected: bool,
 }
 
@@ -89,9 +91,9 @@ pub struct VoteChanges {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterStatus {
     pub cluster: Label,
-    /// Number of replicas that count.
+    /// Number of the cluster's Signpost replicas whose votes are counted.
     pub counted: usize,
-    /// Time of the last change of a heartbeat.
+    /// Time at which a heartbeat Lease of one of the cluster's Signpost replicas was last seen to change.
     pub last_heartbeat: Option<Moment>,
     /// Number of ignored replicas by reason, in the order of [`IgnoreReason::ALL`].
     pub ignored: [usize; IgnoreReason::ALL.len()],
@@ -137,7 +139,7 @@ impl VoteCounter {
         self.quorum
     }
 
-    /// Returns the hash of the configured voters.
+    /// Returns the hash of the names of the voting clusters. Vote reports only count if they carry this hash.
     pub fn electorate(&self) -> u64 {
         self.electorate
     }
@@ -169,7 +171,7 @@ impl VoteCounter {
         })
     }
 
-    /// Applies a shard of a report that was read from the API server of `cluster`.
+    /// Applies one shard (ConfigMap) of a replica's report of health votes, read from the API server of `cluster`.
     pub fn apply_report(&mut self, cluster: &Label, report: VoteReport, now: Moment) -> VoteChanges {
         let VoteReport { replica, shard, content } = report;
         let shard = usize::from(shard);
@@ -186,7 +188,7 @@ impl VoteCounter {
         })
     }
 
-    /// Removes a shard that was deleted from the API server.
+    /// Removes one shard of a replica's report of health votes, after its ConfigMap was deleted from the API server.
     pub fn remove_report(&mut self, cluster: &Label, replica: &str, shard: u8, now: Moment) -> VoteChanges {
         self.update_known_replica(cluster, replica, now, |replica| {
             if usize::from(shard) < replica.shards.len() {
@@ -195,8 +197,8 @@ impl VoteCounter {
         })
     }
 
-    /// Returns the known objects of a cluster: name of each replica, whether it has a heartbeat, and its
-    /// shards. Those that are missing in a new list were deleted.
+    /// Returns for each known replica of a cluster its name, whether it has a heartbeat, and the numbers of its report
+    /// shards. The caller compares them with a new list to find deleted objects.
     pub fn known_objects(&self, cluster: &Label) -> impl Iterator<Item = (&Arc<str>, bool, Vec<u8>)> {
         self.voter(cluster).into_iter().flat_map(|voter| &voter.replicas).map(|(name, replica)| {
             let shards = (0..).zip(&replica.shards).filter(|(_, content)| content.is_some()).map(|(n, _)| n);
@@ -204,14 +206,15 @@ impl VoteCounter {
         })
     }
 
-    /// Returns the replicas of a cluster that are running. Other reports are not needed.
+    /// Returns the names of a cluster's Signpost replicas with a live heartbeat. Only their vote reports are needed.
     pub fn running_replicas(&self, cluster: &Label, now: Moment) -> BTreeSet<Arc<str>> {
         let replicas = self.voter(cluster).into_iter().flat_map(|voter| &voter.replicas);
         replicas.filter(|(_, replica)| replica.is_live(now)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the clusters whose reports have to be listed again, because the report of a running replica is missing.
-    /// Such a report was dropped for its size before the replica was known to be running.
+    /// Returns the clusters whose vote reports must be read again from the API server, and records the time of this
+    /// request. Large reports of replicas that seem stopped are discarded. They are needed again if the replica turns out
+    /// to run.
     pub fn take_report_requests(&mut self, now: Moment) -> Vec<Label> {
         let is_due = |last: Option<Moment>, interval| last.is_none_or(|at| now - at >= interval);
         let mut clusters = Vec::new();
@@ -235,7 +238,7 @@ impl VoteCounter {
         self.voter(cluster).map_or(0, |voter| voter.replicas.values().map(|replica| replica.size).sum())
     }
 
-    /// Applies the passing of time.
+    /// Recounts the votes of clusters in which a timeout, such as that of a heartbeat, has expired by `now`.
     pub fn tick(&mut self, now: Moment) -> VoteChanges {
         let mut changes = VoteChanges::default();
         for voter in 0..self.voters.len() {
@@ -267,8 +270,8 @@ impl VoteCounter {
         tally
     }
 
-    /// Returns the number of clusters except `own` that vote Down on an endpoint, and whether one of them votes Up
-    /// and has a heartbeat within [`OVERDUE_AFTER`].
+    /// Summarizes the votes on an endpoint of all clusters except `own`. Returns the number of Down votes, and a flag. The
+    /// flag is true if a cluster votes Up and its last heartbeat is younger than [`OVERDUE_AFTER`].
     pub fn votes_of_others(&self, endpoint: &ProbedEndpoint, own: Option<&Label>) -> (usize, bool) {
         let all = self.voters.iter().zip(self.votes.get(endpoint).into_iter().flatten());
         let others = all.filter(|(voter, _)| Some(&voter.cluster) != own && voter.is_counted());
@@ -298,7 +301,7 @@ impl VoteCounter {
         })
     }
 
-    /// Returns `Ok` if a replica's report counts, and otherwise the reason.
+    /// Returns `Ok` if the health votes of this Signpost replica are counted, and otherwise why they are ignored.
     pub fn check_replica(&self, cluster: &Label, replica: &str) -> Result<(), IgnoreReason> {
         let ignored = self
             .voter(cluster)
@@ -315,7 +318,7 @@ impl VoteCounter {
         self.voters.iter().position(|voter| voter.cluster == *cluster)
     }
 
-    /// Changes a replica, which is added if it is new.
+    /// Applies `change` to the stored state of the replica `name`, which is added if it is new, and recounts the votes.
     fn update_replica(
         &mut self,
         cluster: &Label,
@@ -342,7 +345,7 @@ impl VoteCounter {
         changes
     }
 
-    /// Changes a known replica, and forgets replicas without objects.
+    /// Changes the stored state of a known replica. A replica with neither heartbeat nor report is then forgotten.
     fn update_known_replica(
         &mut self,
         cluster: &Label,
@@ -358,7 +361,7 @@ impl VoteCounter {
         changes
     }
 
-    /// Decides which replicas of a voter count, and updates the counted votes. Forgets replicas without objects.
+    /// Recounts the health votes of the cluster at index `voter`, after deciding which of its Signpost replicas count.
     fn update_counted_replicas(&mut self, voter: usize, now: Moment, changes: &mut VoteChanges) {
         let VoteCounter { electorate, limits, voters, votes, .. } = self;
         let size = voters.len();
@@ -431,12 +434,12 @@ fn diff_votes(old: &[EndpointVote], new: &[EndpointVote], mut each: impl FnMut(&
 }
 
 impl VotingCluster {
-    /// Reports whether at least one replica counts.
+    /// Reports whether the votes of at least one of the cluster's replicas are counted.
     fn is_counted(&self) -> bool {
         self.replicas.values().any(|replica| replica.ignored.is_none())
     }
 
-    /// Returns the time of the latest live heartbeat of any replica.
+    /// Returns the time of the latest heartbeat that proved one of the cluster's replicas to be running.
     fn last_heartbeat(&self) -> Option<Moment> {
         self.replicas.values().filter_map(|replica| replica.last_live_heartbeat).max()
     }

@@ -14,9 +14,9 @@ pub struct WitnessAdvice {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WitnessBenefit {
-    /// Without witnesses, the votes do not suffice to remove an address unless its own cluster votes Down.
+    /// Witnesses let the other clusters remove a dead address from answers without the vote of the address's own cluster.
     Removal,
-    /// Without witnesses, the votes do not suffice while one voter is missing.
+    /// With witnesses, a dead address can be removed from answers even if its own cluster and one more voter do not vote.
     RemovalWithoutOneVoter,
 }
 
@@ -24,20 +24,20 @@ pub enum WitnessBenefit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voters {
     pub count: usize,
-    /// True if at least one voter exports Services. Such a voter may not be able to vote on its own addresses: it can
-    /// have disappeared with them, or its probes can bypass the load balancers.
+    /// True if at least one voter exports Services. One vote fewer is then expected, because a cluster may be unable to
+    /// judge its own addresses: it may have failed too, or its probes may bypass its load balancers.
     pub have_services: bool,
     pub allow_single_voter: bool,
 }
 
 impl Voters {
-    /// Reports whether the votes suffice to remove any address while `missing` other voters do not vote.
+    /// Reports whether enough votes remain to remove a dead address if its own cluster and `missing` others do not vote.
     fn can_remove(self, missing: usize) -> bool {
         let votes = self.count.saturating_sub(usize::from(self.have_services) + missing);
         votes >= Quorum::new(self.count, self.allow_single_voter).removal_threshold()
     }
 
-    /// Returns the smallest number of witnesses with a benefit, or `None` if they would change nothing.
+    /// Returns the fewest witnesses (clusters that only vote) that would help to remove dead addresses; `None` if none do.
     pub fn advice(self) -> Option<WitnessAdvice> {
         let (missing, benefit) = match (self.can_remove(0), self.can_remove(1)) {
             (_, true) => return None,

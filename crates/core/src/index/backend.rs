@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::stored::{Readiness, ReadinessRules, StoredEntry, StoredSlice};
 use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port};
 
-/// Returns the backend that results from a cluster's objects; `None` if they include no Service.
-/// `spare` contains unused backends whose buffers are reused.
+/// Returns a cluster's addresses, ports and readiness for one service, from the Service and slices in `entry`; `None` if
+/// there is no Service. `spare` contains unused results whose buffers are reused.
 pub(super) fn build_backend(
     spare: &mut Vec<ClusterBackend>,
     cluster: ClusterId,
@@ -53,20 +53,20 @@ pub(super) fn build_backend(
     Some(backend)
 }
 
-/// Parts of a ready address or pod of a headless Service, merged from all slices that contain it.
+/// Hostname, addresses and ports of one endpoint of a headless Service, merged from all EndpointSlices that contain it.
 #[derive(Default)]
 struct MergedEndpoint {
     hostname: Option<Label>,
     addresses: Vec<IpAddr>,
-    /// Indexes of the port lists.
+    /// Port lists of the EndpointSlices that contain this endpoint, as indexes into the service's port lists.
     port_lists: Vec<usize>,
 }
 
-/// Returns the ready endpoints, or all endpoints if `with_unready` is set, grouped by hostname.
+/// Returns the pods of a headless Service from its EndpointSlices. Unready ones are included if `with_unready` is set.
 ///
-/// An address in two slices is one endpoint: it has the ports of both slices and the first hostname in the
-/// order of slice names. Manually created slices can have one port each. A hostname with several addresses is
-/// one pod: a dual-stack pod has one slice per address family.
+/// Endpoints with the same hostname form one pod; for example, a dual-stack pod is in one slice per address family. An
+/// address that is in several slices gets the ports of all of them. Its hostname comes from the first slice, in the order
+/// of names, that gives one.
 fn pods(slices: &[StoredSlice<'_>], with_unready: bool) -> Vec<Pod> {
     // Nearly all slices of a Service have the same ports, so pods share the lists. One list per pod would take
     // (number of pods) x (number of ports) steps for each change.

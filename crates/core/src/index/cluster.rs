@@ -26,7 +26,7 @@ use crate::pacing::{paced, sort_paced, sorted_unique_paced, yield_if_due};
 /// Maximum number of EndpointSlices of one service in a cluster. Kubernetes creates 200 slices for 20,000 endpoints,
 /// and twice as many for two address families.
 pub const MAX_SLICES: usize = 1_000;
-/// Maximum number of services that are remembered because they have too many endpoints or slices.
+/// Maximum number of services that are remembered for reporting, because they exceed the limit of endpoints or slices.
 const MAX_CUT_SERVICES: usize = 100;
 
 /// Kubernetes objects of one cluster.
@@ -48,7 +48,7 @@ pub(super) struct ClusterObjects {
     /// Services with a selector that still count as ready without slices, because their controller may not have
     /// created the slices yet.
     slice_waits: GracePeriods<ServiceKey>,
-    /// LoadBalancers whose status has lost its ingress. During the grace period, the stored Service has the last one.
+    /// LoadBalancer Services whose status has lost its addresses. They keep the last ones during a grace period.
     lost_addresses: GracePeriods<ServiceKey>,
     service_losses: LossGuard<ServiceKey>,
     slice_losses: LossGuard<SliceKey>,
@@ -57,9 +57,9 @@ pub(super) struct ClusterObjects {
     pub exports: McsObjects<u64>,
     pub imports: McsObjects<Arc<ServiceImport>>,
     hosts: HostObjects,
-    /// True for each [`ObjectKind`] of which objects were ignored since its last list, because there are too many.
+    /// For each [`ObjectKind`]: true if the cluster has exceeded the object limit since that kind was last listed.
     is_cut: [bool; ObjectKind::ALL.len()],
-    /// Limits because of which endpoints or slices of services were ignored since the last list of EndpointSlices.
+    /// Services that exceeded the limit of endpoints or of slices since EndpointSlices were last listed.
     cut_services: BTreeSet<LimitExceeded>,
 }
 
@@ -130,12 +130,12 @@ impl ClusterObjects {
         self.entries.read(&EntryKey::new(key)).readiness(self.readiness_rules(key))
     }
 
-    /// Returns the backend of one Service, without its ServiceExport.
+    /// Returns what this cluster contributes to a service (addresses, ports, readiness), ignoring any ServiceExport.
     pub fn backend(&self, id: ClusterId, key: &ServiceKey) -> Option<ClusterBackend> {
         build_backend(&mut Vec::new(), id, &self.entries.read(&EntryKey::new(key)), self.readiness_rules(key), None)
     }
 
-    /// Returns the keys of the entries with a Service in no particular order.
+    /// Returns the namespace and name of each stored Service, in no particular order.
     pub fn service_keys(&self) -> impl Iterator<Item = ServiceKey> {
         self.entries_with_service().map(PackedEntry::service_key)
     }
@@ -162,18 +162,18 @@ impl ClusterObjects {
         (self.service_count, self.slice_count)
     }
 
-    /// Returns the time at which the next grace period or hold of readiness ends.
+    /// Returns when the next grace period ends. In a grace period, a service keeps its earlier readiness or addresses.
     pub fn next_deadline(&self) -> Option<Moment> {
         let ends = [self.slice_waits.next_end(), self.lost_addresses.next_end()];
         ends.into_iter().chain([self.readiness_losses.next_deadline(), self.hosts.next_deadline()]).flatten().min()
     }
 
-    /// Returns the number of services that count as ready because of a mass loss of readiness.
+    /// Returns the number of unready services that are kept ready, because most services became unready at once.
     pub fn held_readiness(&self) -> usize {
         self.readiness_losses.held_count()
     }
 
-    /// Returns the number of held deletions of a kind, and the time at which to request a list.
+    /// Returns how many deletions of a kind are postponed as a mass deletion, and when to list again to confirm them.
     pub fn held(&self, kind: ObjectKind) -> Option<(usize, Moment)> {
         match kind.indexed()? {
             IndexedKind::Service => self.service_losses.held(),
@@ -184,7 +184,7 @@ impl ClusterObjects {
         }
     }
 
-    /// Returns the limits because of which objects or endpoints are ignored since the last lists.
+    /// Returns the size limits that caused objects or endpoints to be ignored since their kind was last listed.
     pub fn exceeded_limits(&self) -> impl Iterator<Item = LimitExceeded> {
         let kinds = ObjectKind::ALL.into_iter().filter(|kind| self.is_cut[*kind as usize]);
         kinds.map(LimitExceeded::Objects).chain(self.cut_services.iter().cloned())
@@ -249,12 +249,13 @@ impl ClusterObjects {
         (found.name == &*key.name).then_some(service)
     }
 
-    /// Returns the rules for the readiness of a service.
+    /// Returns the rules that decide whether the service counts as ready without slices, ports or ready endpoints.
     pub fn readiness_rules(&self, key: &ServiceKey) -> ReadinessRules {
         self.rules_if(self.slice_count > 0, key)
     }
 
-    /// Returns the rules that apply to a service if the cluster has any EndpointSlice, or if it has none.
+    /// Returns the rules that decide whether a service counts as ready. `has_slices` says whether the cluster has any
+    /// EndpointSlice; callers can pass the value from before an update.
     fn rules_if(&self, has_slices: bool, key: &ServiceKey) -> ReadinessRules {
         // In manifests, no controller creates slices and their ports, so their absence means nothing.
         let is_optional = self.policy.slices == SlicePolicy::Optional;
@@ -266,7 +267,7 @@ impl ClusterObjects {
         }
     }
 
-    /// Reports whether it is too early to count the slices of a service as missing.
+    /// Reports whether a service's slices may still arrive: EndpointSlices are not listed yet, or its grace period runs.
     fn awaits_slices(&self, key: &ServiceKey) -> bool {
         !self.listed[ObjectKind::EndpointSlice as usize] || self.slice_waits.contains_key(key)
     }
@@ -279,8 +280,8 @@ impl ClusterObjects {
 
 /// Updates of any kind.
 impl ClusterObjects {
-    /// Removes new objects from `update` if its cluster would have more than `limit` objects of the kind. The
-    /// stored ones stay, so that nobody can displace a service by creating others. Returns the exceeded limit.
+    /// Enforces the `limit` on the cluster's objects of one kind by dropping excess new objects from `update`. Stored
+    /// objects stay, so that nobody can displace a service by creating others. Returns the limit if it was exceeded.
     pub fn limit_objects(&mut self, update: &mut Update, limit: usize) -> Option<LimitExceeded> {
         let kind = update.kind();
         let is_exceeded = match update {
@@ -426,7 +427,8 @@ impl ClusterObjects {
         self.listed[kind as usize] = true;
     }
 
-    /// Records the previous readiness of services that a mass loss of readiness holds or releases.
+    /// Saves in `pending` the previous readiness of each service in `changes`, so that the update can report what changed.
+    /// These services enter or leave the protection that keeps services ready when most of them become unready at once.
     fn apply_hold_changes(&self, changes: HoldChanges, pending: &mut PendingUpdate) {
         let HoldChanges { held, released } = changes;
         for (keys, unready_endpoints) in [(held, false), (released, true)] {
@@ -442,7 +444,7 @@ impl ClusterObjects {
         }
     }
 
-    /// Calls `apply` for each object of a list and prefetches the entries of the next ones.
+    /// Calls `apply` for each of `objects`. `key` returns an object's key in `entries`, used to prefetch its table slot.
     fn apply_all<T>(
         &mut self,
         objects: Vec<T>,
@@ -588,7 +590,7 @@ impl ClusterObjects {
         self.edit_slices(&owner, accepted, &[], pending);
     }
 
-    /// Records a limit because of which a slice or its endpoints are ignored.
+    /// Records that a service has exceeded `limit`, so that some of its slices or endpoints are ignored.
     fn record_cut(&mut self, limit: LimitExceeded, pending: &mut PendingUpdate) {
         if self.cut_services.len() < MAX_CUT_SERVICES {
             self.cut_services.insert(limit.clone());
@@ -604,7 +606,7 @@ impl ClusterObjects {
         }
     }
 
-    /// Removes stored slices. The entry of each service is written once.
+    /// Removes the EndpointSlices with these keys. They are grouped by service, so that each service is updated once.
     fn remove_slices(&mut self, keys: impl IntoIterator<Item = SliceKey>, pending: &mut PendingUpdate) {
         let mut names: BTreeMap<ServiceKey, Vec<Arc<str>>> = BTreeMap::new();
         for key in keys {
@@ -669,8 +671,8 @@ impl ClusterObjects {
 
     /// Adds or replaces the slices `added` of one service, and removes those with the sorted names `removed`.
     ///
-    /// If the service is not headless, answers only depend on its readiness. It is compared at the end of the update,
-    /// so that most pod changes need no new answers.
+    /// A headless service is marked as changed, because its answers list pods. Any other service only counts as changed if
+    /// its readiness differs at the end of the update.
     fn edit_slices(
         &mut self,
         key: &ServiceKey,
@@ -717,7 +719,7 @@ impl ClusterObjects {
 
 /// Grace periods.
 impl ClusterObjects {
-    /// Ends the grace periods and holds that are over. Returns the services and host names that change.
+    /// Ends expired grace periods, in which services keep earlier readiness or addresses. Returns the changed names.
     pub fn tick(&mut self, now: Moment) -> Vec<FederatedKey> {
         let mut pending = self.begin_update(now);
         let overdue = self.slice_waits.remove_ended(now);
@@ -740,10 +742,10 @@ impl ClusterObjects {
         self.with_changed_hosts(sorted_unique_paced(pending.changed), &[])
     }
 
-    /// Starts or ends the grace period for missing slices, after a change of a Service's selector or slices.
+    /// Starts or ends the grace period ([`SLICE_GRACE`]) in which a Service stays ready although it lacks EndpointSlices.
     ///
-    /// `may_wait` means that the Service is new, or that it was ready and lacked no slices before the change. Only
-    /// such a Service stays ready for [`SLICE_GRACE`]: no Service becomes ready by losing a slice.
+    /// The period starts only if `may_wait` is true: the Service is new, or was ready and lacked no slices before this
+    /// change. Otherwise, an unready Service would become ready by losing its last slice.
     fn update_slice_wait(&mut self, key: &ServiceKey, lacks_slices: bool, may_wait: bool, now: Moment) {
         if !lacks_slices {
             self.slice_waits.remove(key);
@@ -752,14 +754,14 @@ impl ClusterObjects {
         }
     }
 
-    /// Ends the grace period for missing slices of these services.
+    /// Stops waiting for the missing EndpointSlices of these services, so that they no longer count as ready.
     pub fn end_slice_waits(&mut self, keys: &[ServiceKey]) {
         for key in keys {
             self.slice_waits.remove(key);
         }
     }
 
-    /// Returns the state that the cluster's objects do not contain, for the next process.
+    /// Returns the running grace periods with their remaining times, so that the next process can continue them.
     pub fn grace_memory(&self, now: Moment) -> GraceMemory {
         GraceMemory {
             slice_waits: self.slice_waits.remaining_times(now),
@@ -788,13 +790,13 @@ impl ClusterObjects {
     }
 }
 
-/// Grace periods and held readiness of one cluster with their remaining times, for the next process.
+/// Remaining times for which a cluster's services keep their earlier readiness or addresses, saved for the next process.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GraceMemory {
     slice_waits: RemainingTimes<ServiceKey>,
     lost_addresses: RemainingTimes<ServiceKey>,
-    /// Gateways and Ingresses that have lost their addresses.
+    /// Remaining times for which Gateways and Ingresses keep addresses that have disappeared from their status.
     hosts: RemainingTimes<StoredKey>,
     readiness: ReadinessMemory,
 }
@@ -812,8 +814,8 @@ pub struct ServiceObjects {
 /// Rule for the readiness of Services that have no EndpointSlice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlicePolicy {
-    /// Policy for API servers: a Service without slices is not ready, because kube-proxy forwards nothing. With
-    /// a selector, this applies after 30 s, so that its controller has time to create the slices.
+    /// Policy for API servers: a Service without EndpointSlices is not ready, because kube-proxy forwards nothing. A
+    /// Service with a selector first gets 30 s, in which Kubernetes can create its slices.
     Expected,
     /// Policy for manifests: a Service without slices is ready if it has no selector, or if the whole cluster has no
     /// EndpointSlices.
@@ -824,9 +826,9 @@ pub enum SlicePolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterPolicy {
     pub slices: SlicePolicy,
-    /// True if the cluster can have services. If false, it is synced without any list.
+    /// True if the cluster can have services. If false, syncing needs no list of Services or EndpointSlices.
     pub has_services: bool,
-    /// True if a ServiceExport also exports its Service to zones with the schema `federation`.
+    /// True if a ServiceExport also publishes its Service as `SERVICE.NAMESPACE.ZONE`, not only in MCS zones.
     pub honor_service_exports: bool,
     /// True if the cluster is synced only after a list of ServiceExports.
     pub needs_exports: bool,
@@ -850,7 +852,7 @@ impl From<SlicePolicy> for ClusterPolicy {
 }
 
 impl ClusterPolicy {
-    /// Reports whether a cluster is synced only after a list of this kind.
+    /// Reports whether the objects of this kind must have been listed before the cluster counts as synced.
     #[inline]
     fn needs(self, kind: ObjectKind) -> bool {
         kind.indexed().is_some_and(|kind| match kind {
@@ -862,14 +864,14 @@ impl ClusterPolicy {
     }
 }
 
-/// Limit because of which an object or a part of it is ignored.
+/// Size limit that a cluster has exceeded, so that an object or a part of it is ignored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LimitExceeded {
-    /// Number of objects of this kind in a cluster.
+    /// The cluster has too many objects of this kind.
     Objects(ObjectKind),
-    /// Number of endpoints of this service in a cluster.
+    /// This service has too many endpoints in the cluster.
     Endpoints(ServiceKey),
-    /// Number of EndpointSlices of this service in a cluster, see [`MAX_SLICES`].
+    /// This service has more than [`MAX_SLICES`] EndpointSlices in the cluster.
     Slices(ServiceKey),
 }
 
@@ -890,23 +892,21 @@ impl SliceKey {
 #[derive(Default)]
 struct PendingUpdate {
     now: Moment,
-    /// True if the cluster had slices before the update. If not, all slices of a list are new, because a list
-    /// contains each slice once.
+    /// True if the cluster had any EndpointSlice before this update.
     had_slices: bool,
     /// True if the cluster is synced, so that its services are visible.
     visible: bool,
     changed: Vec<ServiceKey>,
-    /// Readiness before the update of each visible service whose slices change. A list can change several
-    /// slices of one service, and only the final result counts. The first service is stored separately,
-    /// because most updates change no other.
+    /// Readiness that each service with changed slices had before the update, to compare with its readiness afterwards. The
+    /// first service is stored outside the map, because most updates affect only one service.
     previous_readiness: (Option<(ServiceKey, Readiness)>, HashMap<ServiceKey, Readiness, FixedState>),
-    /// Limit because of which the last object or part of an object was ignored.
+    /// Size limit that this update exceeded last, so that an object or a part of it was ignored.
     limit_exceeded: Option<LimitExceeded>,
 }
 
 /// Services that an update of a cluster's objects changed, and other results of the update.
 pub(super) struct ClusterChanges {
-    /// Visible services that changed; `readiness` contains those of which only the readiness changed. See
+    /// Changed services of a synced cluster. Those of which only the readiness changed are in `readiness` instead. See
     /// [`IndexChanges`](super::IndexChanges).
     pub services: Vec<FederatedKey>,
     pub readiness: Vec<(ServiceKey, bool)>,
@@ -924,7 +924,8 @@ impl PendingUpdate {
         keys.into_iter().for_each(|key| self.mark_changed(&key));
     }
 
-    /// Reports whether the service was ready before the update. `readiness` is that before the current step.
+    /// Reports whether the service was ready before this update. The first call per service saves `readiness` as that
+    /// state; later calls ignore the argument.
     fn was_ready(&mut self, key: &ServiceKey, readiness: Readiness) -> bool {
         if !self.visible {
             return readiness.ready;

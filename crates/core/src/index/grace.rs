@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::model::Moment;
 use crate::pacing::paced;
 
-/// Time for which a ready Service stays ready without the EndpointSlices that its selector requires. A
-/// healthy controller creates them in less than a second, and a minute without endpoints would be too long.
+/// Time for which a Service with a selector still counts as ready while it has no EndpointSlices. A healthy controller
+/// creates them in less than a second. A minute would keep a Service without endpoints in the answers for too long.
 pub(super) const SLICE_GRACE: Duration = Duration::from_secs(30);
 /// Time for which a LoadBalancer, Gateway or Ingress keeps the last addresses of its status after it lost them. Cloud
 /// controllers clear the status while they replace a load balancer, and the old one usually still works.
@@ -18,11 +18,11 @@ const ADDRESS_GRACE: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(super) struct GracePeriods<K> {
     ends: BTreeMap<K, Moment>,
-    /// Content of `ends`, ordered by time.
+    /// Same entries as in the map `ends`, but ordered by the time at which each grace period ends.
     by_end: BTreeSet<(Moment, K)>,
 }
 
-/// Keys of grace periods with the time that is left. Another process can continue them with its own clock.
+/// Keys of the running grace periods, each with its remaining time. Another process can resume them with its own clock.
 pub(super) type RemainingTimes<K> = Vec<(K, Duration)>;
 
 impl<K> Default for GracePeriods<K> {
@@ -80,8 +80,8 @@ impl<K: Ord + Clone> GracePeriods<K> {
         paced(iter::from_fn(remove_next)).collect()
     }
 
-    /// Records whether the latest version of an object lacks the addresses that are stored for it. [`ADDRESS_GRACE`]
-    /// counts from the first such version. Reports whether the period starts or ends.
+    /// Starts or ends the grace period of an object, depending on whether its status has lost its addresses (`are_lost`).
+    /// [`ADDRESS_GRACE`] counts from the first loss. Reports whether the period starts or ends.
     pub fn track_addresses(&mut self, key: &K, are_lost: bool, now: Moment) -> bool {
         if !are_lost {
             return self.remove(key);

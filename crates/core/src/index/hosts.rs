@@ -52,7 +52,7 @@ pub(super) enum StoredKey {
 }
 
 impl StoredKey {
-    /// Returns `None` if no such object can be stored.
+    /// Converts an object's key. Returns `None` for an invalid namespace, or a kind that defines no route or Gateway.
     fn new(kind: ObjectKind, key: &ObjectKey) -> Option<StoredKey> {
         let (namespace, name) = (Label::parse(&key.namespace).ok()?, key.name.clone());
         match kind.indexed()? {
@@ -68,7 +68,7 @@ fn service_route_key(service: &ServiceKey) -> RouteKey {
     RouteKey { kind: RouteKind::Service, namespace: service.namespace.clone(), name: service.name.as_str().into() }
 }
 
-/// Updates.
+/// Methods that add, change and delete routes and Gateways.
 impl HostObjects {
     pub fn new(seed: u64) -> HostObjects {
         HostObjects {
@@ -81,7 +81,7 @@ impl HostObjects {
         }
     }
 
-    /// Removes all objects at once, without holding the deletions.
+    /// Removes all objects at once, bypassing the protection that postpones mass deletions.
     pub fn clear(&mut self) {
         *self = HostObjects::new(self.routes.seed());
     }
@@ -121,7 +121,7 @@ impl HostObjects {
         }
     }
 
-    /// Deletes an object, unless the deletion is held.
+    /// Deletes an object. If it is part of a mass deletion, it stays until a later list confirms that it is gone.
     pub fn delete(&mut self, kind: ObjectKind, key: &ObjectKey, now: Moment) {
         let count = self.count(kind);
         if self.contains(kind, key) && self.losses.entry(kind).or_default().allow_deletion(key, count, now) {
@@ -129,7 +129,8 @@ impl HostObjects {
         }
     }
 
-    /// Applies a complete list, see [`Update::Reset`](super::Update::Reset).
+    /// Replaces all stored objects of `kind` by `objects`, the result of a list request. `keep` names listed objects that
+    /// could not be decoded; their stored versions stay. See [`Update::Reset`](super::Update::Reset).
     pub fn reset(&mut self, kind: ObjectKind, objects: Vec<Object>, keep: Vec<ObjectKey>, now: Moment) {
         let mut missing = self.keys(kind);
         if !missing.is_empty() {
@@ -146,7 +147,7 @@ impl HostObjects {
         }
     }
 
-    /// Ends the grace periods that are over.
+    /// Removes the last known addresses of Gateways and Ingresses whose status has had none for the whole grace period.
     pub fn tick(&mut self, now: Moment) {
         self.losses.values_mut().for_each(|losses| losses.expire(now));
         for key in paced(self.lost_addresses.remove_ended(now)) {
@@ -163,12 +164,12 @@ impl HostObjects {
         }
     }
 
-    /// Returns the objects that have lost their addresses, with the rest of their grace periods.
+    /// Returns the Gateways and Ingresses whose status lost its addresses, and how much longer the old ones are kept.
     pub fn grace_periods(&self, now: Moment) -> RemainingTimes<StoredKey> {
         self.lost_addresses.remaining_times(now)
     }
 
-    /// Continues a grace period of an earlier process. The stored object has its last addresses.
+    /// Keeps the last addresses of a Gateway or Ingress until `end`, continuing a grace period of the previous process.
     pub fn restore_grace_period(&mut self, key: StoredKey, end: Moment) {
         // Storing the object again marks its host names as changed.
         match &key {
@@ -183,7 +184,8 @@ impl HostObjects {
         std::mem::take(&mut self.changed)
     }
 
-    /// Puts the `old` addresses into an object that has lost them. Reports whether a grace period starts or ends.
+    /// Copies the `old` addresses of a Gateway or Ingress into `new` if its status has lost all addresses. They are then
+    /// served for a grace period. Returns true if this call starts or ends that period.
     fn keep_addresses(
         &mut self,
         key: &StoredKey,
@@ -287,7 +289,7 @@ impl HostObjects {
         paced(self.routes.iter()).flat_map(|route| claimed_names(&route, &self.gateways))
     }
 
-    /// Returns the host names of the routes that lead to a Service, and rarely those of other routes.
+    /// Returns the host names of the routes that lead to a Service. In rare cases, it includes names of other routes.
     pub fn names_of_service(&self, service: &ServiceKey) -> impl Iterator<Item = HostName> {
         let routes = paced(self.routes.ids(Reference::Service(service))).map(|id| self.routes.read(id));
         routes.flat_map(|route| claimed_names(&route, &self.gateways))

@@ -38,9 +38,9 @@ object_kinds! {
     ServiceImport => SERVICE_IMPORT,
     ServiceLoad => SERVICE_LOAD,
     ClusterLoad => CLUSTER_LOAD,
-    /// Heartbeat of a voter's replica.
+    /// Heartbeat of a Signpost replica that votes on the health of load balancer endpoints.
     Lease => LEASE,
-    /// ConfigMap with the votes of a voter's replica.
+    /// ConfigMap with the votes of one Signpost replica on the health of load balancer endpoints.
     HealthReport => HEALTH_REPORT,
     /// ConfigMap with an operator's instruction for the cluster or one of its services.
     Directive => DIRECTIVE,
@@ -53,12 +53,12 @@ object_kinds! {
 }
 
 impl ClusterConfig {
-    /// Returns the kinds that the cluster's source reads.
+    /// Returns the kinds of objects that are read from this cluster's API server or manifests.
     pub fn kinds(&self) -> Vec<ObjectKind> {
         ObjectKind::ALL.into_iter().filter(|kind| kind.is_read_from(self)).collect()
     }
 
-    /// Reports whether events are expected from the cluster. Manifests and clusters without any kind send none.
+    /// Reports whether watch events are expected: the cluster has an API server, and at least one kind is read from it.
     pub fn is_watched(&self) -> bool {
         self.source.is_api_server() && !self.kinds().is_empty()
     }
@@ -73,27 +73,27 @@ impl ObjectKind {
         self.spec().name
     }
 
-    /// Returns the name of the objects in messages.
+    /// Returns the plural name of the kind, for messages to operators.
     pub fn plural(self) -> &'static str {
         self.spec().plural
     }
 
-    /// Returns the value of the metric label `kind`. Snapshots contain it, too.
+    /// Returns the kind's identifier in the metric label `kind` and in snapshot files.
     pub fn label(self) -> &'static str {
         self.spec().label
     }
 
-    /// Reports whether the load tracker stores this kind instead of the index.
+    /// Reports whether objects of this kind report the load of a cluster or service (ClusterLoad, ServiceLoad).
     pub fn is_load(self) -> bool {
         self.spec().store == Store::Loads
     }
 
-    /// Reports whether the vote counter stores this kind instead of the index.
+    /// Reports whether objects of this kind carry health votes or heartbeats of Signpost instances.
     pub fn is_vote(self) -> bool {
         self.spec().store == Store::Votes
     }
 
-    /// Returns the kind under which the index stores the objects; `None` if another part stores them.
+    /// Returns this kind as an `IndexedKind`; `None` for loads, votes and directives, which the index does not store.
     #[inline]
     pub fn indexed(self) -> Option<IndexedKind> {
         match self.spec().store {
@@ -143,7 +143,7 @@ impl From<GatewayKind> for ObjectKind {
     }
 }
 
-/// Description of an [`ObjectKind`], whose methods explain the private fields.
+/// Static properties of an [`ObjectKind`]. The private fields are documented at the `ObjectKind` methods that read them.
 #[derive(Debug)]
 pub struct KindSpec {
     name: &'static str,
@@ -162,14 +162,14 @@ pub struct KindSpec {
 /// API group of a kind.
 #[derive(Debug)]
 pub struct ApiGroup {
-    /// Supported values of `apiVersion`, the preferred one first. The fields that Signpost uses must be the same in
-    /// all of them. An API server needs only one.
+    /// Supported values of `apiVersion`, the preferred one first. An API server only has to serve one of them. All versions
+    /// listed here must agree in the fields that Signpost reads.
     pub versions: &'static [&'static str],
-    /// Further kinds of the group, which manifests may contain. Any other name is reported as a mistake.
+    /// Kinds of the group that Signpost does not use but accepts in manifests. Unknown kinds are reported as mistakes.
     pub other_kinds: &'static [&'static str],
 }
 
-/// Part of a cluster in which a kind is read.
+/// Namespaces in which the objects of a kind are listed and watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KindScope {
     /// The objects have no namespace.
@@ -179,13 +179,13 @@ enum KindScope {
     DirectiveNamespace,
 }
 
-/// Selection of a resource's objects by the key of a label.
+/// Label selector for listing the objects of a kind. It tests only whether a label key is present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KindSelector {
     All,
-    /// The conversion ignores objects without this label, so an API server need not send them.
+    /// Label that only saves traffic: the API server omits objects without it, which Signpost would ignore anyway.
     Prefilter(&'static str),
-    /// Only objects with this label are of the kind. The others belong to other kinds or programs.
+    /// Label that defines the kind: for example, a ConfigMap is a directive only if it has the directive label.
     Marker(&'static str),
 }
 
@@ -200,20 +200,20 @@ pub enum Requirement {
         /// Name of the API to install, for messages.
         api: &'static str,
     },
-    /// Kind that a cluster need not have. Its absence and missing permissions mean no objects.
+    /// Kind that a cluster need not have. If it is not installed or may not be read, it counts as having no objects.
     Optional,
-    /// Directives, which the configuration enables for this cluster. Missing permissions mean no directives,
-    /// and cause a warning.
+    /// Kind with directives (operators' instructions, such as a drain), if enabled for this cluster. Missing permissions
+    /// mean no directives, and cause a warning.
     Directives,
     /// Vote reports, which the configuration enables for this cluster. Missing permissions mean that the
     /// cluster abstains, and cause a warning.
     Votes,
-    /// Kind with host names or their addresses. A cluster need not have the Gateway API, so its absence means no
-    /// objects. Missing permissions mean no objects either, and cause a warning.
+    /// Kind that defines host names or their addresses, such as an Ingress or Gateway. If it is not installed, it counts as
+    /// having no objects. If it may not be read, the same applies, and a warning is logged.
     Hosts,
 }
 
-/// Part of the control plane that stores the objects of a kind, with its own limits.
+/// Component of Signpost that stores the objects of a kind. Each component has its own size limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
     Index(IndexedKind),
@@ -233,9 +233,9 @@ pub enum IndexedKind {
     Gateway(GatewayKind),
 }
 
-/// Label of the Leases and ConfigMaps of voters.
+/// Label key that marks the Leases and ConfigMaps through which Signpost instances vote on endpoint health.
 pub const VOTE_LABEL: &str = "signpost.dev/health";
-/// Label of the ConfigMaps with directives.
+/// Label key that marks ConfigMaps with directives (operators' instructions, such as draining a cluster).
 pub const DIRECTIVE_LABEL: &str = "signpost.dev/directive";
 
 const SERVICE: KindSpec = KindSpec {
@@ -445,7 +445,7 @@ const COORDINATION_GROUP: ApiGroup = ApiGroup { versions: &["coordination.k8s.io
 const SIGNPOST_GROUP: ApiGroup = ApiGroup { versions: &["signpost.dev/v1alpha1"], other_kinds: &[] };
 const MCS_GROUP: ApiGroup =
     ApiGroup { versions: &["multicluster.x-k8s.io/v1beta1", "multicluster.x-k8s.io/v1alpha1"], other_kinds: &[] };
-/// Each kind exists in some of these versions, depending on the release of the Gateway API.
+/// API group of the Gateway API. The installed release determines which of these versions each kind is served in.
 const GATEWAY_GROUP: ApiGroup = ApiGroup {
     versions: &[
         "gateway.networking.k8s.io/v1",

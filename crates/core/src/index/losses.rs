@@ -25,23 +25,23 @@ use std::time::Duration;
 use crate::model::Moment;
 use crate::pacing::{paced, yield_if_due};
 
-/// Time for which a deletion counts towards a mass loss.
+/// Time for which a deletion counts towards a mass loss (the sudden deletion of most objects of a kind).
 const WINDOW: Duration = Duration::from_secs(60);
-/// Smallest number of deleted objects that can be a mass loss.
+/// Smallest number of deleted objects that counts as a mass loss, in which deletions wait for a confirmation.
 const MIN_MASS_LOSS: usize = 10;
-/// Minimum age of a held loss that a list can confirm. An API server that restarts with an empty cache needs
-/// less time.
+/// Minimum time for which a suspicious mass deletion is postponed before a new list of the objects can confirm it. An API
+/// server that restarts with an empty cache recovers in less time.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(30);
 
-/// Decides which deletions of one kind in one cluster take effect immediately. See the [module documentation](self).
+/// Guard against the sudden loss of most objects of one kind in a cluster. It postpones such deletions until confirmed.
 #[derive(Debug)]
 pub struct LossGuard<K> {
-    /// Deletions of the last [`WINDOW`] that took effect: at most half of the objects that existed before, or
-    /// [`MIN_MASS_LOSS`].
+    /// Deletions of the last [`WINDOW`] that were applied without delay. They are counted to detect that most objects are
+    /// disappearing one by one.
     recent: LossLog<K>,
-    /// Deletions that are held: the objects stay in the index until a list confirms their deletion.
+    /// Postponed deletions of a suspected mass loss: the objects stay until a new list from the API server lacks them too.
     held: LossLog<K>,
-    /// Sequence number of the next loss.
+    /// Sequence number for the next deletion that is recorded in `recent` or `held`.
     next_number: u64,
 }
 
@@ -56,7 +56,8 @@ impl<K: Ord + Clone> LossGuard<K> {
         LossGuard { recent: LossLog::new(), held: LossLog::new(), next_number: 0 }
     }
 
-    /// Reports whether a deletion takes effect now. `object_count` includes the deleted object.
+    /// Reports whether a deletion applies now, or must wait as part of a suspected mass loss. `object_count` is the number
+    /// of stored objects, including the deleted one.
     pub fn allow_deletion(&mut self, key: &K, object_count: usize, now: Moment) -> bool {
         self.expire(now);
         if self.held.contains(key) {
@@ -65,8 +66,8 @@ impl<K: Ord + Clone> LossGuard<K> {
         self.record_losses(vec![key.clone()], object_count, now).is_some()
     }
 
-    /// Returns the objects that a list deletes now. `missing` contains the known objects that the list lacks,
-    /// in ascending order; `object_count` includes them.
+    /// Returns the objects to delete now after a complete list from the API server. `missing` contains the stored objects
+    /// that the list lacks, in ascending order. `object_count` is the number of stored objects, including those.
     pub fn allow_missing(&mut self, missing: Vec<K>, object_count: usize, now: Moment) -> Vec<K> {
         debug_assert!(missing.is_sorted());
         self.expire(now);
@@ -97,23 +98,23 @@ impl<K: Ord + Clone> LossGuard<K> {
         self.held.remove(key);
     }
 
-    /// Removes the losses that are too old to count towards a mass loss.
+    /// Forgets the deletions that are too old to count towards the detection of a mass deletion.
     pub fn expire(&mut self, now: Moment) {
         self.recent.remove_oldest_while(|loss| loss.time + WINDOW <= now);
     }
 
-    /// Returns the number of held deletions, and the time at which to request the next list.
+    /// Returns the number of postponed deletions, and the time at which to confirm them by listing the objects again.
     ///
-    /// Normally, that list is due when it can release the youngest loss, so that one list is enough. While
-    /// deletions continue, it is due when the oldest loss has twice the required age. Such lists are at least
-    /// [`CONFIRMATION_DELAY`] apart, because the losses that remain after one are younger than that.
+    /// That time is [`CONFIRMATION_DELAY`] after the newest deletion, so that one list can confirm all of them. Continuous
+    /// deletions would put it off forever, so it is at most twice that delay after the oldest deletion.
     pub fn held(&self) -> Option<(usize, Moment)> {
         let oldest = self.held.oldest()?.time;
         let youngest = self.held.youngest()?.time;
         Some((self.held.len(), (youngest + CONFIRMATION_DELAY).min(oldest + CONFIRMATION_DELAY + CONFIRMATION_DELAY)))
     }
 
-    /// Records new losses. Returns them if they take effect now, or `None` if they are held.
+    /// Records that the objects `new_losses` have disappeared from the API server, out of `object_count` stored ones.
+    /// Returns them if the caller may delete them now. Returns `None` if a mass loss is suspected, which postpones that.
     fn record_losses(&mut self, new_losses: Vec<K>, object_count: usize, now: Moment) -> Option<Vec<K>> {
         let lost = self.recent.len() + self.held.len() + new_losses.len();
         let oldest = self.recent.first().into_iter().chain(self.held.first()).min_by_key(|(number, _)| *number);
@@ -134,14 +135,14 @@ impl<K: Ord + Clone> LossGuard<K> {
 struct Loss<K> {
     key: K,
     time: Moment,
-    /// Number of objects just before the loss.
+    /// Number of stored objects of this kind in the cluster just before this one was lost.
     object_count: usize,
 }
 
 /// Lost objects in the order of their deletion, each at most once.
 #[derive(Debug)]
 struct LossLog<K> {
-    /// Losses by sequence number. A time would not be unique, and the first loss determines the base.
+    /// Deletions by sequence number. Unlike times, which can be equal, the numbers identify the first deletion.
     by_number: BTreeMap<u64, Loss<K>>,
     by_key: BTreeMap<K, u64>,
 }

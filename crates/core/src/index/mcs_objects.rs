@@ -20,7 +20,7 @@ impl<T: PartialEq> McsObjects<T> {
         McsObjects { objects: HashMap::with_hasher(FixedState::with_seed(seed)), losses: LossGuard::new() }
     }
 
-    /// Removes all objects at once, without holding the deletions.
+    /// Removes all objects immediately, bypassing the protection that postpones mass deletions.
     pub fn clear(&mut self) {
         self.objects.clear();
         self.losses = LossGuard::new();
@@ -56,7 +56,7 @@ impl<T: PartialEq> McsObjects<T> {
         true
     }
 
-    /// Deletes an object and returns its key, unless the object is unknown or the deletion is held.
+    /// Deletes an object and returns its key; `None` if it is unknown or the mass-deletion protection keeps it for now.
     pub fn delete(&mut self, key: &ObjectKey, now: Moment) -> Option<ServiceKey> {
         let key = key.to_service_key().filter(|key| self.objects.contains_key(key))?;
         self.losses.allow_deletion(&key, self.objects.len(), now).then(|| {
@@ -65,8 +65,8 @@ impl<T: PartialEq> McsObjects<T> {
         })
     }
 
-    /// Applies a complete list and returns the keys that changed. `keep` names listed objects that are
-    /// malformed; their last valid state stays.
+    /// Replaces the stored objects with a complete list from the API server, and returns the keys that changed. `keep`
+    /// names objects that were listed but are malformed; their last valid state stays.
     pub fn reset(
         &mut self,
         listed: impl Iterator<Item = (ServiceKey, T)>,

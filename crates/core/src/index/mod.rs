@@ -42,7 +42,7 @@ pub use services::AllServices;
 /// A cluster is *synced* when every stored kind of its objects has been listed once. Until then, its objects
 /// are stored but not visible, because Services without their EndpointSlices would lead to wrong answers.
 pub struct Index {
-    /// Seed for the hash of every cluster's entries.
+    /// Seed of the hash tables in which each cluster's objects are stored.
     seed: u64,
     /// Clusters by [`ClusterId`]. The ids must come from the configuration for which this index was made.
     clusters: Vec<ClusterObjects>,
@@ -51,15 +51,15 @@ pub struct Index {
     host_rules: HostRules,
 }
 
-/// Deletions that take effect only when a later list confirms them, for the objects of one kind in one
-/// cluster. See [`losses`].
+/// Postponed mass deletion of objects of one kind in one cluster. The objects stay in the index until a later list from the
+/// API server confirms that they are gone. See [`losses`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeldDeletions {
     pub cluster: ClusterId,
     pub kind: ObjectKind,
     /// Number of objects that stay in the index despite their deletion.
     pub count: usize,
-    /// Time at which to request a list from the source. Usually, that list can release all held deletions.
+    /// Time at which to list the objects again. Usually, that list can confirm all these deletions.
     pub relist_at: Moment,
 }
 
@@ -82,8 +82,8 @@ impl Index {
         Index { seed, clusters, ..self }
     }
 
-    /// Applies the zones and claim rules of a configuration to host names. Clusters with
-    /// [`needs_hosts`](ClusterPolicy::needs_hosts) require this.
+    /// Sets the rules that decide which host names an Ingress or route may publish, and in which zones. They come from
+    /// `config`. Call this if any cluster's policy has [`needs_hosts`](ClusterPolicy::needs_hosts).
     pub fn with_host_rules(self, config: &Config) -> Index {
         Index { host_rules: HostRules::new(config), ..self }
     }
@@ -99,9 +99,9 @@ impl Index {
         self
     }
 
-    /// Moves a cluster's objects, sync state, timers and held deletions from another index, for example after
-    /// a configuration change. The policy of this index applies. The caller must rebuild the cluster's
-    /// services, because the id and the policy can differ.
+    /// Moves the cluster `old` of the index `from` into this index as cluster `id`, for example after a configuration
+    /// change. Its objects, sync state, timers and postponed deletions move, but the policy of this index applies. The
+    /// caller must rebuild the cluster's services, because the id and the policy can differ.
     pub fn adopt(&mut self, id: ClusterId, from: &mut Index, old: ClusterId) {
         let policy = self.clusters[id.index()].policy;
         let source = &mut from.clusters[old.index()];
@@ -118,8 +118,8 @@ impl Index {
         self.clusters[cluster.index()].remove_excess_endpoints(now);
     }
 
-    /// Applies an update of a cluster. The cost depends on the object and its service's slices, or on their
-    /// sum for a list.
+    /// Applies a change of a cluster's objects, and returns the affected services. The time needed grows with the size of
+    /// the object and of its service's EndpointSlices; for a complete list, with the sum over all objects.
     pub fn apply(&mut self, cluster: ClusterId, mut update: Update, now: Moment) -> IndexChanges {
         let state = &mut self.clusters[cluster.index()];
         let object_limit = state.limit_objects(&mut update, self.max_objects).map(|limit| (cluster, limit));
@@ -137,7 +137,7 @@ impl Index {
         }
     }
 
-    /// Ends the grace periods and holds of services that are over at `now`.
+    /// Ends the expired grace periods, in which services keep their readiness or addresses. Returns the affected services.
     pub fn tick(&mut self, now: Moment) -> IndexChanges {
         let services = self.clusters.iter_mut().flat_map(|cluster| cluster.tick(now)).collect();
         IndexChanges { services: sorted_unique_paced(services), ..IndexChanges::default() }
@@ -165,7 +165,7 @@ impl Index {
         services::join_keys(&self.visible(), &self.host_rules, keys, each);
     }
 
-    /// Returns all services. This needs no lookup per service, which would be most of the work.
+    /// Returns all federated services in one pass. This is faster than looking up each of them by its key.
     pub fn all_services(&self) -> AllServices<'_> {
         AllServices::new(self.visible(), &self.host_rules)
     }
@@ -175,7 +175,7 @@ impl Index {
         self.all_services().keys()
     }
 
-    /// Returns the deletions that wait for a confirming list, for each cluster and kind that has any.
+    /// Returns the mass deletions that are postponed until a new list confirms them, per cluster and kind of object.
     pub fn held_deletions(&self) -> Vec<HeldDeletions> {
         let mut all = Vec::new();
         for (cluster, state) in self.numbered() {
@@ -188,14 +188,14 @@ impl Index {
         all
     }
 
-    /// Returns the number of services of a cluster that count as ready because most of its services became unready at
-    /// once, or 0 in normal operation. Answers should list such a cluster behind all others. See [`readiness_losses`].
+    /// Returns the number of a cluster's unready services that are still served as ready. It is 0 unless most of the
+    /// cluster's services became unready at once, which suggests a control plane fault. See [`readiness_losses`].
     pub fn held_readiness(&self, cluster: ClusterId) -> usize {
         self.clusters[cluster.index()].held_readiness()
     }
 
-    /// Returns the limits because of which objects or endpoints of a cluster are ignored. A list that stays
-    /// within a limit ends this state.
+    /// Returns the size limits that a cluster exceeds, so that some of its objects or endpoints are ignored. A limit is no
+    /// longer returned after a complete list of the objects stays within it.
     pub fn exceeded_limits(&self, cluster: ClusterId) -> impl Iterator<Item = LimitExceeded> {
         self.clusters[cluster.index()].exceeded_limits()
     }
@@ -236,29 +236,31 @@ impl Index {
         self.clusters[cluster.index()].count(kind)
     }
 
-    /// Reports whether a cluster has objects that claim host names.
+    /// Reports whether a cluster has objects that ask to publish host names: routes, Ingresses or annotated Services.
     pub fn has_routes(&self, cluster: ClusterId) -> bool {
         self.clusters[cluster.index()].hosts().has_routes()
     }
 
-    /// Returns the keys of a cluster's objects of a kind with [`Requirement::Hosts`], in no particular order.
+    /// Returns the keys of a cluster's objects of `kind`, in no particular order. `kind` is a route, Gateway or Ingress.
     pub fn host_object_keys(&self, cluster: ClusterId, kind: ObjectKind) -> Vec<ObjectKey> {
         self.clusters[cluster.index()].hosts().keys(kind)
     }
 
-    /// Returns a cluster's object of a kind with [`Requirement::Hosts`].
+    /// Returns a cluster's route, Gateway or Ingress with this kind and key (see [`Requirement::Hosts`]).
     pub fn host_object(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         self.clusters[cluster.index()].hosts().object(kind, key)
     }
 
-    /// Returns the host names whose routes in a cluster lead to a Service. They are unsorted, may repeat, and rarely
-    /// include other names.
+    /// Returns the host names whose routes in `cluster` have `service` as a backend. The names are unsorted and may repeat.
+    /// In rare cases, a hash collision adds unrelated names.
     pub fn hosts_of_service(&self, cluster: ClusterId, service: &ServiceKey) -> impl Iterator<Item = HostName> {
         self.clusters[cluster.index()].hosts().names_of_service(service)
     }
 
-    /// Adds the objects of a snapshot to an empty cluster, which is synced afterwards. `slices_overdue`
-    /// contains the services with [`ServiceObjects::slices_overdue`].
+    /// Fills an empty cluster with the objects of a snapshot, and marks it as synced.
+    ///
+    /// A Service without EndpointSlices normally gets a grace period for them to arrive. The Services in `slices_overdue`
+    /// get none, because theirs had expired before the snapshot.
     pub fn restore(
         &mut self,
         cluster: ClusterId,
@@ -284,13 +286,13 @@ impl Index {
         changes
     }
 
-    /// Returns the state of a cluster that its objects do not contain, for the next process.
+    /// Returns the remaining times of a cluster's grace periods, so that they can continue after a restart.
     pub fn grace_memory(&self, cluster: ClusterId, now: Moment) -> GraceMemory {
         self.clusters[cluster.index()].grace_memory(now)
     }
 
-    /// Applies the [`grace_memory`](Index::grace_memory) of the process whose objects were [restored](Index::restore).
-    /// Returns the services that change.
+    /// Resumes the grace periods that [`grace_memory`](Index::grace_memory) saved before a restart. Call it after
+    /// [`restore`](Index::restore). Returns the services that change.
     pub fn restore_grace(&mut self, cluster: ClusterId, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
         self.clusters[cluster.index()].restore_grace(memory, now)
     }
@@ -300,7 +302,7 @@ impl Index {
         self.clusters[cluster.index()].counts()
     }
 
-    /// Returns the synced clusters.
+    /// Returns the clusters whose initial lists are complete. Only their objects appear in services.
     fn visible(&self) -> Vec<ClusterRef<'_>> {
         self.numbered().filter(|(_, state)| state.is_synced()).collect()
     }
@@ -317,11 +319,10 @@ pub struct IndexChanges {
     /// Services and host names whose [`FederatedService`] may have changed, in ascending
     /// order without duplicates.
     pub services: Vec<FederatedKey>,
-    /// Services not in `services` of which only the readiness in the updated cluster changed, with the new
-    /// value. They are in ascending order without duplicates. Most pod changes of services with a virtual
-    /// address belong here.
+    /// Services that only became ready or unready in the updated cluster, each with its new readiness. They are sorted,
+    /// have no duplicates, and are not repeated in `services`. Most pod changes behind a clusterIP are reported here.
     pub readiness: Vec<(ServiceKey, bool)>,
-    /// Cluster that became synced with this update.
+    /// Cluster whose initial lists this update completed, so that its objects are now visible.
     pub synced: Option<ClusterId>,
     /// Limit because of which an object or a part of it was ignored, with its cluster. If a list exceeds several
     /// limits, [`Index::exceeded_limits`] returns them all.

@@ -19,7 +19,7 @@ pub enum Object {
     Slice(EndpointSlice),
     Export(ServiceExport),
     Import(ServiceImport),
-    /// Route of the Gateway API, or Ingress. The route of a Service is part of the Service.
+    /// Route of the Gateway API, or Ingress. Host names from a Service's annotations are stored in `Service::route`.
     Route(Route),
     Gateway(Gateway),
     Load(LoadReport),
@@ -28,8 +28,8 @@ pub enum Object {
     Directive(ObjectKey, Directive),
 }
 
-/// Maximum length of a list of one kind, as a multiple of the limit of objects. A source cuts longer lists. The index
-/// needs more objects than the limit, because it prefers those that are already in use.
+/// Factor by which a list from an API server may exceed `limits.objectsPerCluster` before it is cut off. Reading past the
+/// limit finds the objects that are already stored, so that new objects do not displace them.
 pub const LIST_FACTOR: usize = 2;
 
 /// Namespace and name of an object within its cluster. They need not be valid labels.
@@ -104,7 +104,7 @@ impl ObjectKey {
         ObjectKey { namespace: namespace.as_str().into(), name: name.clone() }
     }
 
-    /// Returns `None` if the namespace or the name is not a valid label, so that no service can have this key.
+    /// Converts to a service key; `None` if the namespace or name is not a valid DNS label, as no service has such a key.
     pub(super) fn to_service_key(&self) -> Option<ServiceKey> {
         Some(ServiceKey { namespace: Label::parse(&self.namespace).ok()?, name: Label::parse(&self.name).ok()? })
     }

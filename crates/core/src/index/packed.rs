@@ -19,7 +19,7 @@ use crate::memory::prefetch;
 use crate::model::{Label, ServiceKey};
 use crate::pacing::sort_paced;
 
-/// Entries of one cluster by their keys.
+/// Hash table with one cluster's entries. An entry is the encoded Service and EndpointSlices of one service key.
 #[derive(Debug)]
 pub(super) struct EntryTable {
     table: HashTable<PackedEntry>,
@@ -39,8 +39,8 @@ impl EntryTable {
         self.hash.hash_one(key.bytes())
     }
 
-    /// Prefetches the entry with this hash without waiting for it. In a loop that does nothing else, the
-    /// processor loads many entries at the same time.
+    /// Starts loading the entry with this hash into the CPU cache, without waiting. Calls in a tight loop let the processor
+    /// load many entries at the same time.
     pub fn prefetch(&self, hash: u64) {
         self.table.find(hash, |entry| {
             entry.prefetch();
@@ -53,7 +53,7 @@ impl EntryTable {
         self.table.find(self.hash(key), |entry| entry.key() == key.bytes())
     }
 
-    /// Decodes the entry of a key. The result is empty if there is none.
+    /// Decodes the Service and EndpointSlices that are stored for `key`. The result is empty if there are none.
     pub fn read(&self, key: &EntryKey) -> StoredEntry<'_> {
         self.get(key).map(PackedEntry::read).unwrap_or_default()
     }
@@ -152,7 +152,7 @@ impl PackedEntry {
         self.decode::<(&[u8], Option<()>)>().1.is_some()
     }
 
-    /// Returns namespace and name.
+    /// Returns the namespace and the name of the stored service.
     pub fn labels(&self) -> (&[u8], &[u8]) {
         labels(self.key())
     }
@@ -166,23 +166,23 @@ impl PackedEntry {
         self.decode()
     }
 
-    /// Decodes the entry or its first fields.
+    /// Deserializes the entry as `T`. `T` may have only the leading fields of the entry; the rest is then not decoded.
     fn decode<'a, T: Deserialize<'a>>(&'a self) -> T {
         postcard::from_bytes(&self.0).expect("the index has encoded the entry")
     }
 }
 
-/// Reference to an entry of one of several clusters, with the first 32 bytes of its key.
+/// Sortable reference to a cluster's stored Service and EndpointSlices, with a copy of the first 32 bytes of their key.
 ///
-/// Most keys are not longer. Comparing these copies takes a tenth of the time of comparing a million keys
-/// that are scattered in memory.
+/// Most keys fit into the copy. Comparing the copies takes a tenth of the time of comparing a million keys that are
+/// scattered in memory.
 pub(super) struct KeyedEntry<'a> {
     /// First bytes of the key, padded with 0, as big-endian numbers that sort like the bytes.
     key_start: [u128; 2],
     /// True if the key is longer than `key_start`.
     is_truncated: bool,
-    /// Position of the cluster in the caller's list. It fits, because the list has at most as many clusters
-    /// as [`ClusterId`](crate::model::ClusterId)s.
+    /// Index of the entry's cluster in the caller's list of clusters. 16 bits are enough, as for a
+    /// [`ClusterId`](crate::model::ClusterId).
     pub cluster: u16,
     pub entry: &'a PackedEntry,
 }
@@ -198,7 +198,7 @@ impl<'a> KeyedEntry<'a> {
         KeyedEntry { key_start, is_truncated: key.len() > length, cluster: cluster as u16, entry }
     }
 
-    /// Compares the keys. Equal starts are both truncated or both complete, because the second byte 0 ends a key.
+    /// Compares the service keys of two entries. Full keys are only read if the copied prefixes are equal and truncated.
     pub fn cmp_key(&self, other: &KeyedEntry<'_>) -> Ordering {
         let rest = || if self.is_truncated { self.entry.key().cmp(other.entry.key()) } else { Ordering::Equal };
         self.key_start.cmp(&other.key_start).then_with(rest)
@@ -219,7 +219,7 @@ pub(super) fn sort_by_key(entries: &mut [KeyedEntry<'_>]) {
     sort_paced(entries, |one, other| one.cmp_key(other).then_with(|| one.cluster.cmp(&other.cluster)));
 }
 
-/// Returns the two labels of a packed key and ignores the bytes after it.
+/// Returns the namespace and the name from a packed key, and ignores the bytes after the key.
 fn labels(key: &[u8]) -> (&[u8], &[u8]) {
     let mut labels = key.split(|byte| *byte == 0);
     let mut next = || labels.next().expect("a key has two labels");

@@ -22,37 +22,37 @@ use super::grace::{GracePeriods, RemainingTimes};
 use super::stored::EndpointState;
 use crate::model::{Moment, ServiceKey};
 
-/// Time for which a lost service counts towards a mass loss. Kubernetes needs about 40 s to notice that nodes are
-/// lost, and the moments at which it notices each one differ by less than 20 s.
+/// Time for which a service that became unready counts towards a mass loss (most services unready at once). Kubernetes
+/// needs about 40 s to notice lost nodes, and notices all of them within less than 20 s of each other.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Time before a mass loss in which lost services are held, too. In a large cluster, Kubernetes needs minutes to mark
-/// all pods as not ready, because its controllers send at most 20 requests per second by default.
+/// Look-back period for a mass loss (most services unready at once). Services that became unready this long before the loss
+/// was detected also count as ready. Kubernetes needs minutes to mark all pods of a large cluster as unready.
 const MAX_START: Duration = Duration::from_secs(600);
-/// Smallest number of lost services that can be a mass loss. In a small cluster, one faulty release can make most
-/// services unready.
+/// Minimum number of services that must become unready at once before Signpost distrusts this and still treats them as
+/// ready. In a small cluster, one faulty release can make most services unready.
 const MIN_MASS_LOSS: usize = 10;
-/// Maximum time for which an unready service counts as ready. Without probes, nothing else would remove a cluster
-/// whose nodes are really gone.
+/// Maximum time for which services still count as ready after most of a cluster's services became unready at once. Without
+/// probes, nothing else would remove a cluster whose nodes are really gone.
 const MAX_HOLD: Duration = Duration::from_secs(3_600);
 
-/// Lost services of one cluster. See the [module documentation](self).
+/// Detector for most services of one cluster becoming unready at once. See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct ReadinessLosses {
     /// Number of services with a ready endpoint.
     ready_count: usize,
-    /// Services lost within the last [`WINDOW`] that count as unready.
+    /// Services that lost their last ready endpoint within the last [`WINDOW`], and that count as unready.
     recent: LostServices,
-    /// Services lost earlier, within the last [`MAX_START`], that count as unready.
+    /// Services that became unready between [`WINDOW`] and [`MAX_START`] ago, and that count as unready.
     earlier: LostServices,
-    /// Services that count as ready although they are lost; empty if there is no mass loss.
+    /// Unready services that still count as ready, because most services became unready at once; otherwise empty.
     held: LostServices,
 }
 
-/// Lost services, each with the time of its loss plus [`MAX_HOLD`]. The loss itself can precede the start of this
-/// process, which a [`Moment`] cannot express.
+/// Set of services that became unready. Each is stored with a deadline: the time it became unready plus [`MAX_HOLD`]. A
+/// deadline is used because a [`Moment`] cannot express a time before the start of this process.
 type LostServices = GracePeriods<ServiceKey>;
 
-/// Lost services for the next process, each with the time until [`MAX_HOLD`] after its loss.
+/// Services that became unready, saved for a restart. Each has the remaining time for which it may still count as ready.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ReadinessMemory {
@@ -61,7 +61,7 @@ pub(super) struct ReadinessMemory {
     held: RemainingTimes<ServiceKey>,
 }
 
-/// Services whose effective readiness changes, because a mass loss begins, ends or has lasted for too long.
+/// Unready services that start (`held`) or stop (`released`) counting as ready because of a mass loss of readiness.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct HoldChanges {
     pub held: Vec<ServiceKey>,
@@ -69,7 +69,7 @@ pub(super) struct HoldChanges {
 }
 
 impl ReadinessLosses {
-    /// Records a change of a service's endpoints. A service can be lost only if it is `visible`: its cluster is synced.
+    /// Records a change of a service's endpoints. Becoming unready counts only if `visible` (the cluster is synced).
     pub fn record(
         &mut self,
         key: &ServiceKey,
@@ -98,7 +98,8 @@ impl ReadinessLosses {
         }
     }
 
-    /// Applies the rules for the start and the end of a mass loss. Call it after each update.
+    /// Detects the start and end of a mass loss (most services unready at once), during which unready services count as
+    /// ready. Returns the services for which this changes. Call it after each update of the cluster.
     pub fn update(&mut self, now: Moment) -> HoldChanges {
         for key in remove_older_than(&mut self.recent, WINDOW, now) {
             self.earlier.insert(key, now + MAX_HOLD);
@@ -125,12 +126,12 @@ impl ReadinessLosses {
         self.held.contains_key(key)
     }
 
-    /// Returns the number of held services, which is 0 unless there is a mass loss.
+    /// Returns the number of unready services that count as ready. It is 0 unless most services became unready at once.
     pub fn held_count(&self) -> usize {
         self.held.len()
     }
 
-    /// Returns the time at which the next held service is released.
+    /// Returns the next time at which an unready service stops counting as ready, because `MAX_HOLD` has passed.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.held.next_end()
     }
@@ -140,7 +141,7 @@ impl ReadinessLosses {
         ReadinessMemory { recent, earlier, held }
     }
 
-    /// Adds the lost services of an earlier process. Returns those that are held.
+    /// Adds the unready services that were saved before a restart. Returns those that still count as ready.
     pub fn restore(&mut self, memory: ReadinessMemory, now: Moment) -> Vec<ServiceKey> {
         let ReadinessMemory { recent, earlier, held } = memory;
         for (lost, list) in [(&mut self.recent, recent), (&mut self.earlier, earlier), (&mut self.held, held)] {
@@ -150,7 +151,7 @@ impl ReadinessLosses {
     }
 }
 
-/// Removes and returns the services that were lost at least `age` ago.
+/// Removes and returns the services that became unready at least `age` ago.
 fn remove_older_than(lost: &mut LostServices, age: Duration, now: Moment) -> Vec<ServiceKey> {
     lost.remove_ended(now + MAX_HOLD.saturating_sub(age))
 }

@@ -8,10 +8,10 @@ use crate::memory::prefetch;
 use crate::model::{ClusterBackend, FederatedKey, FederatedService, HostName, ServiceKey};
 use crate::pacing::{paced, sorted_unique_paced};
 
-/// Number of entries between the entry in use and the entry that is prefetched into the processor's cache.
+/// Number of services ahead of the current one whose data the iteration prefetches into the CPU cache.
 const PREFETCH_DISTANCE: usize = 24;
 
-/// Calls `each` with every key and its service in the `visible` clusters, or with `None` if no cluster has it.
+/// Calls `each` for each of `keys` with the service merged from the `visible` clusters, or `None` if none of them has it.
 pub(super) fn join_keys<'k>(
     visible: &[ClusterRef<'_>],
     host_rules: &HostRules,
@@ -50,7 +50,7 @@ pub(super) fn join_keys<'k>(
 /// Services of a set of clusters, ready for iteration.
 pub struct AllServices<'a> {
     clusters: Vec<ClusterRef<'a>>,
-    /// Entries with a Service object, ordered by key and then by cluster.
+    /// Stored Services of all clusters with their EndpointSlices, ordered by key and then by cluster.
     entries: Vec<KeyedEntry<'a>>,
     /// Keys of services that have a ServiceImport but no Service object in any cluster, in ascending order
     /// without duplicates.
@@ -75,7 +75,7 @@ impl<'a> AllServices<'a> {
         AllServices { clusters, entries, imported, hosts, host_rules }
     }
 
-    /// Returns the number of services. It iterates over all entries.
+    /// Returns the number of services. This takes linear time.
     pub fn count(&self) -> usize {
         paced(self.entries.chunk_by(|one, other| one.cmp_key(other).is_eq())).count()
             + self.imported.len()
@@ -107,8 +107,8 @@ impl<'a> AllServices<'a> {
     }
 }
 
-/// Calls `each` with every key and its entries, in the order of the keys. Services that are only imported
-/// have no entries.
+/// Calls `each` with every service key in ascending order, and with the clusters' stored objects (entries) for that key.
+/// Services that have only a ServiceImport have no entries.
 fn each_key(
     entries: &[KeyedEntry<'_>],
     imported: Vec<ServiceKey>,
@@ -125,7 +125,7 @@ fn each_key(
     imported.for_each(|key| each(key, &[]));
 }
 
-/// Joins the entries of one service after the other and reuses the buffers of the previous one.
+/// Builder that merges the clusters' objects into one `FederatedService` at a time, and reuses its buffers for the next.
 struct ServiceJoiner<'a> {
     clusters: &'a [ClusterRef<'a>],
     /// True if any cluster has ServiceExports.
@@ -134,7 +134,7 @@ struct ServiceJoiner<'a> {
     has_imports: bool,
     /// Backends of previous services, whose buffers are reused.
     spare: Vec<ClusterBackend>,
-    /// Service that was joined last.
+    /// Result of the latest call of `join`: one service, merged from the objects of all clusters.
     service: Option<FederatedService>,
 }
 
@@ -149,8 +149,8 @@ impl<'a> ServiceJoiner<'a> {
         }
     }
 
-    /// Joins the entries for `key`, which come with the indexes of their clusters in ascending order. Returns
-    /// `None` if no cluster has the service.
+    /// Builds the federated service `key` from the clusters' stored objects (entries). Each entry comes with the index of
+    /// its cluster, in ascending order. Returns `None` if no cluster has the service.
     fn join<'e>(
         &mut self,
         key: &ServiceKey,

@@ -38,7 +38,7 @@ impl StoredEntry<'_> {
         self.slices.is_empty() && self.service.as_ref().is_some_and(|service| service.has_selector)
     }
 
-    /// Returns the best state of an endpoint in all slices.
+    /// Returns the best endpoint state in all slices: ready is better than unready, which is better than no endpoint.
     pub fn endpoint_state(&self) -> EndpointState {
         self.slices.iter().map(|slice| slice.state).max().unwrap_or(EndpointState::NoEndpoint)
     }
@@ -84,19 +84,19 @@ pub(super) struct Readiness {
 /// cluster's [`SlicePolicy`](super::SlicePolicy), its other objects and its grace periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadinessRules {
-    /// True if a Service with a selector is ready without slices.
+    /// True if a Service that has a selector counts as ready while it has no EndpointSlices.
     pub without_slices: bool,
-    /// True if a Service without a selector is ready without slices. No controller creates them, so there is no
-    /// grace period: a deleted last slice means that the endpoints are gone. Patroni, for example, empties
-    /// its Endpoints while it has no leader, and Kubernetes then deletes their slice.
+    /// True if a Service without a selector counts as ready while it has no EndpointSlices. Unlike Services with a
+    /// selector, it gets no grace period after losing its last slice, because no controller recreates the slice. For
+    /// example, Patroni's slice disappears while it has no leader.
     pub without_selector: bool,
     /// True if a Service is ready although no slice has any of its ports.
     pub without_ports: bool,
-    /// True if unready endpoints count as ready, see [`readiness_losses`](super::readiness_losses).
+    /// True if unready endpoints count as ready, because [most services became unready at once](super::readiness_losses).
     pub unready_endpoints: bool,
 }
 
-/// [`Service`] without its key and its route.
+/// Compact form of a [`Service`] for the index, without the fields `key` and `route`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredService<'a> {
     pub exposure: Exposure,
@@ -138,7 +138,7 @@ impl<'a> StoredService<'a> {
         }
     }
 
-    /// Decodes the Service object without its route.
+    /// Converts back to a `Service`. Its field `route` (host names from annotations) is not restored.
     pub fn to_service(&self, key: &ServiceKey) -> Service {
         Service {
             key: key.clone(),
@@ -177,8 +177,8 @@ impl<'a> StoredService<'a> {
         ProbeSpec::parse_for_route(text).ok().map(Arc::new)
     }
 
-    /// Returns the readiness by the ports of the slices with a ready endpoint, which can differ from those of the
-    /// Service.
+    /// Returns whether the Service is ready, and which of its ports have no ready endpoint. `slices` has the port list of
+    /// each EndpointSlice with a ready endpoint; these lists can differ from the Service's ports.
     fn readiness_by_port(&self, slices: &[PackedList<'_, StoredPort<'_>>], rules: ReadinessRules) -> Readiness {
         let served: BTreeSet<(Protocol, &[u8])> = slices.iter().flat_map(|ports| ports.names()).collect();
         let ports = self.ports.to_ports().zip(self.ports.names());
@@ -197,7 +197,7 @@ impl<'a> StoredService<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredSlice<'a> {
     pub name: &'a str,
-    /// Best state among `endpoints`. With this field and the count, only headless Services need to decode endpoints.
+    /// `Ready` if any endpoint is ready, else `Unready` or `NoEndpoint`. Readiness checks need not decode `endpoints`.
     state: EndpointState,
     pub endpoint_count: usize,
     pub endpoints: PackedList<'a, Endpoint>,
@@ -241,7 +241,7 @@ pub(super) enum EndpointState {
     Ready,
 }
 
-/// [`Port`] whose name is not validated again when it is read.
+/// Stored form of a [`Port`]. Its name is kept as plain bytes, so decoding does not validate the name again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredPort<'a> {
     /// Name of the port; empty if it has none.

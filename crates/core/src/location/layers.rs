@@ -7,9 +7,9 @@ use ipnet::IpNet;
 /// First and last address of a network, as numbers.
 type AddressRange = (u128, u128);
 
-/// Merges layers of prefixes. For each address, the result has the longest match of the first layer that
-/// contains the address. Prefixes that earlier layers cover completely are therefore dropped. If a layer
-/// contains equal prefixes, the last one counts.
+/// Merges lists of IP prefixes (layers, such as GeoIP databases) into one list for longest-prefix matching. Earlier layers
+/// take precedence, so prefixes that they cover completely are dropped. If a layer contains equal prefixes, the last one
+/// counts.
 pub fn merge_layers<T>(layers: impl IntoIterator<Item = Vec<(IpNet, T)>>) -> Vec<(IpNet, T)> {
     let mut all: Vec<(IpNet, T)> = Vec::new();
     let mut covered = [Vec::new(), Vec::new()];

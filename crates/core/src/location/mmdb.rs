@@ -79,7 +79,7 @@ impl<'a> DatabaseRecord<'a> {
     }
 }
 
-/// Number or text of a record.
+/// Value of one field in a record of a MaxMind DB file: a number or a string.
 #[derive(Debug, Clone, Copy)]
 enum Scalar<'a> {
     Number(f64),
@@ -94,7 +94,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// Returns the code of a country or continent.
+    /// Returns the value as the code of a country or continent, if it is one.
     fn code(self) -> Option<&'a str> {
         match self {
             Scalar::Text(text) if text.len() == 2 && text.bytes().all(|b| b.is_ascii_uppercase()) => Some(text),
@@ -121,10 +121,10 @@ impl<'de> Deserialize<'de> for DatabaseRecord<'de> {
     }
 }
 
-/// Visitor that stores one value of any type in a record. Values of an unexpected type are ignored.
+/// Serde visitor that reads one value from the database into `record`. Values of an unexpected type are ignored.
 struct FieldVisitor<'r, 'de> {
     record: &'r mut DatabaseRecord<'de>,
-    /// Key of the map that contains the value, and key of the value. Both are empty for the record itself.
+    /// Key of the map that contains the value, such as `country` for `country.iso_code`. Empty at the record's top level.
     parent: &'r str,
     key: &'r str,
 }
@@ -198,7 +198,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_, 'de> {
     }
 }
 
-/// Returns the networks whose location `locate` knows. IPv4 networks are returned once, as IPv4.
+/// Returns the networks of a MaxMind DB file that `locate` maps to a location. IPv4 networks appear once, as IPv4.
 pub fn read_database(
     octets: &[u8],
     locate: impl Fn(NetworkInfo<'_>) -> Option<GeoLocation>,
@@ -230,10 +230,10 @@ pub fn read_database(
     Ok(places)
 }
 
-/// Properties of the first records of a database. They explain why it gives no client a location.
+/// Summary of the first records of a database. It is used to tell the operator why the database locates no client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecordSample {
-    /// Keys of the records.
+    /// Field names that occur in the first records of the database.
     pub keys: BTreeSet<String>,
     /// True if a record has a country, a continent or an autonomous system.
     pub has_codes: bool,

@@ -99,7 +99,7 @@ pub fn tiers(location: &GeoLocation, sites: &[ClusterSite<'_>], region_distances
     near.iter().map(tier).collect()
 }
 
-/// Index of an order of the clusters in [`ClientOrderings::orderings`].
+/// Index of one preference order of the clusters (nearest first) in [`ClientOrderings::orderings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct OrderingId(pub u16);
 
@@ -112,18 +112,19 @@ pub struct ClientOrderings {
     /// Distinct orders of the clusters. Each has the tier (distance class) of every cluster. Tiers from
     /// [`OTHER_REGION`] on are renumbered without gaps, because only their order matters.
     orderings: Vec<Box<[u8]>>,
-    /// Two maps from prefixes to orders: one for the addresses of clients, and one for client subnets (RFC 7871). In
-    /// the second, each /24 or /56 network has a single order, that of most of its addresses. If no such network has
-    /// several orders, both are the same map.
+    /// Maps from IP prefixes to preference orders of the clusters. Index 0 is for source addresses, and index 1 for EDNS
+    /// client subnets (RFC 7871). Index 1 is coarser: a whole /24 or /56 network gets the order that most of its addresses
+    /// have. If this makes no difference, both point to the same map.
     prefixes: [Arc<PrefixMap>; 2],
     prefix_count: usize,
-    /// Number of prefixes that were ignored because there are more orders than an [`OrderingId`] can number.
+    /// Number of client prefixes that were ignored, because no [`OrderingId`] was left for their order of clusters.
     omitted_prefixes: usize,
 }
 
 impl ClientOrderings {
-    /// Builds the map from client locations. The longest prefix that contains an address counts, and the last
-    /// one of equal prefixes. For client subnets, see [`PrefixMap::with_subnets`].
+    /// Computes for each client prefix in `locations` the order in which its clients prefer the clusters. `sites` has the
+    /// location of each cluster. Lookups use the longest matching prefix. If a prefix is listed twice, the last entry
+    /// counts.
     pub fn build(
         sites: &[ClusterSite<'_>],
         region_distances: &RegionDistances<'_>,
@@ -145,28 +146,28 @@ impl ClientOrderings {
         ClientOrderings { orderings: interner.orderings, prefixes: [exact, subnets], prefix_count, omitted_prefixes }
     }
 
-    /// Returns the tiers of all sites for each order.
+    /// Returns each distinct preference order, as the tier (distance class) of every cluster.
     pub fn orderings(&self) -> impl Iterator<Item = &[u8]> {
         self.orderings.iter().map(|tiers| &**tiers)
     }
 
-    /// Reports whether clients at different locations get different orders.
+    /// Reports whether clients at different locations prefer the clusters in different orders.
     #[inline]
     pub fn depends_on_location(&self) -> bool {
         self.orderings.len() > 1
     }
 
-    /// Returns the map that [`look_up`](ClientOrderings::look_up) reads.
+    /// Returns the map from prefixes to cluster orders: for EDNS client subnets if `subnet`, else for source addresses.
     #[inline]
     pub fn prefixes(&self, subnet: bool) -> &PrefixMap {
         &self.prefixes[usize::from(subnet)]
     }
 
-    /// Returns the order for the client at `address`, or for a client subnet that starts there. For a subnet,
-    /// the second value is the SCOPE PREFIX-LENGTH of RFC 7871: the number of bits for which the order is the
-    /// same. Prefixes of this length never overlap partially: two are equal or disjoint.
+    /// Returns the order in which the client at `address` prefers the clusters, and a SCOPE PREFIX-LENGTH (RFC 7871).
+    /// `subnet` is true if `address` comes from an EDNS client subnet; otherwise the scope is 0. The scope is the length of
+    /// a prefix whose clients all have this order. The prefixes of any two results are equal or disjoint.
     ///
-    /// `progress` is the result of the first or second step of [`PrefixMap::look_up`] for this address.
+    /// `progress` resumes a lookup of this address that was started earlier to prefetch memory.
     #[inline(always)]
     pub fn look_up(&self, address: &IpAddr, subnet: bool, progress: Option<LookupProgress>) -> (OrderingId, u8) {
         let prefixes = self.prefixes(subnet);
@@ -182,7 +183,7 @@ impl ClientOrderings {
         self.prefix_count
     }
 
-    /// Returns the number of prefixes whose location counts as unknown, because there are too many orders.
+    /// Returns the number of client prefixes whose location is ignored, because the 16-bit ids for cluster orders ran out.
     pub fn omitted_prefixes(&self) -> usize {
         self.omitted_prefixes
     }
@@ -239,7 +240,7 @@ impl OrderingInterner {
     }
 }
 
-/// Renumbers tiers without gaps, in the same order.
+/// Renumbers tiers (distance classes of clusters) so that they have no gaps and keep their order.
 fn ranks(tiers: &[u8]) -> Box<[u8]> {
     let mut steps = tiers.to_vec();
     steps.sort_unstable();

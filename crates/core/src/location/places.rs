@@ -23,7 +23,7 @@ pub enum PlaceLineError {
     UnknownRegion(String),
 }
 
-/// Line that is ignored, with its error.
+/// Invalid line in a file of client locations, with its error. The line is ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceFileError {
     /// Line number, counted from 1.
@@ -90,7 +90,7 @@ fn parse_cidr(text: &str) -> Result<IpNet, PlaceLineError> {
     if cidr == network { Ok(cidr) } else { Err(PlaceLineError::HostBits { cidr, network }) }
 }
 
-/// Shortens a word for an error message. 80 characters are enough to recognise it.
+/// Shortens a word from a file of client locations to 80 characters, to quote it in an error message.
 fn shortened(text: &str) -> String {
     text.chars().take(80).collect()
 }

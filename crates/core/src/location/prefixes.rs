@@ -10,8 +10,8 @@ use ipnet::IpNet;
 pub use super::range_table::LookupProgress;
 use super::range_table::RangeTable;
 
-/// Longest client-subnet prefixes that resolvers should send, for IPv4 and IPv6 (RFC 7871 section 11.1). All
-/// client subnets in a network of this size get the same value.
+/// Longest EDNS client-subnet prefixes that resolvers should send, for IPv4 and IPv6 (RFC 7871 section 11.1). All client
+/// subnets within one network of this size are treated as being at the same location.
 pub const SUBNET_BITS: (u8, u8) = (24, 56);
 
 /// Marker in `table` for a /64 network whose addresses have different values. These values are in `lower`.
@@ -22,7 +22,7 @@ const MIXED: u16 = u16::MAX;
 pub struct PrefixMap {
     /// Values of all IPv4 addresses, and of IPv6 addresses by their first 64 bits.
     table: RangeTable,
-    /// Ranges within the /64 networks whose value is [`MIXED`]; usually few.
+    /// Values of the addresses in those IPv6 /64 networks that contain several values ([`MIXED`] in `table`); usually few.
     lower: Box<[ValueRange<u128>]>,
 }
 
@@ -36,15 +36,15 @@ impl PrefixMap {
     /// Largest value that a prefix may have.
     pub const MAX_VALUE: u16 = MIXED - 1;
 
-    /// Builds the map. The last one of equal prefixes counts. IPv4-mapped prefixes count as IPv4.
+    /// Builds the map from prefixes with their values. Of equal prefixes, the last wins. IPv4-mapped ones count as IPv4.
     pub fn new(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> PrefixMap {
         let [v4, v6] = address_ranges(prefixes);
         PrefixMap::from_ranges(&v4, &v6)
     }
 
-    /// Builds the map for client addresses, and the one for client subnets. In the second map, all addresses
-    /// of a network with [`SUBNET_BITS`] have the value that most of them have in the first one. `None`: both
-    /// maps are the same.
+    /// Builds two maps: one for source addresses and one for EDNS client subnets. In the second, each /24 or /56 network
+    /// ([`SUBNET_BITS`]) has a single value, that of most of its addresses. The second map is `None` if it would equal the
+    /// first.
     pub fn with_subnets(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> (PrefixMap, Option<PrefixMap>) {
         let [v4, v6] = address_ranges(prefixes);
         let subnets = [unify_blocks(&v4, SUBNET_BITS.0), unify_blocks(&v6, SUBNET_BITS.1)];
@@ -88,14 +88,14 @@ impl PrefixMap {
         self.table.begin(first, is_v6)
     }
 
-    /// Performs the second step of a look-up. `progress` is the result of the first or second step of this
-    /// map. Also returns a pointer to the data that the last step reads.
+    /// Performs the second of three look-up steps. `progress` comes from `begin`, or from an earlier call of `advance`, on
+    /// this map. Also returns a pointer to the data that `finish` will read, for prefetching.
     #[inline(always)]
     pub fn advance(&self, progress: LookupProgress) -> (LookupProgress, *const u8) {
         self.table.advance(progress)
     }
 
-    /// Performs the last step of a look-up. `progress` is the result of the second step for this address.
+    /// Completes a look-up of `address` from the `progress` that `advance` returned. The result is that of `look_up`.
     #[inline(always)]
     pub fn finish(&self, progress: LookupProgress, address: &IpAddr) -> (u16, u8) {
         let found = self.table.finish(progress);
@@ -122,8 +122,8 @@ impl PrefixMap {
     }
 }
 
-/// Returns the address bits for the lookup in `table`, and whether they belong to an IPv6 address. Only
-/// called for addresses that start with many zero bits, such as IPv4-mapped ones.
+/// Returns the lookup key for an address in `::/64`, and whether the key is for IPv6. An IPv4-mapped address
+/// (`::ffff:a.b.c.d`) is looked up as IPv4. All others have the IPv6 key 0.
 #[cold]
 fn first_bits_of_zero_prefix(address: &IpAddr) -> (u64, bool) {
     match address.to_canonical() {
@@ -151,7 +151,7 @@ pub(super) struct ValueRange<W> {
     pub value: u16,
 }
 
-/// Returns the ranges of IPv4 and of IPv6. IPv4 addresses are in the upper bits, followed by zeros.
+/// Converts prefixes to adjacent ranges, one list for IPv4 and one for IPv6. IPv4 addresses fill the upper 32 bits.
 fn address_ranges(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> [Vec<ValueRange<u128>>; 2] {
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
     for (net, value) in prefixes {
@@ -190,7 +190,10 @@ fn flatten(mut prefixes: Vec<PrefixRange>) -> Vec<ValueRange<u128>> {
     all
 }
 
-/// Ends the open prefixes that end before `next`.
+/// Ends the prefixes that lie completely before the address `next`, or all prefixes if `next` is `None`.
+///
+/// `open` is a stack of nested prefixes, with the innermost on top. Where a prefix ends, the value of the enclosing prefix
+/// applies again, so a range with that value is appended to `all`.
 fn close_prefixes(open: &mut Vec<PrefixRange>, next: Option<u128>, all: &mut Vec<ValueRange<u128>>) {
     while let Some(inner) = open.pop_if(|inner| next.is_none_or(|next| inner.last < next)) {
         if let Some(behind) = inner.last.checked_add(1) {
@@ -199,7 +202,7 @@ fn close_prefixes(open: &mut Vec<PrefixRange>, next: Option<u128>, all: &mut Vec
     }
 }
 
-/// Starts a range with `value` at `first`.
+/// Appends to `all` a range that begins at the address `first`, unless the previous range has the same `value`.
 fn push_range<W: PartialEq>(all: &mut Vec<ValueRange<W>>, first: W, value: u16) {
     // If several ranges start at one address, the last one is the innermost.
     if all.last().is_some_and(|last| last.first == first) {
@@ -241,9 +244,9 @@ fn unify_blocks(ranges: &[ValueRange<u128>], bits: u8) -> Option<Vec<ValueRange<
     Some(unified)
 }
 
-/// Returns the value that most addresses of a block have, or the first one of equally common values. The value
-/// 0 counts only if there is no other: it is for clients without a location, which no order suits better than
-/// another.
+/// Returns the value that covers the most addresses. Each item of `ranges` is a value and a number of addresses. The first
+/// value wins a tie. The value 0 (location unknown) only wins if there is no other, because clients at an unknown location
+/// lose nothing by getting a neighbour's answers.
 fn most_common_value(ranges: impl Iterator<Item = (u16, u128)>) -> u16 {
     let mut sizes = HashMap::new();
     for (n, (value, size)) in ranges.enumerate().filter(|(_, (value, _))| *value != 0) {
@@ -252,7 +255,7 @@ fn most_common_value(ranges: impl Iterator<Item = (u16, u128)>) -> u16 {
     sizes.into_iter().max_by_key(|(_, size)| *size).map_or(0, |(value, _)| value)
 }
 
-/// Splits the ranges into those of whole /64 networks, and those within each /64 that has several values.
+/// Splits IPv6 ranges into two lists: ranges of whole /64 networks, and ranges inside the /64s that have several values.
 fn split_halves(all: &[ValueRange<u128>]) -> (Vec<ValueRange<u64>>, Vec<ValueRange<u128>>) {
     let (mut upper, mut lower) = (Vec::new(), Vec::<ValueRange<u128>>::new());
     let mut before = 0;
@@ -278,8 +281,8 @@ fn split_halves(all: &[ValueRange<u128>]) -> (Vec<ValueRange<u64>>, Vec<ValueRan
     (upper, lower)
 }
 
-/// Returns the length of the shortest prefix of `address` that lies within its range. `before` and `behind` are the
-/// addresses just outside of the range. All three have the same width: 128 bits, or the first 64 bits of an address.
+/// Returns the length of the widest prefix around `address` that fits into an address range. `before` and `behind` are the
+/// addresses just outside that range, if any. `W` holds all 128 bits of an address, or its first 64.
 pub(super) fn uniform_prefix_len<W: Copy + BitXor<Output = W> + Into<u128>>(
     address: W,
     before: Option<W>,

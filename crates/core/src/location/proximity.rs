@@ -1,6 +1,6 @@
 //! Distance between a client and a cluster, in the form that routing uses.
 
-/// Distance class of a cluster as seen by a client. Lower numbers are nearer and below [`Tier::COUNT`].
+/// Distance class of a cluster as seen by a client, from 0 (the client's own cluster) to [`Tier::COUNT`] - 1 (farthest).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tier(u8);
 
@@ -24,10 +24,10 @@ impl Tier {
     }
 }
 
-/// Distance and reachability of one cluster for the clients in one view. They are the same for all services.
+/// Distance and reachability of one cluster as seen by clients in one location. They are the same for all services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Proximity {
     pub tier: Tier,
-    /// True if clients in this view can reach the cluster's pods directly.
+    /// True if these clients can reach the cluster's pods directly.
     pub reaches_pods: bool,
 }

@@ -11,20 +11,20 @@ use crate::memory::into_huge_pages;
 
 /// Maximum number of ranges in a [`RangeLine`].
 const RANGES_PER_LINE: usize = 9;
-/// Number of address bits that index the root tables. Each address family has one root table. Registries
-/// allocate IPv6 in blocks of this size.
+/// Number of leading address bits that index the first-level (root) table, of which IPv4 and IPv6 each have one. Regional
+/// Internet registries receive IPv6 space in /12 blocks.
 const ROOT_BITS: u32 = 12;
 
-/// Entry of a lookup table for one *block*, which consists of all addresses with the same first bits. Usually, the low
-/// 24 bits are the index of the block's [`RangeLine`], and the bits above are the length of the block's prefix. Entries
-/// with the tag [`RESULT`] or [`TABLE`] have other contents.
+/// Entry of the address lookup table. It describes one *block*: all addresses with the same prefix. It holds either the
+/// block's only value (tag [`RESULT`]), a pointer to a subtable (tag [`TABLE`]), or a pointer to a [`RangeLine`]. In the
+/// last case, the low 24 bits are the line's index, and the bits above are the prefix length.
 type TableEntry = u32;
 const INDEX_BITS: u32 = 24;
-/// Tag of an entry for a block whose addresses all have the same value. The value is in the low 16 bits,
-/// followed by the length of the largest uniform prefix. This constant is also the mask of the tag bits.
+/// Tag of a table entry that directly holds the lookup result for its addresses. It is also the mask of the tag bits. The
+/// entry's low 16 bits are the value. The next 8 are the length of the widest prefix in which all addresses share it.
 const RESULT: u32 = 0b11 << 30;
-/// Tag of an entry for a block that has a table of its own. The low 4 bits are the number of address bits
-/// that index the table, followed by the table's start in `tables`.
+/// Tag of a table entry for an address block that is split further in a subtable. The low 4 bits hold the number of address
+/// bits that index the subtable; the bits above hold its start in `tables`.
 const TABLE: u32 = 0b10 << 30;
 const WIDTH_BITS: u32 = 4;
 
@@ -49,13 +49,13 @@ struct RangeLine {
 
 const _: () = assert!(size_of::<RangeLine>() == 64);
 
-/// State of an address look-up between its three steps.
+/// State of an address look-up between `begin`, `advance` and `finish`. The split lets callers prefetch memory.
 #[derive(Debug, Clone, Copy)]
 pub struct LookupProgress {
     address: u64,
-    /// Index of the next entry in `tables`; after the second step, the entry that was found.
+    /// Index in `tables` of the entry to read next. Once `RangeTable::advance` has run, it holds the final entry itself.
     next: u32,
-    /// Number of address bits that were used so far; [`FOUND`] after the second step.
+    /// Number of leading address bits that the look-up has consumed; [`FOUND`] once `RangeTable::advance` has run.
     bits: NonZeroU32,
 }
 
@@ -81,7 +81,7 @@ impl RangeTable {
         (LookupProgress { address, next: next as u32, bits }, self.tables.as_ptr().wrapping_add(next).cast())
     }
 
-    /// Performs the second step of a look-up. Also returns a pointer to the data that the last step reads.
+    /// Follows the subtables to the address's final entry (step 2 of 3). Also returns a pointer to prefetch for `finish`.
     #[inline(always)]
     pub(super) fn advance(&self, progress: LookupProgress) -> (LookupProgress, *const u8) {
         let LookupProgress { address, next, bits } = progress;
@@ -132,8 +132,8 @@ fn width(entry: TableEntry) -> u32 {
     entry & ((1 << WIDTH_BITS) - 1)
 }
 
-/// Returns the index of the entry for an address in the table that `entry` refers to. `rest` is the address
-/// without the bits that are already used.
+/// Descends one level in an address look-up: returns the index in `tables` of the next entry to read. `entry` points to a
+/// subtable. `rest` is the address, shifted left by the bits that earlier levels have consumed.
 #[inline(always)]
 fn child_index(entry: TableEntry, rest: u64) -> usize {
     // In the lowest bits, `!width` is 63 - width. Together with the shift by 1 this moves the first `width`
@@ -167,8 +167,8 @@ struct TableBuilder<'a> {
 }
 
 impl TableBuilder<'_> {
-    /// Fills a family's root table. Each of its entries refers to a table, even to one with a single entry,
-    /// so that every look-up takes the same steps.
+    /// Fills the first-level table of IPv4 or IPv6, which begins at index `start` of `tables`. Every entry gets a subtable,
+    /// even if one entry would do, so that all look-ups take the same steps.
     fn add_root(&mut self, start: usize) {
         for n in 0..1 << ROOT_BITS {
             let block = Block { first: (n as u64) << (u64::BITS - ROOT_BITS), bits: ROOT_BITS };
@@ -184,14 +184,15 @@ impl TableBuilder<'_> {
         }
     }
 
-    /// Returns the ranges in the block, and the index of the first one.
+    /// Returns the address ranges that overlap `block`, and the index of the first one in `self.ranges`.
     fn ranges_in(&self, block: Block) -> (&[ValueRange<u64>], usize) {
         let from = self.ranges.partition_point(|range| range.first <= block.first) - 1;
         let count = self.ranges[from..].partition_point(|range| range.first <= block.last());
         (&self.ranges[from..from + count], from)
     }
 
-    /// Returns the entry for the block, unless it needs a further table.
+    /// Builds the table entry for an address block that has a single value or fits into one `RangeLine`. Returns `None` for
+    /// other blocks, which the caller must split with a subtable.
     fn leaf_entry(&mut self, block: Block) -> Option<TableEntry> {
         let (in_block, from) = self.ranges_in(block);
         if let [range] = in_block {
@@ -204,7 +205,7 @@ impl TableBuilder<'_> {
         Some(block.bits << INDEX_BITS | checked_index(self.lines.len() - 1, INDEX_BITS))
     }
 
-    /// Fills the `1 << width` entries from `start` on for the block.
+    /// Fills the table at `start` with one entry for each of the `1 << width` equal parts of the address block.
     fn fill(&mut self, start: usize, width: u32, block: Block) {
         let entry = match self.leaf_entry(block) {
             Some(entry) => entry,
@@ -219,7 +220,7 @@ impl TableBuilder<'_> {
         self.tables[start..start + (1 << width)].fill(entry);
     }
 
-    /// Adds a table for a block with several ranges. Returns the entry that refers to it.
+    /// Adds a subtable that splits an address block with several ranges. Returns the entry that points to the subtable.
     fn add_table(&mut self, block: Block) -> TableEntry {
         // With evenly spread ranges, nearly all entries then refer to a line and not to a further table.
         let count = self.ranges_in(block).0.len();
@@ -231,7 +232,7 @@ impl TableBuilder<'_> {
     }
 }
 
-/// Returns an entry that refers to the table at `start`.
+/// Returns a table entry that points to the subtable at `start`, which is indexed by `width` address bits.
 fn table_entry(start: usize, width: u32) -> TableEntry {
     TABLE | checked_index(start, 30 - WIDTH_BITS) << WIDTH_BITS | width
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Label, Port, Protocol};
 
-/// Protocol that a backend offers on one port.
+/// Application protocol that a Service offers on one port, which is published in an HTTPS or SVCB record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServiceBinding {
     /// URI scheme. [`HTTPS_SCHEME`] results in HTTPS records, all others in SVCB records.
@@ -51,9 +51,9 @@ impl ServiceBinding {
         ServiceBinding { scheme: Label::from_valid(HTTPS_SCHEME.as_bytes()), port, alpn }
     }
 
-    /// Returns the binding of a Service's port with this `appProtocol`, if it has one.
+    /// Returns the data for the HTTPS or SVCB record of a Service port with this `appProtocol`; `None`: it gets no record.
     ///
-    /// HTTP without TLS has none: an HTTPS record makes browsers use TLS (RFC 9460 section 9.5), and HTTP must not have
+    /// HTTP without TLS gets none: an HTTPS record makes browsers use TLS (RFC 9460 section 9.5), and HTTP must not have
     /// SVCB records (section 9).
     pub fn from_app_protocol(app_protocol: &str, port: &Port) -> Option<ServiceBinding> {
         let https = |alpn| Some(ServiceBinding::https(port.number, alpn));

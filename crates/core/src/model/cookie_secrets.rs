@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Secrets that all instances with the same address share, so that each accepts the cookies of the others.
+/// Secrets for DNS cookies. All instances with the same address share them, so that each accepts the others' cookies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CookieSecrets {
     /// Secret of new cookies.

@@ -34,17 +34,16 @@ pub struct Directive {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirectiveNamespace {
     pub name: Label,
-    /// UID of an object that exists as long as the namespace, and that nobody deletes together with a single
-    /// directive. Another UID means that the namespace, or everything in it, was deleted. `None`: there is no
-    /// such object.
+    /// UID of an object that lives as long as the namespace; `None` if no such object exists. A changed UID shows that the
+    /// namespace was deleted or emptied. Directives that vanish in this way were not cancelled by an operator.
     pub uid: Option<Arc<str>>,
 }
 
-/// Effect of a directive.
+/// Action that an operator's directive (manual override) requests for a cluster or service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DirectiveAction {
-    /// Shifts traffic to other clusters, evenly over `duration`. Without another candidate, the cluster's
+    /// Shifts traffic to other clusters, evenly over `duration`. If no other cluster can serve a name, this cluster's
     /// addresses remain in answers.
     Drain {
         duration: Duration,
@@ -52,8 +51,8 @@ pub enum DirectiveAction {
     /// Treats the endpoints as up, whatever probes and votes say.
     ForceUp,
     ForceDown,
-    /// Releases the circuit breaker of the Signpost instances in this cluster: they remove all endpoints that
-    /// are down from answers, however many there are.
+    /// Overrides the circuit breaker that stops this cluster's Signpost instances from removing too many endpoints. They
+    /// then remove all endpoints that are down from answers, however many there are.
     Release,
 }
 

@@ -28,7 +28,7 @@ impl HostName {
         if is_valid { Ok(HostName(text.into())) } else { Err(HostNameError) }
     }
 
-    /// Returns `*`. The problems of routes that name no host are reported under this name, which no zone contains.
+    /// Returns the placeholder `*`, which is in no zone. Problems of routes without a host name are reported under it.
     pub fn unnamed() -> HostName {
         HostName("*".into())
     }

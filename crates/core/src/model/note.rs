@@ -11,15 +11,15 @@ use strum::{IntoStaticStr, VariantArray};
 
 use super::{ClusterId, Condition, GatewayKey, Label, MAX_PORTS, ServiceKey};
 
-/// Maximum number of Services that a sentence names.
+/// Maximum number of Services that one message to operators lists by name.
 const MAX_NAMED_SERVICES: usize = 3;
 /// Maximum number of characters of a parser's message. It prevents large objects from filling the log.
 const MAX_MESSAGE_LENGTH: usize = 300;
 
-/// Explanation of one missing part of a service or host name.
+/// Explanation for operators why a part of a service or host name, such as a cluster's address, is missing from answers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note {
-    /// Cluster whose part is missing. `None`: the note concerns all clusters.
+    /// Cluster whose contribution to the service is missing from answers. `None`: the note concerns all clusters.
     pub cluster: Option<ClusterId>,
     /// Routes or Gateways that the reason refers to, such as `HTTPRoute shop/cart`. `None`: the service itself.
     pub subject: Option<String>,
@@ -43,7 +43,7 @@ impl From<Reason> for Note {
     }
 }
 
-/// Writes the subject and the reason. The report adds the service and the cluster where its context lacks them.
+/// Writes the subject and the reason. Callers add the names of the service and the cluster where they are needed.
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.subject.iter().try_for_each(|subject| write!(f, "{subject}: "))?;
@@ -106,7 +106,7 @@ pub enum Reason {
     UnresolvedGateway { names: String, object: String },
     #[error("{address} is only for clients inside clusters (insideIngressCidrs)")]
     OnlyInsideClusters { address: IpAddr },
-    /// All addresses are [undeclared](Reason::UndeclaredAddress). `address` is the first one.
+    /// The load balancer is omitted, because none of its addresses is in the configured ranges. `address` is the first.
     #[error("{address} is withheld, because {}", missing_range(*is_special_purpose))]
     Withheld { address: IpAddr, is_special_purpose: bool },
 
@@ -125,7 +125,7 @@ pub enum Reason {
     NoReadyEndpoint { route: String, services: Vec<ServiceKey> },
 
     // The claim of a route on a host name is ignored. The route is the subject of the note.
-    /// This is normal for host names that another DNS provider serves.
+    /// A route's host name is in no zone that publishes routes. This is normal if another DNS provider serves the name.
     #[error("the name is in no zone with the schema `hosts`")]
     OutsideZones,
     #[error("this namespace of this cluster may not claim the name; add a rule to `claims` of the zone {zone}")]
@@ -140,7 +140,8 @@ pub enum Reason {
     UnreadGateway(GatewayKey),
     #[error("no listener of {0} accepts this name from this kind of route and this namespace")]
     NoListener(GatewayKey),
-    /// Only the route's probe is ignored, and the default probe replaces it.
+    /// A route's probe annotation names a port on which no Gateway listener serves its host name. The default probe
+    /// applies.
     #[error("signpost.dev/probe is ignored, because no listener serves the name on port {0}")]
     ProbePort(NonZeroU16),
 
@@ -163,10 +164,11 @@ pub enum Reason {
     Sampled { records: usize, limit: u16 },
     #[error("ServiceExport ignored, because only one of it and an older ServiceExport in another cluster is headless")]
     HeadlessConflict,
-    /// `port` is the name of the port, which is empty if it has none.
+    /// ServiceExports of two clusters give a port different numbers. `port` is its name, empty if it has none.
     #[error("number of port {port:?} ignored, because an older ServiceExport in another cluster has a different one")]
     PortConflict { port: String },
-    /// A wildcard never matches names that exist (RFC 4592 section 2.2.1).
+    /// A route has a wildcard host name, but the zone file defines `name` and `more` other names below it. The wildcard
+    /// does not apply to these names (RFC 4592 section 2.2.1).
     #[error("the wildcard does not apply to names of the zone file: {name}{}", and_more(*more))]
     StaticBelowWildcard { name: String, more: usize },
 
@@ -276,7 +278,7 @@ impl Reason {
     }
 }
 
-/// Group of reasons. Reports select notes by it, and metrics have it as the label `reason`.
+/// Group of reasons why something is missing from answers. Reports filter by it, and metrics have it as the label `reason`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case")]
 pub enum Category {
@@ -291,19 +293,19 @@ pub enum Category {
     Address,
     /// `null` or empty list where entries are required.
     List,
-    /// Value outside of a fixed set, such as a Service type or a protocol.
+    /// Value that is not one of those allowed for its field, such as an unknown Service type or protocol.
     Word,
-    /// Exceeded limit for the entries of an object, for objects or for bytes.
+    /// Exceeded limit, such as for the length of a list in an object, the number of objects, or their size.
     Limit,
-    /// Entry of a load balancer with neither an address nor a valid host name.
+    /// Item of `status.loadBalancer.ingress` with neither an address nor a valid host name.
     IngressHostname,
-    /// Entry of a load balancer with an address that no client can reach.
+    /// Item of `status.loadBalancer.ingress` with an address that no client can reach.
     IngressAddress,
     /// Unknown annotation of Signpost, or one with an invalid value.
     Annotation,
     Load,
     Directive,
-    /// Invalid vote report or heartbeat; the voter abstains.
+    /// Invalid ConfigMap or Lease with health votes; the replica that wrote it counts as abstaining.
     Vote,
     /// Vote report of an unsupported version.
     Version,
@@ -327,7 +329,7 @@ pub enum Category {
     NotReady,
     /// The routes or Gateways of a cluster cannot be read.
     RoutesUnknown,
-    /// Other problem of a whole cluster.
+    /// Problem of a whole cluster that has no category of its own.
     Cluster,
 }
 
@@ -337,7 +339,7 @@ impl Category {
         self.into()
     }
 
-    /// Reports whether a source skips an object or a part of it. `signpost_objects_skipped_total` counts these notes.
+    /// Reports whether an object or a part of it was skipped on reading. `signpost_objects_skipped_total` counts these.
     pub fn is_skip(self) -> bool {
         self <= Category::Unreadable
     }
@@ -347,7 +349,7 @@ impl Category {
         (Category::LongName..=Category::InvalidRoute).contains(&self)
     }
 
-    /// Reports whether the claim of a route on a host name in one of the zones is ignored, completely or in part.
+    /// Reports whether the category means that Signpost ignores all or part of a route's request for a host name.
     pub fn is_claim_problem(self) -> bool {
         (Category::ClaimNotAllowed..=Category::InvalidRoute).contains(&self)
     }
@@ -366,7 +368,7 @@ pub fn clip(text: &str, max: usize) -> String {
     }
 }
 
-/// Names the setting that lacks an undeclared address.
+/// Returns the message for an address outside of the configured ranges. It names the setting that must include it.
 fn missing_range(is_special_purpose: bool) -> &'static str {
     match is_special_purpose {
         true => "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs",
@@ -374,7 +376,7 @@ fn missing_range(is_special_purpose: bool) -> &'static str {
     }
 }
 
-/// Lists the first Services. `others` describes the number of the remaining ones.
+/// Lists the first few `services` by name for a message. `others` turns the number of the rest into text: " and 5 more".
 fn first_services(services: &[ServiceKey], others: fn(usize) -> String) -> String {
     let names: Vec<String> = services.iter().take(MAX_NAMED_SERVICES).map(ToString::to_string).collect();
     names.join(", ") + &if services.len() > names.len() { others(services.len() - names.len()) } else { String::new() }

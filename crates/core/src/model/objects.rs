@@ -34,14 +34,15 @@ pub struct Service {
     /// through the load balancer.
     pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
-    /// Settings for probes of the external addresses; `None`: the defaults. Snapshots store them as text,
-    /// because parsing needs the ports.
+    /// Settings for health probes of the external addresses; `None`: the defaults. Serde skips the field: snapshots store
+    /// the annotation's text instead, which can only be parsed together with the Service's ports.
     #[serde(skip)]
     pub probe: Option<Arc<ProbeSpec>>,
-    /// Protocols in the `appProtocol` of the ports, [normalized](ServiceBinding::normalize).
+    /// Protocols from the ports' `appProtocol`, for HTTPS and SVCB records; [sorted and merged](ServiceBinding::normalize).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bindings: Vec<ServiceBinding>,
-    /// Claim on the host names in the Service's annotations; `None`: it has none, or no zone has the schema `hosts`.
+    /// Route that publishes this Service under the host names in its annotations. `None` if there are no such annotations,
+    /// or if no zone is configured to serve host names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Box<Route>>,
 }
@@ -83,7 +84,7 @@ pub struct EndpointSlice {
     pub ports: Vec<Port>,
 }
 
-/// Endpoint of an EndpointSlice. Each condition's comment states the meaning of `null`.
+/// Endpoint of an EndpointSlice. Conditions that are `null` in the API object are replaced by their defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoint {
@@ -114,8 +115,8 @@ impl AnnotationOverrides {
     /// Highest percentage of the cluster's weight, and the default.
     pub const MAX_WEIGHT: u16 = 100;
 
-    /// Returns the backend's weight, given the weight of its cluster. It is 0 only if one of both is 0, because
-    /// this means that the backend is drained.
+    /// Returns `cluster_weight` scaled by the annotation's percentage. The result is 0 only if the weight or the percentage
+    /// is 0, because 0 means that the backend is drained.
     pub fn backend_weight(&self, cluster_weight: u16) -> u16 {
         let percentage = u32::from(self.weight.unwrap_or(Self::MAX_WEIGHT).min(Self::MAX_WEIGHT));
         (u32::from(cluster_weight) * percentage).div_ceil(u32::from(Self::MAX_WEIGHT)) as u16
@@ -150,9 +151,9 @@ pub struct ServiceImport {
 /// Load of one service or of a whole cluster, as a ServiceLoad or ClusterLoad publishes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadReport {
-    /// Service with this load; `None`: the whole cluster.
+    /// Service whose load is reported; `None`: the report is for the whole cluster.
     pub service: Option<ServiceKey>,
-    /// Published load; `None`: the object's value is invalid.
+    /// Used part of the capacity, as the object states it; `None`: the object's value is invalid.
     pub load: Option<Load>,
     /// Time for which the load is valid, counted from the first receipt of this report.
     pub valid_for: Duration,

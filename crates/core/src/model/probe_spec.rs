@@ -17,10 +17,10 @@ use super::{Port, Protocol, is_host_name, parse_duration};
 
 /// Permitted time between the starts of two probes of an endpoint.
 pub const PROBE_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
-/// Permitted timeouts. A probe that waits occupies one of the slots that all endpoints share.
+/// Permitted timeouts of a probe. They are limited because all endpoints share a limit on concurrent probes.
 const PROBE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(10);
-/// Maximum length of a path or gRPC service name in octets. Probes can reach servers of others, so a Service must not be
-/// able to send them more than a health check needs.
+/// Maximum length in octets of a probe's HTTP path or gRPC service name. A Service can direct probes at third-party
+/// servers, so the limit restricts what its owner can make Signpost send to them.
 const MAX_TEXT_LENGTH: usize = 256;
 /// Status codes of a successful request (RFC 9110 section 15.3). A redirect counts as a failure.
 const SUCCESS_STATUS: (u16, u16) = (200, 299);
@@ -41,7 +41,7 @@ pub struct ProbeSpec {
 /// Action that a probe performs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeMethod {
-    /// Performs no probes, so that there are no votes either.
+    /// Performs no probes, so that clusters do not vote on the health of the service either.
     Disabled,
     /// Opens a TCP connection.
     Connect,
@@ -99,17 +99,17 @@ pub enum ProbeSpecError {
 type PortLookup<'a> = dyn Fn(&str) -> Option<NonZeroU16> + 'a;
 
 impl ProbeSpec {
-    /// Parses the text form. A port can be given by number or by its name in `ports`, the ports of the Service.
+    /// Parses the value of the annotation `signpost.dev/probe`. A port is a number, or a name from the Service's `ports`.
     pub fn parse(text: &str, ports: &[Port]) -> Result<ProbeSpec, ProbeSpecError> {
         ProbeSpec::parse_with(text, &|port| parse_port(port, ports))
     }
 
-    /// Parses the text form in the annotation of a route or Gateway. A port must be a number.
+    /// Parses the annotation `signpost.dev/probe` of a route or Gateway. A port must be given as a number.
     pub fn parse_for_route(text: &str) -> Result<ProbeSpec, ProbeSpecError> {
         ProbeSpec::parse_with(text, &|port| port.parse().ok())
     }
 
-    /// Returns the port if it is the only difference to the default probe.
+    /// Returns the port if these settings are a plain TCP probe that sets nothing but the port; otherwise `None`.
     pub fn port_of_default(&self) -> Option<NonZeroU16> {
         let ProbeSpec { method: ProbeMethod::Connect, port, interval: None, timeout: None, fall: None, rise: None } =
             self
@@ -197,8 +197,8 @@ fn parse_threshold(text: &str) -> Option<NonZeroU8> {
     text.parse().ok().filter(|threshold: &NonZeroU8| threshold.get() <= 100)
 }
 
-/// Reports whether a probe may send `text` as host name. Many servers give requests for `localhost` and other names
-/// without a domain more rights, because they seem to come from the same machine.
+/// Reports whether a probe may send `text` as host name. The name must contain a dot and must not end in `.localhost`. Many
+/// servers grant more rights to requests for such local names, which seem to come from the same machine.
 fn is_probe_host(text: &str) -> bool {
     is_host_name(text) && text.rsplit_once('.').is_some_and(|(_, last)| last != "localhost")
 }

@@ -14,13 +14,14 @@ use super::{AnnotationOverrides, HostName, Label, Reason, ServiceKey, text};
 #[serde(rename_all = "camelCase")]
 pub struct Route {
     pub key: RouteKey,
-    /// Creation time, as in [`ServiceExport::created_at`](super::ServiceExport::created_at).
+    /// Creation time of the Kubernetes object in UTC, as a number with the digits `yyyymmddhhmmss`.
     pub created_at: u64,
     /// Host names with their backends. An Ingress has one rule for each host name; other kinds have exactly one rule.
     pub rules: Vec<RouteRule>,
     /// Gateways and ListenerSets in `spec.parentRefs`; empty for an Ingress or Service.
     pub parents: Vec<RouteParent>,
-    /// Addresses of an Ingress. For a Service: addresses that replace those of its load balancer, usually none.
+    /// For an Ingress: the addresses of its load balancer. For a Service: addresses to publish instead of those of its load
+    /// balancer, usually none.
     pub addresses: GatewayAddresses,
     pub annotations: RouteAnnotations,
 }
@@ -44,13 +45,13 @@ pub enum RouteKind {
     Service,
 }
 
-/// Host names of a route that have the same backends.
+/// Group of a route's host names, with the backend Services that receive their traffic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RouteRule {
-    /// Host names; empty: a route of the Gateway API that has the host names of its listeners.
+    /// Host names. If empty, this is a route of the Gateway API that inherits the host names of its Gateway's listeners.
     pub hosts: Vec<HostName>,
     /// Backend Services that receive traffic. The list is empty if the route only redirects, or has backends of other
-    /// kinds. The route of a Service names this Service.
+    /// kinds. For host names from a Service's annotation, the list contains that Service.
     pub services: Vec<ServiceKey>,
     /// True if the route has backends, but all of them have the weight 0. Its gateway then forwards nothing.
     pub is_switched_off: bool,
@@ -66,7 +67,7 @@ pub struct RouteParent {
     /// `sectionName`: the name of one listener; `None`: all listeners.
     #[serde(with = "text::optional")]
     pub listener: Option<Arc<str>>,
-    /// Port of the listeners; `None`: all ports.
+    /// Port that selects the parent's listeners to which the route attaches; `None`: listeners on all ports.
     pub port: Option<NonZeroU16>,
     pub accepted: Condition,
     pub resolved_refs: Condition,
@@ -95,7 +96,7 @@ pub struct Gateway {
     /// `status.addresses`, or the addresses of an annotation that replaces them; empty for a ListenerSet.
     pub addresses: GatewayAddresses,
     pub programmed: Condition,
-    /// Defaults for the routes of a Gateway.
+    /// Settings from the Gateway's annotations. They are the defaults for the routes that attach to it.
     pub annotations: RouteAnnotations,
 }
 
@@ -127,7 +128,8 @@ pub struct GatewayListener {
     pub protocol: ListenerProtocol,
     /// Kinds of routes that can attach, from `allowedRoutes.kinds` or else from the protocol.
     pub route_kinds: Vec<RouteKind>,
-    /// Namespaces whose routes can attach. `None`: all, or a selector that only the controller can evaluate.
+    /// Namespaces whose routes can attach to this listener. `None` if Signpost does not check the namespace: either all are
+    /// allowed, or the listener has a label selector, which only the Gateway's controller evaluates.
     pub route_namespaces: Option<Vec<Label>>,
     /// Condition `Programmed` in `status.listeners`. Controllers need not report it, so its absence counts as true.
     pub programmed: Condition,
@@ -159,18 +161,18 @@ pub struct RouteAnnotations {
     pub probe: Option<Arc<str>>,
 }
 
-/// Objects from which a cluster's backend of a host name is made. All lists are sorted and have no duplicates.
+/// Routes, Gateways and Services that serve a host name in one cluster. All lists are sorted and have no duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostOrigin {
     pub routes: Vec<RouteKey>,
-    /// Gateways whose addresses the backend has; empty for Ingresses and Services.
+    /// Gateways whose addresses are published for the host name; empty for Ingresses and Services.
     pub gateways: Vec<GatewayKey>,
-    /// Backend Services. Their load applies to the host name.
+    /// Backend Services of the routes. The load that they report also counts as the load of the host name.
     pub services: Vec<ServiceKey>,
-    /// True if clients inside the cluster also use the external addresses. False for the host name of a Service, which
-    /// has a clusterIP or pods.
+    /// True if traffic for the host name passes a gateway, so that even clients inside the cluster get external addresses.
+    /// False if a Service declares the host name itself: those clients then get the Service's clusterIP or pods.
     pub is_behind_gateway: bool,
-    /// Reason why the backend is not ready; `None` if it is ready.
+    /// Reason why this cluster cannot take traffic for the host name; `None` if it can.
     pub unready: Option<Reason>,
 }
 

@@ -25,8 +25,8 @@ pub struct ProbedEndpoint {
     pub host: EndpointHost,
     /// TCP port of the load balancer.
     pub port: NonZeroU16,
-    /// Service with its own probe settings, which alone uses the result. `None`: a TCP probe for all other
-    /// services behind the endpoint.
+    /// Service for which the endpoint is probed separately, because it has its own probe settings. `None`: the TCP probe
+    /// that all other services behind the endpoint share.
     pub service: Option<FederatedKey>,
 }
 
@@ -108,7 +108,7 @@ impl FromStr for HostPort {
     }
 }
 
-/// Heartbeat of one replica of a voter: a Lease that the replica renews.
+/// Lease that a Signpost replica renews to show that it is running, so that its votes on endpoint health count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Name of the Lease, which is the replica's name.
@@ -122,14 +122,14 @@ pub struct Heartbeat {
 pub struct HeartbeatContent {
     /// Random number that the replica chooses at each start.
     pub incarnation: u64,
-    /// Number of heartbeats since the start.
+    /// Counter that the replica increases with each write of its Lease. It restarts with the replica's process.
     pub sequence: u64,
-    /// Version (generation) of each part of the replica's report. Readers count the report only if it has these
-    /// versions.
+    /// Current `generation` of each shard (ConfigMap) of the replica's vote report. Other instances count the votes only if
+    /// the shards that they have read are of these generations.
     pub generations: Vec<u64>,
 }
 
-/// One shard of a replica's report about endpoints: a ConfigMap whose name contains the replica and the shard number.
+/// ConfigMap with one part (shard) of a replica's votes on endpoint health. Its name has the replica and the shard number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteReport {
     pub replica: Arc<str>,
@@ -142,9 +142,9 @@ pub struct VoteReport {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReportContent {
     pub incarnation: u64,
-    /// Number of writes since the start.
+    /// Version of this ConfigMap's votes. It increases with each write, and starts anew when the replica restarts.
     pub generation: u64,
-    /// Hash of the voters in the replica's configuration. Instances with other voters ignore the report.
+    /// Hash of the voting clusters in the writer's configuration. Instances with a different hash ignore these votes.
     pub electorate: u64,
     /// Votes in ascending order, at most one per endpoint. The replica abstains on all other endpoints.
     pub votes: Arc<[EndpointVote]>,

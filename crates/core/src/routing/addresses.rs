@@ -10,17 +10,17 @@ use crate::settings::AnswerMode;
 use crate::table::AnswerLimits;
 use crate::wire::record::max_rrset_addresses;
 
-/// Part of a service whose addresses are returned.
+/// Part of a service whose addresses an answer contains: all selected clusters, one cluster, or one pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddressSource {
-    /// Selected candidates, for the name `SERVICE.NAMESPACE.ZONE`.
+    /// All clusters that are selected for the answer, for the name `SERVICE.NAMESPACE.ZONE`.
     Service,
-    /// Single candidate, at this index in `Scratch::candidates`, for the name `SERVICE.NAMESPACE.ZONE`. Used if a
-    /// candidate has aliases, because a name with a CNAME record has no other data.
+    /// The one cluster (index in `Scratch::candidates`) chosen to answer for `SERVICE.NAMESPACE.ZONE`. Used if any cluster
+    /// needs a CNAME to its load balancer: a CNAME excludes other records, so an answer cannot combine clusters.
     Selected(u16),
-    /// Candidate at this index in `Scratch::candidates`, at the name `CLUSTER.SERVICE.NAMESPACE.ZONE`.
+    /// One cluster, at this index in `Scratch::candidates`, for the name `CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Cluster(u16),
-    /// Host at this offset in the entry, at the name `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
+    /// One pod, at this offset in the service's encoded data, for the name `POD.CLUSTER.SERVICE.NAMESPACE.ZONE`.
     Host(u32),
 }
 
@@ -47,7 +47,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Collects the addresses in `scratch`, best group first. Returns the number of addresses in a complete answer.
+    /// Collects the addresses of `source` in `scratch`, most preferred first. Returns how many an untruncated answer has.
     pub fn rank_addresses(
         &self,
         v4: bool,
@@ -85,7 +85,8 @@ impl<'a> ServiceView<'a> {
         scratch.addresses[..count].iter().map(move |address| entry.address(address.offset, v4))
     }
 
-    /// Returns the IPv4 addresses of the most preferred clusters, if answers list them in a uniformly random order.
+    /// Returns the IPv4 addresses of the most preferred clusters, if each is equally likely to come first in an answer.
+    /// Returns `None` otherwise, for example if their weights differ or a cluster sheds load.
     pub fn equally_likely_ipv4(&self, scratch: &mut Scratch) -> Option<impl ExactSizeIterator<Item = &'a [u8]>> {
         if !scratch.is_simple || scratch.summary.is_loaded() {
             return None;
@@ -97,13 +98,12 @@ impl<'a> ServiceView<'a> {
         has_equal_weights.then(|| best.iter().map(move |address| entry.address(address.offset, true)))
     }
 
-    /// Returns the maximum number of addresses for an answer that lists the pods of a headless service; `None` for
-    /// other answers.
+    /// Returns the limit for the number of pod addresses in an answer, or `None` if the answer has no pod addresses.
     fn pod_limit(&self, has_pods: bool) -> Option<u16> {
         has_pods.then_some(self.max_pods)
     }
 
-    /// Collects the addresses of an RRset, ordered by group. Returns the maximum number for an answer.
+    /// Collects the addresses of `source` in `scratch`, most preferred first. Returns how many an answer may contain.
     fn collect_addresses(&self, v4: bool, source: AddressSource, scratch: &mut Scratch) -> usize {
         scratch.addresses.clear();
         let limits = self.limits;
@@ -128,8 +128,8 @@ impl<'a> ServiceView<'a> {
         limits.address_limit(scratch.addresses.len(), self.pod_limit(has_pods))
     }
 
-    /// Collects the same addresses as [`collect_bands`](ServiceView::collect_bands) in the usual case that all
-    /// addresses of a band are equally good. It takes 10 % fewer instructions.
+    /// Collects the service's addresses in `scratch`, most preferred first, and returns how many an answer may contain. It
+    /// is a faster `collect_bands` for the usual case: healthy clusters with at most one address per family each.
     fn collect_simple(v4: bool, limits: AnswerLimits, scratch: &mut Scratch) -> usize {
         let Scratch { candidates, summary, addresses, .. } = scratch;
         let selection = summary.selection(v4);
@@ -149,12 +149,12 @@ impl<'a> ServiceView<'a> {
         limits.address_limit(best_count, None)
     }
 
-    /// Collects addresses by band, then by penalty, then by their position in the candidate: first addresses
-    /// of all candidates come before second ones. An address of several clusters is included once, at its
-    /// best position, with the sum of the weights.
+    /// Collects the service's addresses in `scratch`, most preferred first, and returns how many an answer may contain.
     ///
-    /// Suspect addresses follow in a second pass over the bands. Resolvers shuffle the addresses, so only the mode
-    /// `ordered` lists them beside working ones.
+    /// Addresses are sorted by band (group of equally preferred clusters), then by health. Within such a group, the
+    /// clusters take turns. An address that several clusters share appears once, with the sum of their weights.
+    ///
+    /// Addresses that no probe reaches come last. Unless the answer mode is `ordered`, they are omitted if others exist.
     fn collect_bands(&self, v4: bool, scratch: &mut Scratch) -> usize {
         let limits = self.limits;
         let Scratch { candidates, summary, addresses, max_penalty, address_order, .. } = scratch;

@@ -13,9 +13,9 @@ use super::{AddressSource, Scratch, ServiceView, VisibleCandidate};
 use crate::random::Random;
 use crate::table::ServiceEntry;
 
-/// Returns the key that determines a client's order for this service.
+/// Returns the hash key that gives a client a stable order of this service's addresses (session affinity).
 ///
-/// The key covers the client's network (/24 or /56). Resolvers send no longer prefix as client subnet.
+/// The key depends on the client's /24 or /56 network, because resolvers send no longer prefixes as client subnet.
 fn affinity_key(client: IpAddr, service: ServiceEntry<'_>) -> u64 {
     let network = match client.to_canonical() {
         IpAddr::V4(address) => u64::from(address.to_bits() >> 8),
@@ -29,8 +29,8 @@ fn hash(start: u64, octets: &[u8]) -> u64 {
     octets.iter().fold(Random::new(start).draw(), |number, octet| Random::new(number ^ u64::from(*octet)).draw())
 }
 
-/// Returns the client's score for an item. Items are ordered by ascending score, and heavier ones come first
-/// more often.
+/// Returns the rendezvous-hashing score of `item` for the client with the hash key `affinity`. Items are ordered by
+/// ascending score, and those with a higher `weight` come first more often.
 pub(super) fn rendezvous_score(affinity: u64, item: &[u8], weight: u16) -> f64 {
     // Uniformly distributed between 0 and 1. Its negative logarithm is exponentially distributed.
     let uniform = ((hash(affinity, item) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;

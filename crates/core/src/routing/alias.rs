@@ -15,13 +15,14 @@ use crate::random::{Draws, Random};
 /// Inputs that decide between equally good clusters if the answer can contain only one.
 pub struct TieBreaker<'r> {
     pub random: &'r mut Random,
-    /// Client's address, which decides if the service has session affinity.
+    /// Client's address. For a service with session affinity, a hash of it replaces the random choice of the cluster.
     pub client: IpAddr,
 }
 
 impl<'a> ServiceView<'a> {
-    /// Chooses the one candidate for an answer that can only name one, such as a CNAME record. Returns the index of the
-    /// candidate that would come first among addresses, and the selection that includes it.
+    /// Chooses the cluster for an answer that can name only one, such as a CNAME record. The most preferred cluster wins,
+    /// and `tie_breaker` decides among equals. Returns its index in `scratch.candidates`, and the filter that determined
+    /// which clusters were eligible.
     pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
         let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
         scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
@@ -46,7 +47,7 @@ impl<'a> ServiceView<'a> {
             .map(|index| (index as u16, selection))
     }
 
-    /// Returns one of the host names of the candidate's load balancers at random, in wire form.
+    /// Picks a CNAME target at random: a load balancer host name of the service in the cluster `candidate`, in wire form.
     pub fn draw_alias(&self, candidate: &VisibleCandidate, random: &mut Random) -> Option<&'a [u8]> {
         let mut names = self.entry.aliases(candidate.aliases?);
         let count = names.clone().count() as u32;

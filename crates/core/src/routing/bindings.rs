@@ -15,7 +15,8 @@ impl<'a> ServiceView<'a> {
         self.entry.ports(candidate.ports).bindings()
     }
 
-    /// Returns the first binding that `matches` and that all selected candidates have, with their common protocols.
+    /// Returns the first binding (scheme and port of an SVCB or HTTPS record) that all clusters in the answer offer and
+    /// that passes `matches`. The result has only the HTTP versions that all these clusters support.
     ///
     /// Clients use a binding with every address of the name, and browsers do not fall back to HTTP without TLS (RFC 9460
     /// section 9.5). A binding of only some clusters would therefore fail the clients of the others.
@@ -41,7 +42,8 @@ impl<'a> ServiceView<'a> {
         Some((binding, selection))
     }
 
-    /// Returns the bands with selected candidates, best first. Load shedding can swap the first two.
+    /// Returns the groups of equally preferred clusters (bands) for an SVCB or HTTPS answer, best first. If the best group
+    /// is overloaded, it swaps places with the second one in a random share of the answers.
     pub fn binding_bands(
         &self,
         selection: Selection,
@@ -56,8 +58,8 @@ impl<'a> ServiceView<'a> {
         scratch.summary.bands().filter(move |band| bands >> band.number() & 1 == 1)
     }
 
-    /// Collects the addresses of a band for the address hints of an SVCB or HTTPS record (RFC 9460 section 7.3).
-    /// Returns their number. [`draw_addresses`](ServiceView::draw_addresses) orders them afterwards.
+    /// Collects the address hints (RFC 9460 section 7.3) of the equally preferred clusters in `band`, for one SVCB or HTTPS
+    /// record. Returns their number. [`draw_addresses`](ServiceView::draw_addresses) orders them afterwards.
     pub fn rank_hints(
         &self,
         v4: bool,

@@ -11,7 +11,7 @@ use crate::model::ClusterId;
 use crate::table::ServiceEntry;
 use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, PerFamily, flag};
 
-/// Candidate (usually a cluster that has the service) that exists in the client's view.
+/// One cluster's addresses and state for a service, as far as they are visible to the querying client.
 #[derive(Clone, Copy)]
 pub struct VisibleCandidate {
     pub state: CandidateState,
@@ -19,20 +19,21 @@ pub struct VisibleCandidate {
     pub weight: u16,
     pub shedding: Shedding,
     pub flags: u8,
-    /// Offset of the candidate's list of ports in the service's table entry.
+    /// Offset of this cluster's list of ports in the service's encoded data.
     pub ports: u32,
-    /// Offset of the candidate's pods in the table entry, if clients in this view reach pods directly. The addresses
-    /// are then those of the pods.
+    /// Offset of this cluster's pod list in the encoded service. It is only set if the client's network can reach the pods
+    /// and the service stores them. The field `addresses` then refers to pod addresses.
     pub pods: Option<NonZero<u32>>,
     pub addresses: AddressSpans,
-    /// Number of failing IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    /// Numbers of IPv4 and IPv6 addresses that fail probes but are still served. They are stored last in their family.
     pub failing: [u8; 2],
-    /// Families whose failing addresses come behind the working addresses of all bands, not only of their own band.
+    /// For IPv4 and for IPv6: true if the addresses counted in `failing` also fail the probes of the other clusters.
+    /// Answers list such addresses after the working addresses of all clusters.
     pub suspect: PerFamily,
     /// True if the cluster's API server is unresponsive.
     pub unresponsive: bool,
-    /// Offset in the table entry at which the host names of the load balancers end. If there are any, answers have them
-    /// instead of the addresses.
+    /// Set if this cluster's load balancers have host names, which answers then contain instead of addresses. The value is
+    /// the offset in the encoded service at which the list of these names ends.
     pub aliases: Option<NonZero<u32>>,
 }
 
@@ -41,8 +42,9 @@ pub(super) const FAILING_PENALTY: u8 = 1;
 pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
 
 impl VisibleCandidate {
-    /// Returns the candidate as a client with this proximity to its cluster sees it. `shedding` and `unresponsive`
-    /// include the state of the whole cluster.
+    /// Decodes what a client can reach in one cluster (`candidate`) of the service `entry`. The client's `proximity` to the
+    /// cluster selects pod, clusterIP or load balancer addresses. The caller must already have merged the cluster-wide load
+    /// and responsiveness into `shedding` and `unresponsive`.
     #[inline(always)]
     pub(super) fn new(
         entry: ServiceEntry<'_>,
@@ -97,18 +99,18 @@ impl VisibleCandidate {
         u32::from(self.failing[usize::from(!v4)])
     }
 
-    /// Returns the number of failing addresses that come behind the working addresses of all bands.
+    /// Returns the number of IPv4 (`v4`) or IPv6 addresses that no probe reaches. Answers list them after all others.
     pub fn suspect_count(&self, v4: bool) -> u32 {
         if self.suspect.has(v4) { self.failing_count(v4) } else { 0 }
     }
 
-    /// Returns the number of addresses that are not failing. They are the first of their family.
+    /// Returns the number of IPv4 (`v4`) or IPv6 addresses that do not fail probes. They are stored before the others.
     pub fn healthy_count(&self, v4: bool) -> u32 {
         self.addresses.family(v4).count - self.failing_count(v4)
     }
 
-    /// Returns the offsets of the candidate's addresses in the table entry. They are arranged by `order`, but failing
-    /// ones come last.
+    /// Returns the offsets of this cluster's IPv4 (`v4`) or IPv6 addresses in the service's encoded data. They are arranged
+    /// by `order`, but those that fail probes come last.
     pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
         let (span, healthy, failing) = (self.addresses.family(v4), self.healthy_count(v4), self.failing_count(v4));
         let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
@@ -116,8 +118,8 @@ impl VisibleCandidate {
         healthy_part.chain(failing_part).map(move |n| span.offset(n, v4))
     }
 
-    /// Reports whether all addresses of this family are down, while the candidate has addresses of the other family
-    /// that are not.
+    /// Reports whether this cluster is down in the requested address family (IPv4 if `v4`, else IPv6), but still has usable
+    /// addresses in the other family.
     pub fn has_better_family(&self, v4: bool) -> bool {
         let CandidateState { ipv4, ipv6, down, .. } = self.state;
         if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
@@ -136,19 +138,19 @@ impl VisibleCandidate {
         [true, false].into_iter().all(|v4| self.healthy_count(v4) == 0 || self.state.down.has(v4))
     }
 
-    /// Reports whether the candidate has addresses of this family, and all of them are suspect.
+    /// Reports whether this cluster has IPv4 (`v4`) or IPv6 addresses, and all are suspect (no probe reaches them).
     pub fn is_suspect_in(&self, v4: bool) -> bool {
         self.suspect.has(v4) && self.healthy_count(v4) == 0
     }
 
-    /// Reports whether the candidate has suspect addresses and no others that could work. An address is suspect if it
-    /// fails and no other cluster reaches it either.
+    /// Reports whether this cluster seems unreachable from everywhere. That is the case if it has no working address, and
+    /// its failing addresses fail the probes of the other clusters too.
     pub fn is_suspect(&self) -> bool {
         self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
     }
 
-    /// Returns the candidate's rank within its band; lower comes first. Healthy candidates have 0. Failing candidates
-    /// follow, then those whose API server is unresponsive, then those with both problems.
+    /// Returns the rank among equally preferred clusters; lower comes first. Healthy clusters have 0. Those whose addresses
+    /// fail probes follow, then those whose API server is unresponsive, then those with both problems.
     pub fn penalty(&self) -> u8 {
         (u8::from(self.is_failing()) * FAILING_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
     }

@@ -4,10 +4,11 @@ use crate::settings::AnswerMode;
 use crate::table::AnswerLimits;
 
 impl AnswerLimits {
-    /// Returns the maximum number of addresses if the best band has `best_band` addresses.
+    /// Returns the maximum number of addresses in an answer. `best_band` is the number of addresses that the most preferred
+    /// clusters have together.
     ///
-    /// `max_pods` is the maximum for answers that contain pods, otherwise `None`. Such answers include the whole
-    /// best band up to this maximum, because each pod may hold a different part of the data.
+    /// `max_pods` is set if the answer lists the pods of a headless service, and then replaces the usual limit. Even the
+    /// mode `Single` returns several pods, because each pod may hold a different part of the data.
     #[inline(always)]
     pub(super) fn address_limit(self, best_band: usize, max_pods: Option<u16>) -> usize {
         let limit = max_pods.map_or(usize::from(self.max_addresses), usize::from);
@@ -19,7 +20,7 @@ impl AnswerLimits {
         }
     }
 
-    /// Returns the number of addresses if all `count` candidates are in one band and have one address each.
+    /// Returns how many addresses an answer contains if `count` clusters are equally preferred and each has one address.
     #[inline(always)]
     pub(super) fn equal_address_count(self, count: usize) -> usize {
         let limit = if self.mode == AnswerMode::Single { 1 } else { self.max_addresses };

@@ -2,16 +2,16 @@
 
 use crate::random::{Draws, Random};
 
-/// Maximum size of a group that is ordered by weighted random draws. The order of a larger group ignores the weights.
+/// Maximum size of a group of equally preferred addresses that is shuffled by weight. Larger groups ignore the weights.
 pub(super) const MAX_WEIGHTED_GROUP: usize = 255;
 
 /// Address for an answer, with its weight and group, before it is written to the message.
 #[derive(Clone, Copy)]
 pub(super) struct WeightedAddress {
-    /// Offset of the address in the entry.
+    /// Offset of the address in the service's encoded data.
     pub(super) offset: u32,
     pub(super) weight: u16,
-    /// Number of its group. Addresses of one group are put into a random order.
+    /// Number of the group of equally preferred addresses that this one belongs to. Each group is shuffled separately.
     pub(super) group: u16,
 }
 
@@ -64,7 +64,7 @@ impl AddressOrder {
     /// Order that leaves the addresses as the table stores them.
     pub const UNCHANGED: AddressOrder = AddressOrder { first: 0, step: 1 };
 
-    /// Prime numbers. A step that has no common factor with the number of addresses reaches each address once.
+    /// Possible values of `step`. They are large primes, so stepping modulo the address count visits each address once.
     const STEPS: [u32; 8] = [
         2_147_483_647,
         2_147_483_629,
@@ -81,7 +81,7 @@ impl AddressOrder {
         AddressOrder { first: (bits >> 32) as u32, step: AddressOrder::STEPS[bits as usize % 8] }
     }
 
-    /// Returns the index of the address at position `n` of `count`. `n` is below `count`, which is below 2³¹ - 1.
+    /// Returns which of `count` stored addresses comes at position `n` in this order. Requires `n` < `count` < 2³¹ - 1.
     pub fn index(self, n: u32, count: u32) -> u32 {
         ((u64::from(self.first) + u64::from(n) * u64::from(self.step)) % u64::from(count)) as u32
     }

@@ -12,18 +12,18 @@ pub struct Band(u8);
 impl Band {
     pub const COUNT: u8 = 2 * Tier::COUNT;
 
-    /// Returns the band of a tier. The bands of overloaded clusters come after all others.
+    /// Returns the preference group of clusters in a distance class (`tier`). Overloaded clusters come after all others.
     #[inline]
     pub fn new(tier: Tier, overloaded: bool) -> Band {
         Band(tier.number() | if overloaded { Tier::COUNT } else { 0 })
     }
 
-    /// Returns the band for clusters at the same distance that are `overloaded`, or that are not.
+    /// Returns the preference group with the same distance as this one, for overloaded clusters or for normal ones.
     pub fn overloaded(self, overloaded: bool) -> Band {
         Band::new(Tier::new(self.0 % Tier::COUNT), overloaded)
     }
 
-    /// Returns the band that comes `steps` bands later, or the last one.
+    /// Returns the preference group that is `steps` places less preferred than this one, or the last possible group.
     pub fn later_by(self, steps: u8) -> Band {
         Band(self.0.saturating_add(steps).min(Band::COUNT - 1))
     }
@@ -43,14 +43,14 @@ impl Band {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CandidateState {
     pub band: Band,
-    /// True if the cluster has a ready endpoint of the service. Candidates that consist of pods are always
-    /// ready, because only ready pods are listed.
+    /// True if the cluster has a ready endpoint of the service. It is always true if the client gets the pod addresses of a
+    /// headless Service, because those include only ready pods.
     pub ready: bool,
-    /// True if the weight is 0.
+    /// True if the cluster's weight for this service is 0, so that it should get no traffic.
     pub drained: bool,
     pub ipv4: bool,
     pub ipv6: bool,
-    /// Families whose addresses are all down.
+    /// Address families (IPv4, IPv6) in which all addresses of this cluster are down.
     pub down: PerFamily,
 }
 
@@ -94,22 +94,22 @@ impl RequestedRecords {
     }
 }
 
-/// Rule that selects the candidates for an answer.
+/// Rule that selects the candidates (clusters that have the service) for an answer.
 ///
-/// Ready candidates are selected if there are any, otherwise all. Drained and down ones among them are
-/// omitted, unless all of them are drained or down: then the answer fails open.
+/// Ready candidates are selected if there are any, otherwise all. Drained and down ones among them are omitted, unless all
+/// of them are drained or down: then the answer fails open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Selection {
     requested: RequestedRecords,
     only_ready: bool,
     /// True if drained and down candidates are omitted, because others are available.
     skips_unavailable: bool,
-    /// True if a candidate is down.
+    /// True if health checks found all requested addresses of at least one cluster to be down.
     has_down: bool,
 }
 
 impl Selection {
-    /// Returns the selection among the candidates that have the requested data, as `has` reports.
+    /// Returns the rule that picks an answer's clusters from those `candidates` that have an address and satisfy `has`.
     pub fn among<T: AsRef<CandidateState>>(
         candidates: &[T],
         requested: RequestedRecords,
@@ -135,15 +135,15 @@ impl Selection {
     }
 }
 
-/// Combinations of the properties "ready" and "unavailable" that occur among the candidates of a service. Each of the
-/// four combinations has one of the bits 0 to 3.
+/// Set of the states that occur among a service's clusters. A cluster is ready or unready, and it is available or
+/// unavailable (drained or down). Each of these four combinations has one of the bits 0 to 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct CandidateKinds(u8);
 
 impl CandidateKinds {
     const READY: u8 = 1;
     const UNAVAILABLE: u8 = 1 << 1;
-    /// Further bit, which is set if any candidate is down.
+    /// Flag beside the four combination bits. It is set if the addresses of any cluster are down.
     const DOWN: u8 = 1 << 4;
 
     #[inline]
@@ -172,23 +172,24 @@ impl CandidateKinds {
     }
 }
 
-/// Summary of all candidates of a service, collected in one pass.
+/// Summary of a service's candidates (the clusters that could appear in an answer): address families, health, preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CandidateSummary {
-    /// Families that at least one candidate has.
+    /// Address families (IPv4, IPv6) in which at least one of the service's clusters has an address.
     any: PerFamily,
-    /// Address families that are the only family of some available candidate. A candidate is available if it is ready,
-    /// not drained and not down.
+    /// `ipv4` is true if some available cluster has only IPv4 addresses; `ipv6` likewise. A cluster is available if it is
+    /// ready, not drained and not down.
     sole: PerFamily,
-    /// States that occur among the candidates with an IPv4 address. The next field has the same for IPv6.
+    /// Combinations of readiness and availability among the clusters with an IPv4 address. `ipv6` has the same for IPv6.
     ipv4: CandidateKinds,
     ipv6: CandidateKinds,
-    /// Bands with an address, one bit each: normal bands by tier, then overloaded bands by tier.
+    /// Distances from the client at which clusters have addresses, one bit per `Tier`. The first word covers the clusters
+    /// with normal load, the second word the overloaded clusters.
     bands: [u64; 2],
-    /// True if load affects the bands and weights.
+    /// True if reported load changes the order or the weights of the clusters.
     loaded: bool,
-    /// Two bands that change places in this answer, because the clusters of the better band are loaded and give away a
-    /// part of their clients.
+    /// Two bands (groups of equally preferred clusters) that change places in this answer, because the clusters of the
+    /// better band are loaded and give away a part of their clients.
     swapped: Option<(Band, Band)>,
 }
 
@@ -208,7 +209,7 @@ impl CandidateSummary {
         }
     }
 
-    /// Replaces the bands after load or health has changed those of the candidates.
+    /// Recomputes which bands (groups of equally preferred clusters) exist, after load or health has moved clusters.
     pub fn set_bands<'c>(&mut self, candidates: impl Iterator<Item = &'c CandidateState>) {
         self.bands = [0; 2];
         candidates.filter(|candidate| candidate.has_address()).for_each(|candidate| self.add_band(candidate.band));
@@ -228,12 +229,12 @@ impl CandidateSummary {
         self.loaded
     }
 
-    /// Swaps two bands in this answer.
+    /// Swaps two groups of equally preferred clusters in this answer, so that `next` takes load from `best`.
     pub fn swap_bands(&mut self, best: Band, next: Band) {
         self.swapped = Some((best, next));
     }
 
-    /// Returns the bands in which a candidate has an address, best first.
+    /// Returns the bands (groups of equally preferred clusters) that have an address, most preferred first.
     #[inline]
     pub fn bands(self) -> impl Iterator<Item = Band> {
         let [mut normal, mut overloaded] = self.bands;
@@ -258,23 +259,23 @@ impl CandidateSummary {
         })
     }
 
-    /// Returns the selection for A or AAAA records.
+    /// Returns the rule that selects the clusters for an answer with A records (`v4`) or AAAA records.
     #[inline]
     pub fn selection(self, v4: bool) -> Selection {
         let kinds = if v4 { self.ipv4 } else { self.ipv6 };
         kinds.selection(RequestedRecords::family(v4))
     }
 
-    /// Returns whether the service's own name has A and AAAA records.
+    /// Returns whether the name `SERVICE.NAMESPACE.ZONE` has A records, and whether it has AAAA records.
     #[inline]
     pub fn families(self, rule: FamilyRule) -> (bool, bool) {
         (self.any.ipv4, self.any.ipv6 && !self.withholds_ipv6(rule))
     }
 
-    /// Reports whether IPv6 addresses are left out although there are some.
+    /// Reports whether answers omit the service's AAAA records although it has IPv6 addresses.
     ///
-    /// Most clients prefer IPv6. While an available cluster has only IPv4, AAAA records would send these
-    /// clients to the other clusters. IPv4 is never left out, because many clients have no IPv6.
+    /// Most clients prefer IPv6, so they would never use a cluster that has only IPv4. `FamilyRule::Common` therefore omits
+    /// AAAA records while such a cluster is available, unless another available cluster has only IPv6.
     #[inline]
     pub fn withholds_ipv6(self, rule: FamilyRule) -> bool {
         rule == FamilyRule::Common && self.any.ipv6 && self.sole.ipv4 && !self.sole.ipv6

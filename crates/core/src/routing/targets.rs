@@ -9,21 +9,22 @@ use crate::random::Random;
 use crate::table::entry::{Host, PortEntry, flag};
 use crate::wire::record::MAX_RRSET_OCTETS;
 
-/// Targets of one answer. [`ServiceView::for_each_target`] lists them.
+/// SRV records that are selected for one answer. [`ServiceView::for_each_target`] lists them.
 pub struct Targets<'a> {
     requested: RequestedPorts<'a>,
     pub selection: Selection,
-    /// Part of the targets that the answer contains, or `None` if it contains all.
+    /// Random subset of the SRV records, if the answer cannot contain all of them; otherwise `None`.
     sample: Option<TargetSample>,
 }
 
-/// Ports whose targets were requested.
+/// Ports of a service for which a query requests SRV records.
 #[derive(Clone, Copy)]
 pub enum RequestedPorts<'a> {
-    /// Complete list of ports, for queries for the service's own name. With `only_named`, it has no unnamed ports.
+    /// All ports, for an SRV query without `_port._proto` labels. `only_named` leaves out the ports that have no name.
     All { only_named: bool },
-    /// Ports with the same name and protocol as `port`. `list` is the offset of the list that contains `port`, unless a
-    /// name occurs twice in it. Candidates that share this list then need no search for their port.
+    /// One port, for a query for `_port._proto.SERVICE...`. Each cluster's ports match by the name and protocol of `port`.
+    /// `list` is a shortcut: a cluster whose encoded port list is at this offset has exactly `port` and needs no search.
+    /// With `None`, the ports of every cluster are searched.
     Named { port: PortEntry<'a>, list: Option<u32> },
 }
 
@@ -47,7 +48,7 @@ pub struct SrvTarget<'a, 's> {
 /// Priority, weight and port of an SRV record.
 pub type SrvNumbers = [u16; 3];
 
-/// Target of an SRV record: labels before `SERVICE.NAMESPACE.ZONE`, or an alias.
+/// Target of an SRV record: the pod and cluster labels before `SERVICE.NAMESPACE.ZONE`, or a load balancer's host name.
 #[derive(Clone, Copy)]
 pub struct TargetName<'a> {
     pub host: Option<Host<'a>>,
@@ -64,14 +65,14 @@ impl<'a> TargetName<'a> {
         TargetName { host: None, cluster: label, alias: None }
     }
 
-    /// Returns the length of the labels in octets.
+    /// Returns the length in octets of the pod and cluster labels that precede the service's name.
     #[inline(always)]
     pub fn len(&self) -> usize {
         self.host.map_or(0, |host| 1 + host.label().len()) + self.cluster.len()
     }
 }
 
-/// Difference between the priorities of consecutive bands. It leaves space for adding the penalty.
+/// Step in SRV priority between groups of equally preferred clusters. Unhealthy clusters get the values in between.
 pub(super) const PRIORITY_STEP: u16 = 10;
 
 /// Returns the factor that raises the highest weight of an answer to the upper end of the 16-bit range. Some
@@ -84,29 +85,29 @@ pub(super) fn weight_scale(weights: impl Iterator<Item = u16>) -> u16 {
 /// Maximum number of SRV records from which the records of an answer are drawn. It limits the work for one query.
 const MAX_SAMPLED_TARGETS: usize = 4_000;
 
-/// Random part of the SRV records of a service, for an answer that cannot contain all. Records with better
-/// priorities come first.
+/// State for choosing a random subset of a service's SRV records when they do not all fit into the answer. Records with
+/// better priorities are chosen first.
 #[derive(Debug, Clone)]
 struct TargetSample {
     /// SRV priority at which the answer runs out of space. The answer has all records with better priorities, and a
     /// random part of those with this one.
     priority: u16,
-    /// Number of records with this priority that have not been visited yet.
+    /// Number of SRV records with the priority `priority` that are still to be included or skipped.
     remaining: u32,
-    /// Number of the remaining records that the answer will contain.
+    /// Number of SRV records with the priority `priority` that the answer still has space for.
     wanted: u32,
     random: Random,
 }
 
 impl TargetSample {
-    /// Reports whether the sample is full, so that no further record with this or a worse priority is needed.
+    /// Reports whether the answer has no space for more SRV records with `priority` or a worse one.
     #[inline]
     fn is_complete(&self, priority: u16) -> bool {
         priority > self.priority || priority == self.priority && self.wanted == 0
     }
 
-    /// Decides at random whether the answer contains the next record. A clone of the sample makes the same decisions,
-    /// so several passes over the records agree.
+    /// Decides whether the answer includes the next SRV record, which has `priority`. The choice is random if only some
+    /// such records fit. A clone of `self` makes the same choices, so several passes over the records agree.
     #[inline]
     fn includes_next(&mut self, priority: u16) -> bool {
         match priority.cmp(&self.priority) {
@@ -123,7 +124,7 @@ impl TargetSample {
 }
 
 impl<'a> ServiceView<'a> {
-    /// Returns the targets of the requested ports, or `None` if there are none.
+    /// Returns the service's SRV records for the requested ports, or `None` if there are none.
     pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
         let has = |candidate: &VisibleCandidate| match requested {
             RequestedPorts::Named { list: Some(list), .. } if candidate.pods.is_none() && candidate.ports == list => {
@@ -223,10 +224,10 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Draws the order of the bands, and a part of the targets if the answer cannot contain all.
+    /// Makes the random choices for an SRV answer: whether load puts other clusters first, and which records to omit.
     ///
-    /// `size` returns the octets that a target needs. `space` is the number of free octets if the client prefers a part
-    /// of the targets to a truncated answer.
+    /// `size` returns the octets of one target's record. `space` is the free space in the message; records that exceed it
+    /// are omitted. `space` is `None` if the client should get a truncated response (TC bit) instead.
     pub fn draw_targets(
         &self,
         targets: &mut Targets<'_>,
@@ -260,8 +261,8 @@ impl<'a> ServiceView<'a> {
             Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(random.draw()) });
     }
 
-    /// Returns the priority of which an answer with `limit` records contains only a part, the number of records with
-    /// this priority, and the number of records with better priorities.
+    /// Finds the SRV priority at which an answer reaches `limit` records. Returns this priority, the number of records that
+    /// have it, and the number of records with better priorities.
     fn find_sampled_priority(&self, targets: &Targets<'_>, scratch: &Scratch, limit: usize) -> (u16, usize, usize) {
         let (mut priority, mut same, mut before) = (0, 0, 0);
         self.for_each_target(targets, scratch, |target| {

@@ -24,14 +24,14 @@ use crate::table::{AnswerLimits, ClusterState, PinnedTable, ServiceEntry, Zone};
 const _: () = assert!(MAX_UNIFORM_CANDIDATES <= 12);
 
 impl ServiceView<'_> {
-    /// Reports whether load can be ignored for this answer: the service sheds none, and no cluster is loaded or
-    /// impaired.
+    /// Reports whether clusters can be ranked by distance alone. This requires that no cluster sheds load, for this service
+    /// or as a whole. No cluster may be unresponsive or have lost most of its services either.
     #[inline(always)]
     fn ignores_load(&self) -> bool {
         self.entry.is_uniform_without_load() && self.unimpaired
     }
 
-    /// Returns each candidate's address in this view, in the order of the entry.
+    /// Fills `ranked` with the address that this client gets for each cluster, in stored order. Returns the filled part.
     #[inline(always)]
     fn candidate_addresses<'i>(
         &self,
@@ -47,10 +47,9 @@ impl ServiceView<'_> {
         ranked
     }
 
-    /// Ranks the candidates by band (group of equally preferred clusters), then by penalty.
+    /// Sorts the clusters of a uniform service (equal weights and ports, one address each) by distance and load.
     ///
-    /// `ranked` and `loads` are empty buffers. `ONLY_READY` omits unready candidates of an entry that is [uniform among
-    /// ready ones](ServiceEntry::is_uniform_among_ready).
+    /// `ranked` and `loads` are empty buffers that hold the result. If `ONLY_READY` is true, unready clusters are left out.
     #[inline(always)]
     pub fn rank_uniform<'i, const ONLY_READY: bool>(
         &'i self,
@@ -72,8 +71,9 @@ impl ServiceView<'_> {
         UniformRanking { view: self, ranked, loads, first_band, ignores_load }
     }
 
-    /// Moves overloaded candidates behind all others, and those of unresponsive clusters to the end of their
-    /// band. Reports whether load affects the answer.
+    /// Prepares `ranked` for sorting: marks the addresses of overloaded and of unresponsive clusters, so that they sort
+    /// later. Stores in `loads` how much load each cluster sheds. Returns false if no cluster sheds load or all are
+    /// overloaded; load is then ignored.
     #[inline(always)]
     fn apply_load(&self, ranked: &mut [RankedAddress], loads: &mut CandidateLoads) -> bool {
         let (mut any_bits, mut common_bits) = (0, Shedding::OVERLOADED);
@@ -99,19 +99,19 @@ impl ServiceView<'_> {
     }
 }
 
-/// Candidates of a [uniform](ServiceEntry::is_uniform) service, sorted by preference. The random order of equally good
-/// candidates is not drawn yet.
+/// Clusters of a [uniform](ServiceEntry::is_uniform) service (equal weights and ports, one address each), sorted by
+/// preference. Equally good clusters are not shuffled yet.
 pub struct UniformRanking<'a> {
     view: &'a ServiceView<'a>,
     ranked: &'a mut [RankedAddress],
     loads: &'a CandidateLoads,
-    /// Number of candidates in the most preferred band.
+    /// Number of clusters at the start of `ranked` that form the most preferred group.
     first_band: usize,
     ignores_load: bool,
 }
 
 impl<'a> UniformRanking<'a> {
-    /// Returns the addresses that [`ServiceView::draw_addresses`] draws from the same `random`.
+    /// Returns the answer's addresses in order. With the same `random`, [`ServiceView::draw_addresses`] returns the same.
     #[inline(always)]
     pub fn draw_addresses(self, random: &mut Random) -> &'a [RankedAddress] {
         let UniformRanking { view, ranked, loads, first_band, ignores_load } = self;
@@ -132,8 +132,8 @@ impl<'a> UniformRanking<'a> {
     }
 }
 
-/// SRV targets for one port of a [uniform](ServiceEntry::is_uniform) service. This type does not refer to the
-/// `ServiceView`, so that the compiler can keep the view in registers.
+/// SRV targets for one port of a [uniform](ServiceEntry::is_uniform) service (its clusters have equal weights and ports).
+/// This type does not refer to the `ServiceView`, so that the compiler can keep the view in registers.
 pub struct UniformTargets<'a> {
     entry: ServiceEntry<'a>,
     cluster_states: &'a [ClusterState],
@@ -153,7 +153,7 @@ impl<'a> UniformTargets<'a> {
         })
     }
 
-    /// Calls `visit` for each target, with the same numbers as [`ServiceView::for_each_target`].
+    /// Calls `visit` with each SRV target and its priority, weight and port, like [`ServiceView::for_each_target`].
     #[inline(always)]
     pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
         let (ranked, loads, weight) = (self.ranked, self.loads, self.entry.uniform_weight());
@@ -179,7 +179,7 @@ pub struct EqualCandidates<'a> {
 }
 
 impl<'a> EqualCandidates<'a> {
-    /// Returns `None` unless all candidates are equal for all external clients.
+    /// Prepares the answer for a service; `None` unless all external clients prefer all its clusters equally.
     #[inline(always)]
     pub fn new(table: &PinnedTable<'_>, entry: ServiceEntry<'a>, zone: &'a Zone) -> Option<EqualCandidates<'a>> {
         if table.depends_on_location() || !table.is_unimpaired() || !entry.is_uniform_without_load() {
@@ -188,8 +188,8 @@ impl<'a> EqualCandidates<'a> {
         Some(EqualCandidates { addresses: entry.uniform_addresses(), limits: &zone.policy.external })
     }
 
-    /// Fills `records` in the order of [`UniformRanking::draw_addresses`], and returns their number. `encode` gets an
-    /// address with its octets in little-endian order.
+    /// Fills `records` with the addresses, shuffled like [`UniformRanking::draw_addresses`], and returns how many the
+    /// answer has. `encode` makes a record from an IPv4 address whose octets are in little-endian order.
     #[inline(always)]
     pub fn draw_into<T: Copy>(self, records: &mut [T], encode: impl Fn(u32) -> T, random: &mut Random) -> usize {
         // All records are written in the order of the entry and then swapped in place.
@@ -211,7 +211,7 @@ impl<'a> EqualCandidates<'a> {
 
 // The following functions do not take a `ServiceView`, which would have to be stored in memory for each answer.
 
-/// Returns the addresses of ready candidates, in the order of the entry.
+/// Removes the addresses of unready clusters from `ranked`, and returns the remaining ones in unchanged order.
 fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &'i mut [RankedAddress] {
     let mut count = 0;
     for (n, _) in entry.compact_readiness().enumerate().filter(|(_, ready)| *ready) {
@@ -221,9 +221,9 @@ fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &
     &mut ranked[..count]
 }
 
-/// Applies the state of whole clusters: adds their load to that of the service, and moves candidates of unresponsive
-/// clusters to the end of their band. Returns the [shedding bits](Shedding::to_bits) that are set for any candidate,
-/// and the [overload bit](Shedding::OVERLOADED) if it is set for all.
+/// Adds the load of each whole cluster to `loads`, and marks the addresses of unresponsive clusters in `ranked`.
+///
+/// Returns two summaries of `loads`. The first is 0 if no cluster sheds load. The second is 0 unless all are overloaded.
 #[inline(never)]
 fn apply_impairments(
     entry: ServiceEntry<'_>,
@@ -243,8 +243,8 @@ fn apply_impairments(
     (any_bits, common_bits)
 }
 
-/// Moves clients away from loaded clusters. If the best band sheds a fraction of its answers, the second band comes
-/// first with this probability. Returns the number of candidates in the band that is first afterwards.
+/// Sheds load: randomly swaps the best group of equally preferred clusters with the second best. The probability is the
+/// fraction of answers that the best group has to give away. Returns the size of the group that is first afterwards.
 #[inline(always)]
 fn swap_bands_by_load(
     ranked: &mut [RankedAddress],
@@ -272,7 +272,7 @@ fn swap_bands_by_load(
     }
 }
 
-/// Reports whether two addresses have the same rank, so that an order has to be drawn.
+/// Reports whether two of the sorted addresses are equally preferred, so that they have to be shuffled.
 #[inline(always)]
 fn has_ties(ranked: &[RankedAddress]) -> bool {
     for n in 1..ranked.len() {
@@ -283,8 +283,8 @@ fn has_ties(ranked: &[RankedAddress]) -> bool {
     false
 }
 
-/// Draws the first `count` addresses, band by band, if no candidate sheds load. `first_band` is the length of
-/// the first band.
+/// Shuffles each band (group of equally preferred clusters) until the first `count` addresses are chosen. It ignores
+/// weights, so no cluster may shed load. `first_band` is the length of the first band.
 #[inline(always)]
 fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, random: &mut Random) {
     let mut draws = SmallDraws::new(random);
@@ -303,7 +303,7 @@ fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, 
     }
 }
 
-/// Draws the first `count` addresses at random among candidates of equal rank. Load reduces the weight of a candidate.
+/// Randomly orders the first `count` addresses within their groups of equal preference. Loaded clusters lead less often.
 #[inline(never)]
 fn shuffle_groups(
     ranked: &mut [RankedAddress],
@@ -324,7 +324,7 @@ fn shuffle_groups(
     }
 }
 
-/// Draws the first `count` addresses among equally good candidates.
+/// Moves a weighted random choice of `count` addresses to the front of one group of equally preferred addresses.
 #[inline(always)]
 fn shuffle_group(
     group: &mut [RankedAddress],
@@ -352,8 +352,7 @@ fn shuffle_group(
     }
 }
 
-/// Draws the index of a weight like [`draw_weighted`](super::order::draw_weighted). `total` is the sum of the
-/// weights.
+/// Returns a random index into `weights`, with a probability proportional to the weight. `total` is their sum.
 fn draw_with_total(weights: &[u32], total: u32, draws: &mut Draws<'_>) -> usize {
     let mut ticket = draws.below(total.max(1));
     for (n, weight) in weights.iter().enumerate() {
@@ -365,12 +364,12 @@ fn draw_with_total(weights: &[u32], total: u32, draws: &mut Draws<'_>) -> usize 
     0
 }
 
-/// [Shedding bits](Shedding::to_bits) of each candidate, by its index in the entry.
+/// Effect of load on each cluster of a service, as [shedding bits](Shedding::to_bits), in the clusters' stored order.
 #[derive(Clone, Copy, Default)]
 pub struct CandidateLoads([u16; MAX_UNIFORM_CANDIDATES]);
 
 impl CandidateLoads {
-    /// Returns the candidate's weight after shedding.
+    /// Returns `weight`, reduced by the fraction of answers that the cluster of `address` sheds because of its load.
     #[inline(always)]
     fn scale_weight(&self, weight: u32, address: RankedAddress) -> u32 {
         Shedding::from_bits(self.0[address.index()]).scale_weight(weight)

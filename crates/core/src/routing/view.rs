@@ -16,27 +16,27 @@ use crate::table::entry::{Host, PortList, ServiceSettings, flag};
 use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
 use crate::wire::record::max_rrset_addresses;
 
-/// Service as it is visible in a client's view. The visible candidates are in the [`Scratch`], so only one
-/// view is in use at a time.
+/// Service as one client sees it, from outside or from inside a cluster. The clusters that the client can use are collected
+/// in the [`Scratch`], which has room for only one `ServiceView` at a time.
 pub struct ServiceView<'a> {
     pub entry: ServiceEntry<'a>,
-    /// Proximity of each cluster, indexed by `ClusterId`.
+    /// Distance and reachability of each cluster from this client, indexed by `ClusterId`.
     pub proximities: &'a [Proximity],
     /// State of each cluster, indexed by `ClusterId`.
     pub cluster_states: &'a [ClusterState],
     /// True if no cluster sheds load, is unresponsive or lost most of its services.
     pub unimpaired: bool,
     pub families: FamilyRule,
-    /// TTL in seconds.
+    /// TTL of the service's records in seconds.
     pub ttl: u32,
     pub limits: AnswerLimits,
     /// Maximum number of pods, and of SRV records, in an answer.
     pub max_pods: u16,
     /// True if the client is inside a cluster.
     pub internal: bool,
-    /// True if the zone has the names of the MCS DNS specification.
+    /// True if the zone's names follow the DNS specification of Kubernetes Multi-Cluster Services (MCS).
     pub mcs: bool,
-    /// True if the service is a host name, which has no names for ports, clusters and pods.
+    /// True if this is the host name of a route. Unlike a Service, it has no subdomains for ports, clusters and pods.
     pub is_host: bool,
 }
 
@@ -69,8 +69,8 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Fills `scratch` with the visible candidates. Returns false if there are none, which means that the
-    /// service does not exist.
+    /// Fills `scratch` with the candidates: the service's clusters that are visible to this client. Returns false if there
+    /// are none, which means that the service does not exist.
     pub fn gather(&self, scratch: &mut Scratch) -> bool {
         let candidates = &mut scratch.candidates;
         candidates.clear();
@@ -132,7 +132,8 @@ impl<'a> ServiceView<'a> {
         &self.cluster_states[cluster.index()].wire_label
     }
 
-    /// Returns the port lists of a candidate: one for each host if it has pods, otherwise that of the Service.
+    /// Returns the ports that the service has in one cluster. If the client reaches the pods of a headless service
+    /// directly, there is one list per pod. Otherwise the only item is the Service's own port list, with `None` as the pod.
     pub fn port_lists(
         &self,
         candidate: &VisibleCandidate,
@@ -152,7 +153,8 @@ impl<'a> ServiceView<'a> {
     }
 }
 
-/// Applies load to bands and weights. Load is ignored if all candidates with an address are overloaded.
+/// Moves traffic away from loaded clusters: lowers their weights, and ranks overloaded ones last. If every cluster that has
+/// an address is overloaded, load is ignored instead.
 #[cold]
 fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
     let with_address = || candidates.iter().filter(|c| c.state.has_address());
@@ -168,7 +170,7 @@ fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSu
     summary.set_bands(candidates.iter().map(|c| &c.state));
 }
 
-/// Gives the suspect candidates bands of their own, behind those of all other candidates. They keep their order.
+/// Ranks suspect clusters (no probe reaches their addresses) behind all others. They keep their relative order.
 #[cold]
 fn move_suspects_last(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
     let others = candidates.iter().filter(|c| c.state.has_address() && !c.is_suspect());
@@ -182,21 +184,21 @@ fn move_suspects_last(candidates: &mut [VisibleCandidate], summary: &mut Candida
     summary.set_bands(candidates.iter().map(|c| &c.state));
 }
 
-/// Buffers and intermediate results of the routing for one answer.
+/// Reusable buffers in which the clusters and addresses of one answer are selected and ordered.
 pub struct Scratch {
     pub candidates: Vec<VisibleCandidate>,
     pub summary: CandidateSummary,
-    /// True if a candidate has aliases, which are host names of load balancers.
+    /// True if one of the service's clusters has aliases, which are host names of load balancers.
     pub has_aliases: bool,
-    /// Order of the addresses of each candidate in this answer.
+    /// Order in which this answer lists the addresses within each cluster.
     pub address_order: AddressOrder,
-    /// True if all addresses of a band are equally good, which allows faster code. This excludes pods, failing or
-    /// unresponsive candidates, addresses that clusters share, and candidates with several addresses of one family.
+    /// True if equally preferred clusters have equally good addresses, which allows faster code. False with pods, failing
+    /// or unresponsive clusters, addresses that clusters share, or several addresses of one family in a cluster.
     pub(super) is_simple: bool,
-    /// Upper bound for the [penalties](VisibleCandidate::penalty) of the candidates. It is 0 unless one is failing or
-    /// unresponsive.
+    /// Upper bound for the [penalty](VisibleCandidate::penalty) of any cluster. A penalty moves a cluster behind equally
+    /// preferred ones; it is 0 unless the cluster fails probes or its API server is unresponsive.
     pub(super) max_penalty: u8,
-    /// True if a candidate has several addresses of one family.
+    /// True if one of the service's clusters has several IPv4 or several IPv6 addresses.
     pub(super) has_several_addresses: bool,
     pub(super) addresses: Vec<WeightedAddress>,
 }
@@ -215,13 +217,13 @@ impl Scratch {
         }
     }
 
-    /// Returns the selected candidates of each band that has any, best band first.
+    /// Returns the clusters that `selection` includes, in non-empty groups of equally preferred ones, best group first.
     pub fn bands(&self, selection: Selection) -> impl Iterator<Item = impl Iterator<Item = &VisibleCandidate> + Clone> {
         let bands = self.summary.bands().map(move |band| in_band(&self.candidates, band, selection));
         bands.filter(|band| band.clone().next().is_some())
     }
 
-    /// Draws the order of the addresses within each candidate.
+    /// Chooses `address_order`, the order in which this answer lists the addresses of each cluster.
     pub fn draw_address_order(&mut self, random: &mut Random, affinity: Option<u64>) {
         // With session affinity, a client also keeps its address within the cluster, so their order must not change.
         self.address_order = match affinity {
@@ -230,11 +232,11 @@ impl Scratch {
         };
     }
 
-    /// Puts the second-best band first in a fraction of the answers if the best band sheds load. `includes`
-    /// reports whether a candidate is in the answer.
+    /// Puts the second-best band (group of equally preferred clusters) first in a fraction of the answers if the best band
+    /// sheds load. `includes` reports whether a cluster is in the answer.
     ///
-    /// This is the lowest shed fraction among the best band's candidates, so a candidate without load does
-    /// not lose clients. Load never moves clients to a suspect candidate.
+    /// The fraction is the lowest that any cluster of the best band sheds, so a cluster without load does not lose clients.
+    /// Load never moves clients to a cluster that no probe reaches.
     #[inline]
     pub fn swap_bands_by_load(&mut self, random: &mut Random, includes: impl Fn(&VisibleCandidate) -> bool) {
         if self.summary.is_loaded() {
@@ -252,7 +254,7 @@ impl Scratch {
     }
 }
 
-/// Returns the candidates that belong to this band and that `selection` includes.
+/// Returns the clusters that belong to `band` (a group of equally preferred clusters) and that `selection` includes.
 pub(super) fn in_band(
     candidates: &[VisibleCandidate],
     band: Band,

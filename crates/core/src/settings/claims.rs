@@ -5,22 +5,22 @@ use super::{ClusterNames, Key, MAX_CLUSTERS, Namespaces};
 use crate::model::{Label, Reason, are_labels};
 use crate::names::Name;
 
-/// Maximum number of rules of one zone.
+/// Maximum number of rules in a zone's `claims`. Each rule permits some namespaces to publish some host names.
 const MAX_CLAIM_RULES: usize = 1024;
 
-/// Permission to claim a host name and all names below it.
+/// Rule that permits routes of certain namespaces and clusters to publish (claim) a host name and all names below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimRule {
-    /// Name at or below the zone's apex.
+    /// Domain that the rule covers, together with all names below it. It is at or below the zone's apex.
     pub suffix: Name,
-    /// True for `$namespace.SUFFIX`: each namespace only gets the names at and below its own label.
+    /// True if the rule is written `$namespace.SUFFIX`: the namespace `shop` then only gets `shop.SUFFIX` and names below.
     pub per_namespace: bool,
     pub namespaces: Namespaces,
-    /// Names of clusters; `None`: all.
+    /// Names of the clusters whose routes the rule permits; `None`: all clusters.
     pub clusters: Option<Vec<Label>>,
 }
 
-/// Namespace of a cluster that claims a name.
+/// Cluster and namespace of a route that asks to publish (claims) a host name.
 #[derive(Debug, Clone, Copy)]
 pub struct Claimant<'a> {
     pub cluster: &'a Label,
@@ -28,7 +28,8 @@ pub struct Claimant<'a> {
 }
 
 impl ClaimRule {
-    /// Reads `claims` of a zone. A zone with the schema `hosts` has at least one rule, and other zones have none.
+    /// Parses a zone's `claims`, the rules that permit namespaces to publish host names. `has_hosts` is true if the zone
+    /// serves host names of Ingresses and routes. Other zones have no rules.
     pub(super) fn read_all(at: &Key<'_>, zone: &Name, has_hosts: bool, known: &ClusterNames<'_>) -> Vec<ClaimRule> {
         let entries = at.list(MAX_CLAIM_RULES, "rules");
         if !has_hosts {
@@ -108,11 +109,11 @@ fn parse_suffix(text: &str, zone: &Name) -> Result<(Name, bool), String> {
     }
 }
 
-/// Checks a claim on `name` against the rules of its zone.
+/// Checks whether the `rules` of `zone` permit a route's cluster and namespace (`claimant`) to publish the host `name`.
 ///
-/// Only the most specific rules decide, so that a rule can reserve a part of another rule's names. A wildcard also
-/// answers for reserved names below it, so it needs the permission for all of them. A rule with `$namespace` reserves
-/// nothing, because it cannot tell which labels are namespaces.
+/// The most specific matching rules decide: a rule for `pay.example.com` overrides one for `example.com`. To publish
+/// `*.example.com`, the claimant must then satisfy both rules, because the wildcard also answers for `pay.example.com`.
+/// Rules with `$namespace` are left out of this additional check for wildcards.
 pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Claimant<'_>) -> Result<(), Reason> {
     if !is_allowed(rules, name, claimant) {
         return Err(Reason::ClaimNotAllowed { zone: zone.to_string() });

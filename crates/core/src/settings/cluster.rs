@@ -20,7 +20,7 @@ pub struct ClusterConfig {
     /// configured.
     pub location_from_nodes: bool,
     pub network: Option<Network>,
-    /// Addresses of this cluster's own clients, for listeners with the view `bySource`.
+    /// Source addresses of clients inside this cluster. Listeners with the view `bySource` give them its internal answers.
     pub client_cidrs: Vec<IpNet>,
     /// Address ranges of this cluster's load balancers.
     pub ingress: IngressRanges,
@@ -29,13 +29,13 @@ pub struct ClusterConfig {
     /// Weight of this cluster's addresses relative to equally near clusters. 0: drained; used only if all
     /// clusters are drained.
     pub weight: u16,
-    /// Namespace of this cluster's votes on endpoints; `None`: the cluster does not vote.
+    /// Namespace of the Leases and ConfigMaps with this cluster's votes on endpoint health; `None`: it does not vote.
     pub vote_namespace: Option<Label>,
-    /// Namespace from which operators' directives are read. From manifests, directives of all namespaces are read.
+    /// Namespace with the ConfigMaps by which operators drain the cluster. It has no effect for clusters read from files.
     pub directive_namespace: Option<Label>,
-    /// True if a zone has the schema `mcs`, so ServiceExports and ServiceImports of this cluster are read.
+    /// True if this cluster's ServiceExports and ServiceImports are read, because a zone serves MCS API names.
     pub mcs: bool,
-    /// True if a zone has the schema `hosts`, so routes, Gateways, Ingresses and all Services of this cluster are read.
+    /// True if this cluster's routes, Gateways, Ingresses and all Services are read. Zones that serve host names need them.
     pub hosts: bool,
 }
 
@@ -141,12 +141,12 @@ impl ExportRule {
 #[serde(rename_all = "camelCase")]
 pub enum Namespaces {
     All,
-    /// Sorted, without duplicates.
+    /// Only the listed namespaces, which are sorted and have no duplicates.
     Only(Vec<Label>),
 }
 
 impl Namespaces {
-    /// Reads a list or `all`. `if_empty` completes the error "an empty list would".
+    /// Reads a list of namespaces or the word `all`. `if_empty` is the end of the error message "an empty list would ...".
     pub(super) fn read(at: &Key<'_>, if_empty: &str) -> Namespaces {
         let Some(at) = at.unless_all() else { return Namespaces::All };
         at.report_if(at.is_empty_list(), format_args!("an empty list would {if_empty}"));
@@ -167,7 +167,7 @@ pub(super) fn read_weight(at: &Key<'_>) -> u16 {
     at.number(0..=65_535, "(only the ratio between clusters matters)").unwrap_or(DEFAULT_WEIGHT)
 }
 
-/// Clusters to which other sections can refer.
+/// Cluster names against which references in other sections of the configuration are checked.
 #[derive(Default)]
 pub(super) struct ClusterNames<'a> {
     /// Names of the configured clusters as they are written, even if they are invalid.
@@ -187,7 +187,7 @@ impl ClusterNames<'_> {
     }
 }
 
-/// Names and sources of the clusters that were read so far, each with the path of its entry. All must be different.
+/// Duplicate check for cluster names and data sources. It maps each one to the configuration path of its first use.
 #[derive(Default)]
 pub struct DistinctClusters {
     names: HashMap<String, String>,
@@ -195,7 +195,7 @@ pub struct DistinctClusters {
 }
 
 impl DistinctClusters {
-    /// Reads the name of the cluster at this entry.
+    /// Reads `name` from the cluster entry `at`, and reports an error if an earlier cluster has the same name.
     pub fn read_name(&mut self, at: &Key<'_>) -> Label {
         let name = at.required("name");
         if let Some(text) = name.text()
@@ -206,7 +206,8 @@ impl DistinctClusters {
         name.parse(Label::parse).unwrap_or_else(default_label)
     }
 
-    /// Returns the source of the cluster at this entry, or a substitute if it is invalid (`None`).
+    /// Reports an error at `at` if an earlier cluster is read from the same `source`, such as the same directory. Returns
+    /// `source`, or `InCluster` as a placeholder for `None`.
     pub fn check_source(&mut self, source: Option<ClusterSource>, at: &Key<'_>) -> ClusterSource {
         let Some(source) = source else { return ClusterSource::InCluster };
         if let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
@@ -216,10 +217,10 @@ impl DistinctClusters {
     }
 }
 
-/// Reports client CIDRs that overlap, each time at the one that is later in the file.
+/// Reports an error for overlapping `clientCidrs`, located at the CIDR that comes later in the configuration file.
 ///
-/// Two CIDRs are either nested or disjoint. If they are sorted by network, the wider one first, each needs to be
-/// compared only with the last one that was not nested.
+/// Two CIDRs are either nested or disjoint. After sorting by network address, wider ones first, each CIDR therefore only
+/// needs a comparison with the last CIDR that was not nested in another.
 fn check_overlapping_clients(cidrs: &[(IpNet, Key<'_>)]) {
     let mut order: Vec<usize> = (0..cidrs.len()).collect();
     order.sort_by_key(|&i| (cidrs[i].0.network(), cidrs[i].0.prefix_len()));

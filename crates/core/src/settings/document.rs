@@ -33,7 +33,7 @@ pub struct Node {
 #[derive(Debug)]
 pub enum Value {
     Null,
-    /// Text as it is written, and its value if YAML reads it as a number. The key decides whether `1.10` is a text.
+    /// Text as it is written, and its value if YAML reads it as a number. Each setting picks the form that it needs.
     Scalar(String, Option<f64>),
     List(Vec<Node>),
     Map(Vec<(Node, Node)>),
@@ -58,7 +58,7 @@ pub struct ConfigProblem {
 
 /// Facts about the machine that the settings depend on. The program provides them, because the core has no I/O.
 pub trait Machine {
-    /// Checks a path of the configuration. The error continues a sentence that starts with the path.
+    /// Checks that `path` meets `kind`. The error is a text to append to the path, such as " is not a directory".
     fn check_path(&self, path: &Path, kind: PathKind) -> Result<(), String>;
     /// Returns the secrets for DNS cookies from a file, or without one the random secret of this process.
     fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
@@ -75,7 +75,7 @@ pub enum PathKind {
     OptionalDirectory,
 }
 
-/// What the settings accept at a key. The check for unknown keys and the JSON Schema are derived from this.
+/// Type of value that a configuration key accepts. The check for unknown keys and the JSON Schema are derived from it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Form {
     Text,
@@ -93,17 +93,18 @@ pub enum Form {
     AnyKeys,
 }
 
-/// Configuration file while it is read.
+/// State of reading one configuration file, including the problems found so far.
 pub struct Document<'a> {
     /// Path of the file. Relative paths in the file start from its directory.
     pub path: &'a Path,
     pub machine: &'a dyn Machine,
-    /// Forms that were asked for so far, by the path of the key.
+    /// For each key path that was read so far, the value types that it accepts. Used to find unknown keys.
     pub forms: RefCell<BTreeMap<String, Vec<Form>>>,
     problems: RefCell<Vec<(Severity, ConfigProblem)>>,
 }
 
-/// Kinds of problems, the gravest first. The first two often cause further problems, so they are reported alone.
+/// Kind of configuration error, the gravest first. If there is a `Malformed` or `MissingKey` error, only one error is
+/// shown, because the others are often its consequences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     /// Unknown key, or value of the wrong type.
@@ -121,7 +122,8 @@ impl<'a> Document<'a> {
         Key { document: self, path: String::new(), node: Some(root) }
     }
 
-    /// Returns the settings that `read` makes of the file, or the problems in the order of the file.
+    /// Returns the settings that `read` makes of the file. The error lists all invalid values in file order, or else only
+    /// the first unknown key, wrong type or missing key.
     pub fn read<T>(&'a self, root: &'a Node, read: fn(&Key<'_>) -> T) -> Result<T, Vec<ConfigProblem>> {
         let settings = read(&self.key(root));
         self.key(root).report_unknown_keys();
@@ -152,7 +154,7 @@ impl<'a> Key<'a> {
         self.child(name, node)
     }
 
-    /// Returns a key that this mapping must have, unless the mapping itself is missing.
+    /// Returns the child key `name` of this mapping. Reports an error if the mapping is in the file but lacks that key.
     pub fn required(&self, name: &'static str) -> Key<'a> {
         self.accept(Form::RequiredKey(name));
         let node = self.find(name);
@@ -181,7 +183,7 @@ impl<'a> Key<'a> {
         items.iter().take(limit).enumerate().map(|(i, item)| self.item(i, item)).collect()
     }
 
-    /// Returns the items of a list of texts, and reports each text that is repeated.
+    /// Returns at most `limit` items of a list of texts, and reports duplicates. `what` names the items in errors.
     pub fn distinct(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
         let (mut items, mut seen) = (self.list(limit, what), HashSet::new());
         items.retain(|item| {
@@ -191,7 +193,7 @@ impl<'a> Key<'a> {
         items
     }
 
-    /// Returns the valid values of a list of different texts.
+    /// Parses at most `limit` items of a list, and reports duplicates and invalid ones. `what` names them in errors.
     pub fn values<T, E: Display>(&self, limit: usize, what: &str, parse: impl Fn(&str) -> Result<T, E>) -> Vec<T> {
         self.distinct(limit, what).iter().filter_map(|item| item.parse(&parse)).collect()
     }
@@ -238,10 +240,11 @@ impl<'a> Key<'a> {
         })
     }
 
-    /// Returns the meaning of the written word.
+    /// Reads a setting whose value is one of several keywords. `choices` pairs each keyword with the result to return. Any
+    /// other value is reported as an error.
     ///
-    /// A choice can also be a placeholder: `NUMBER`, `[...]` for a list, or a mapping such as `{address: ADDRESS}`. It
-    /// matches every value of this type, which the caller then reads.
+    /// The choices `NUMBER`, `[...]` and `{...}` match any number, list and mapping. The caller then reads that value
+    /// itself.
     pub fn word<T: Copy>(&self, choices: &[(&'static str, T)]) -> Option<T> {
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
         let is_word = |choice: &str| choice.starts_with(char::is_lowercase);
@@ -266,17 +269,18 @@ impl<'a> Key<'a> {
         chosen.map(|(_, meaning)| *meaning)
     }
 
-    /// Returns this key if it is a list, and `None` if it is missing or the word `all`.
+    /// Reads a setting that is a list or the keyword `all`. Returns this key for a list; `None` for `all` or no value.
     pub fn unless_all(&self) -> Option<&Self> {
         self.word(&[("all", None), ("[...]", Some(self))]).flatten()
     }
 
-    /// Returns a path, which is written relative to the configuration file.
+    /// Reads the value as a file path. A relative path is resolved against the directory of the configuration file.
     pub fn relative_path(&self) -> Option<PathBuf> {
         Some(self.document.path.parent().unwrap_or(Path::new("")).join(self.text()?))
     }
 
-    /// Returns a path, and reports if it is not of the required kind. `what` names it in the error.
+    /// Reads a file path, and records an error unless it meets the requirement `kind`. The error message starts with
+    /// `what`.
     pub fn checked_path(&self, kind: PathKind, what: &str) -> Option<PathBuf> {
         let path = self.relative_path()?;
         self.check(self.document.machine.check_path(&path, kind).map_err(|error| format!("{what} {path:?}{error}")));
@@ -301,7 +305,7 @@ impl<'a> Key<'a> {
         matches!(self.node, Some(Node { value: Value::List(items), .. }) if items.is_empty())
     }
 
-    /// Returns this key with the position of `other`, for a problem that is easier to find there.
+    /// Returns a copy of this key for reporting errors. They name this key's path, but show the line and column of `other`.
     pub fn shown_at(&self, other: &Key<'a>) -> Key<'a> {
         Key { node: other.node, ..self.clone() }
     }
@@ -322,7 +326,7 @@ impl<'a> Key<'a> {
         result.map_err(|error| self.report(error)).ok()
     }
 
-    /// Reports if `count` exceeds `limit`. `what` names the counted things.
+    /// Records an error at this key if `count` exceeds `limit`. `what` names the counted things in the message.
     pub fn check_count(&self, count: usize, limit: usize, what: &str) {
         self.report_if(count > limit, format_args!("{count} {what} are too many: the limit is {limit}"));
     }
@@ -343,7 +347,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Returns the value as `convert` reads it. If that fails, the value does not have the `expected` type.
+    /// Converts this key's value with `convert`. If that fails, reports an error that names the `expected` type. Also
+    /// records that the key accepts values of the type `form`.
     fn typed<T>(&self, form: Form, expected: &str, convert: impl FnOnce(&'a Value) -> Option<T>) -> Option<T> {
         self.accept(form);
         let value = convert(&self.node?.value);
@@ -377,7 +382,7 @@ impl<'a> Key<'a> {
         Key { document: self.document, path: format!("{}[{index}]", self.path), node: Some(node) }
     }
 
-    /// Reports the keys at and below this one that nobody has asked for.
+    /// Reports the keys at and below this one as unknown if the code that reads the settings never requested them.
     fn report_unknown_keys(&self) {
         let forms = self.document.forms.borrow();
         let Some((forms, node)) = forms.get(&self.path).zip(self.node) else { return };

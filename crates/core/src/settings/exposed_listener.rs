@@ -6,10 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use crate::location::is_special_purpose;
 use crate::model::{View, ViewRule};
 
-/// Listener with internal addresses in its answers that clients outside of the clusters may reach.
+/// Listener that answers with cluster-internal addresses although clients outside of the clusters may reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExposedListener {
-    /// Key of the address, for example `listeners[0].addresses[1]`.
+    /// Path of the listener's address in the configuration file, for example `listeners[0].addresses[1]`.
     pub key: String,
     pub address: SocketAddr,
     /// Way in which a client outside gets internal addresses.
@@ -19,16 +19,18 @@ pub struct ExposedListener {
 /// Way in which a client outside of the clusters gets internal addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leak {
-    /// All clients get the internal view.
+    /// The listener answers every client with cluster-internal addresses, wherever the client is.
     EveryClient,
-    /// The source address selects the view. Outside, it can be forged, and NAT can replace it by one of a cluster.
+    /// The source address decides who gets internal addresses. An outside client can forge it, or NAT can make it internal.
     SourceAddress,
 }
 
 impl Leak {
-    /// Returns `None` if the listener probably shows no internal addresses to clients outside. With `in_pod`, the process
-    /// runs in a Pod. All addresses of the host are then those of the Pod, which only its cluster can reach directly. A
-    /// Service can pass on queries from outside, which is likely if clients inside and outside share the listener.
+    /// Returns how clients outside the clusters could get internal addresses from the listener on `address`, or `None` if
+    /// they probably cannot. `view` is the listener's rule for choosing between internal and external answers.
+    ///
+    /// `in_pod` is true if this process runs in a Pod. A listener on `0.0.0.0` or `::` that serves only internal answers is
+    /// then assumed to be unreachable from outside.
     pub fn find(address: IpAddr, view: ViewRule, in_pod: bool) -> Option<Leak> {
         let is_internal_only = in_pod && view != ViewRule::BySource;
         let is_reachable = if address.is_unspecified() { !is_internal_only } else { !is_special_purpose(address) };

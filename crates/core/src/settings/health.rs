@@ -12,7 +12,7 @@ use crate::model::{ClusterId, Label};
 /// Settings for probes of external addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthConfig {
-    /// Time between two probes of an address; it varies by a tenth. `None`: see [`default_probe_interval`](crate::health::default_probe_interval).
+    /// Time between two probes of an address; it varies by a tenth. `None`: the default interval applies.
     pub interval: Option<Duration>,
     /// Time after which a probe without an answer has failed; at most `interval`. `None`: it depends on the round-trip time.
     pub timeout: Option<Duration>,
@@ -43,8 +43,8 @@ impl HealthConfig {
         }
     }
 
-    /// Reads the cluster for which this instance votes, and checks the voters. The default is the cluster in which
-    /// this process runs.
+    /// Reads `health.cluster`, the cluster for which this instance votes; by default the one in which it runs. Reports an
+    /// error if the named cluster is not a voter, or if no cluster is.
     pub(super) fn read_own_cluster(&mut self, at: &Key<'_>, clusters: &[ClusterConfig], names: &ClusterNames<'_>) {
         let named = at.key("cluster").parse(|name| names.find(name));
         let QuorumConfig::Majority(majority) = &mut self.quorum else { return };
@@ -62,7 +62,7 @@ impl HealthConfig {
         majority.own_cluster = named.or(local.map(|(id, _)| id));
     }
 
-    /// Returns the namespace of the objects with votes, or `None` if no cluster votes.
+    /// Returns the namespace of the Leases and ConfigMaps that hold health votes, or `None` if no cluster votes.
     pub(super) fn vote_namespace(&self) -> Option<&Label> {
         match &self.quorum {
             QuorumConfig::Local => None,
@@ -70,8 +70,8 @@ impl HealthConfig {
         }
     }
 
-    /// Returns the rules for a target, whose own specification takes precedence. `default_interval` comes from
-    /// [`default_probe_interval`](crate::health::default_probe_interval).
+    /// Returns the interval, timeout and thresholds for `probe`. The probe's own settings take precedence over this
+    /// configuration. `default_interval` applies if neither sets an interval.
     pub fn probe_rules(&self, probe: &Probe, default_interval: Duration) -> ProbeRules {
         let spec = probe.spec.as_deref();
         let interval = spec.and_then(|spec| spec.interval).or(self.interval);
@@ -88,7 +88,7 @@ impl HealthConfig {
     }
 }
 
-/// Instances that decide whether an address is down.
+/// Setting for who decides that an address is down: each instance alone, or a majority of the clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuorumConfig {
     /// Decision by each instance for itself.
@@ -102,7 +102,7 @@ pub struct MajorityConfig {
     /// Cluster that this instance votes for, and whose API server it writes its votes to. `None`: it only
     /// counts votes.
     pub own_cluster: Option<ClusterId>,
-    /// Namespace of the objects with votes, the same in each cluster.
+    /// Namespace of the Leases and ConfigMaps that hold health votes. It is the same in each cluster.
     pub namespace: Label,
     /// Name of this instance, unique in its cluster; `None`: taken from the environment.
     pub replica: Option<String>,

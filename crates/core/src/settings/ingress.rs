@@ -20,14 +20,14 @@ const UNPUBLISHABLE: [(IpNet, &str); 6] = [
     (IpNet::new_assert(IpAddr::V6(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped()), 96), "IPv4-mapped"),
 ];
 
-/// Declared address ranges of a cluster's load balancers.
+/// Address ranges configured for a cluster's load balancers. They decide which clients see such an address in answers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IngressRanges {
-    /// Special-purpose ranges (RFC 6890) whose addresses are published to all clients. Multicast, broadcast and
-    /// unspecified addresses are in none of the lists.
+    /// Special-purpose ranges (RFC 6890), such as 10.0.0.0/8, whose addresses are published to all clients. Multicast,
+    /// broadcast and unspecified addresses are never published.
     pub everywhere: Vec<IpNet>,
-    /// Special-purpose ranges whose addresses are published only to clients inside clusters. If an address is
-    /// in several ranges of both lists, the longest prefix decides.
+    /// Special-purpose ranges whose addresses are published only to clients inside clusters. If an address is also in a
+    /// range of `everywhere`, the range with the longest prefix decides.
     pub inside_clusters: Vec<IpNet>,
     /// Globally routable ranges whose addresses are published; `None`: all.
     pub global: Option<Vec<IpNet>>,
@@ -43,7 +43,7 @@ pub enum Visibility {
 }
 
 impl IngressRanges {
-    /// Reads the three keys with the ranges, which `clusterSecrets` and each cluster have.
+    /// Reads `ingressCidrs`, `insideIngressCidrs` and `globalIngressCidrs` of a cluster or of `clusterSecrets`.
     pub(super) fn read(at: &Key<'_>) -> IngressRanges {
         let mut declared = HashMap::new();
         let mut read_special = |name| {
@@ -78,8 +78,8 @@ impl IngressRanges {
         }
     }
 
-    /// Reports whether a declared range contains the address. Load balancers of other clusters should then
-    /// not have it.
+    /// Reports whether `address` is in any range configured for this cluster's load balancers. This serves to detect a
+    /// cluster that reports an address from the ranges of another cluster.
     pub fn contains(&self, address: IpAddr) -> bool {
         let lists = [Some(&self.everywhere), Some(&self.inside_clusters), self.global.as_ref()];
         lists.into_iter().flatten().any(|ranges| longest_prefix(ranges, address).is_some())

@@ -43,14 +43,14 @@ impl Listener {
         Listener { address, policy: policy.into(), proxies: Arc::default(), xdp: None }
     }
 
-    /// Returns the settings that affect the listener's UDP and TCP sockets.
+    /// Returns a copy without the XDP settings, which leaves those that affect the listener's UDP and TCP sockets.
     pub fn without_xdp(&self) -> Listener {
         Listener { xdp: None, ..self.clone() }
     }
 }
 
 impl XdpSettings {
-    /// Reads the name of an interface, or a mapping with the name and options.
+    /// Reads a listener's `xdp` setting: the name of a network interface, or a mapping with the name and options.
     fn read(at: &Key<'_>) -> Option<XdpSettings> {
         let option = |name| at.is_mapping() && at.key(name).flag() == Some(true);
         let name = if at.is_mapping() { at.required("interface") } else { at.clone() };
@@ -67,17 +67,17 @@ impl XdpSettings {
     }
 }
 
-/// Listeners of the section `listeners`, with what later checks and warnings need to know of them.
+/// Parsed configuration section `listeners`, with the data needed to check for conflicts and to word warnings.
 #[derive(Default)]
 pub struct Listeners {
     pub(super) all: Vec<Listener>,
-    /// Path of the key of each listener's address.
+    /// Configuration path of each listener's address, such as `listeners[0].addresses[1]`, for messages.
     keys: Vec<String>,
     pub(super) exposed: Vec<ExposedListener>,
 }
 
 impl Listeners {
-    /// Reads the section. `in_pod` states whether this process runs in a Pod.
+    /// Reads the configuration section `listeners`. `in_pod` is true if this process runs in a Pod.
     pub(super) fn read(at: &Key<'_>, clusters: &ClusterNames<'_>, in_pod: bool) -> Listeners {
         let entries = at.list(usize::MAX, "listeners");
         at.report_if(entries.is_empty(), "at least one listener is needed");
@@ -127,7 +127,7 @@ impl Listeners {
         addresses.len()
     }
 
-    /// Checks the listeners so far that use XDP on the same interface as `xdp`.
+    /// Reports an error if the network interface of `xdp` has too many XDP listeners, or they differ in the option `copy`.
     fn check_interface(&self, xdp: &XdpSettings, at: &Key<'_>) {
         let name = &xdp.interface;
         let users = || self.all.iter().filter_map(|other| other.xdp.as_ref()).filter(|other| other.interface == *name);
@@ -138,8 +138,8 @@ impl Listeners {
         at.check_count(users().count(), MAX_XDP_ADDRESSES, "addresses on one interface");
     }
 
-    /// Reports the first listener so far that cannot be bound together with `address`. With `is_dual_stack`, this
-    /// address covers IPv4 too.
+    /// Reports a configuration error at `at` if `address` conflicts with the address of an earlier listener.
+    /// `is_dual_stack` is true if `address` is `[::]` and also accepts IPv4.
     fn check_overlap(&self, address: SocketAddr, is_dual_stack: bool, at: &Key<'_>) {
         let overlaps = |other: SocketAddr| {
             let is_wildcard = address.ip().is_unspecified() || other.ip().is_unspecified();

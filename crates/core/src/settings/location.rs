@@ -20,12 +20,12 @@ pub struct LocationConfig {
     /// Distances between two regions in kilometres. They take precedence over distances computed from
     /// coordinates. The two regions of a key differ and are in ascending order.
     pub distances: BTreeMap<(Region, Region), u32>,
-    /// Locations of client networks. The longest matching prefix of all lists decides.
+    /// Lists of client networks with their locations. The longest matching prefix in any list gives a client's location.
     pub places: Vec<PlaceList>,
-    /// Databases that are searched, in this order, for clients that are in no list and in no cluster's
-    /// `client_cidrs`.
+    /// MaxMind databases that give the location of a client, searched in this order. They apply to clients that neither
+    /// `location.places` nor a cluster's `clientCidrs` contain.
     pub databases: Vec<Database>,
-    /// True if `places` is an empty list: the locations of clients are unknown on purpose.
+    /// True if the file says `places: []`, by which the operator states that client locations are left out on purpose.
     pub without_places: bool,
 }
 
@@ -90,7 +90,7 @@ fn read_distances(at: &Key<'_>) -> BTreeMap<(Region, Region), u32> {
     distances
 }
 
-/// Parses a region that is built in or `known`, which is sorted. Others could not be compared with those of clusters.
+/// Parses the name of a region, which must be built in or in the sorted list `known`. Others have no known distances.
 fn known_region(text: &str, known: &[&str]) -> Result<Region, String> {
     let region = Region(topology(text)?);
     if known.binary_search(&text).is_ok() || location::cloud_region_coordinates(text).is_some() {
@@ -116,7 +116,7 @@ pub enum PlaceList {
 }
 
 impl PlaceList {
-    /// Reads an entry of `places`. `used` has the CIDRs of the earlier entries.
+    /// Reads an entry of `places`. `known` has the valid region names, and `used` the CIDRs of the earlier entries.
     fn read(at: &Key<'_>, known: &[&str], used: &mut HashMap<IpNet, String>) -> Option<PlaceList> {
         const SHAPE: &str = "set either `file` alone, or both `region` and `cidrs`";
         let [region, zone, cidrs, file] = ["region", "availabilityZone", "cidrs", "file"].map(|name| at.key(name));
@@ -184,7 +184,7 @@ impl Database {
     }
 }
 
-/// Reads a mapping from the codes that `parse` accepts to regions.
+/// Reads a mapping from codes (country, continent or AS number, checked by `parse`) to region names.
 fn read_region_map<T: Ord>(
     at: &Key<'_>,
     known: &[&str],

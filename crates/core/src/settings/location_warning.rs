@@ -16,9 +16,9 @@ pub enum LocationWarning {
     NoClientLocations,
     /// These clusters have no region, but other clusters or the clients have one.
     NoRegion(Vec<Label>),
-    /// The region has no coordinates and no distance to a region in use.
+    /// The region of these clusters has no coordinates, and no configured distance to a region of clusters or clients.
     UnknownClusterRegion { region: Region, clusters: Vec<Label>, nearest: Option<String> },
-    /// The region is one of clients, but has neither coordinates nor a distance to a cluster.
+    /// Clients are assigned to this region, but it has no coordinates and no configured distance to a cluster's region.
     UnknownClientRegion { region: Region, nearest: Option<String> },
 }
 
@@ -64,7 +64,7 @@ impl Config {
         warnings
     }
 
-    /// Returns the regions of clients, except those in place files.
+    /// Returns the regions to which the configuration assigns clients. Files that `location.places` names are not read.
     fn client_regions(&self) -> BTreeSet<&Region> {
         let places = self.location.places.iter().filter_map(|place| match place {
             PlaceList::Inline { region, .. } => Some(region),
@@ -73,7 +73,7 @@ impl Config {
         places.chain(self.location.databases.iter().flat_map(Database::regions)).collect()
     }
 
-    /// Reports whether a listener has clients whose location is unknown without `places` and `databases`.
+    /// Reports whether some listener serves clients outside the clusters, whose location must come from location data.
     fn has_distant_clients(&self) -> bool {
         let has_clients = |view| match view {
             // Clients in the range of a cluster get its internal view. All others are distant.
@@ -141,7 +141,7 @@ impl fmt::Display for LocationWarning {
     }
 }
 
-/// Region without coordinates, and the known region that resembles it.
+/// Warning text about a region without coordinates. `nearest` is a similar known name, suggested in case of a typo.
 struct WithoutCoordinates<'a> {
     region: &'a Region,
     nearest: &'a Option<String>,
@@ -155,7 +155,7 @@ impl fmt::Display for WithoutCoordinates<'_> {
     }
 }
 
-/// Names of the first clusters. A federation may have a thousand.
+/// List of cluster names for a message. It shows only the first few, because a federation may have a thousand.
 struct ListedClusters<'a>(&'a [Label]);
 
 impl fmt::Display for ListedClusters<'_> {

@@ -46,8 +46,8 @@ use crate::names::Name;
 /// Maximum number of clusters, configured and registered ones together. A [`ClusterId`] has 16 bits, and each
 /// cluster needs its own connections.
 pub const MAX_CLUSTERS: usize = 1024;
-/// Maximum number of views (perspectives of clients) in use, including the external one. Answers are compiled
-/// for each view, and a view's number has 8 bits.
+/// Maximum number of views: the external view, plus one for each cluster whose clients get internal answers. A view's
+/// number has 8 bits.
 const MAX_VIEWS: usize = 255;
 /// Maximum number of entries in a list of CIDRs.
 const MAX_CIDRS: usize = 256;
@@ -68,7 +68,7 @@ pub struct Config {
     /// Configured clusters, then registered ones. The index is the [`ClusterId`].
     pub clusters: Vec<ClusterConfig>,
     pub listeners: Vec<Listener>,
-    /// Listeners whose internal addresses clients outside of the clusters may see. Each causes a warning.
+    /// Listeners that answer with cluster-internal addresses but may be reachable from outside. Each causes a warning.
     pub exposed_listeners: Vec<ExposedListener>,
     /// Address of the admin interface (`/metrics`, `/livez`, `/readyz`); `None`: disabled.
     pub admin: Option<SocketAddr>,
@@ -96,7 +96,7 @@ pub struct Config {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// Admin address of `signpost federate`, whose status this server shows; `None`: not shown.
     pub control_plane: Option<SocketAddr>,
-    /// Digests of the kubeconfigs at the time of the last reload. They are empty until the server adds them.
+    /// Hashes of the kubeconfigs at the last reload, to detect changed credentials. Empty until the server fills them in.
     pub kubeconfig_digests: KubeconfigDigests,
 }
 
@@ -126,16 +126,16 @@ impl QueryLogConfig {
 pub struct RateLimitConfig {
     /// Maximum number of responses per second to one network (IPv4 /24, IPv6 /56) for one name.
     pub responses_per_second: u32,
-    /// One in this many responses above the limit is sent in a short form; the others are dropped.
+    /// One in this many responses above the limit is sent as a truncated or BADCOOKIE response; the others are dropped.
     pub slip: u32,
-    /// True if responses above the limit are counted and sent.
+    /// True if responses above the limit are only counted, and still sent normally.
     pub log_only: bool,
     /// Clients without a limit.
     pub exempt: Vec<IpNet>,
 }
 
 impl RateLimitConfig {
-    /// Returns `None` if response rate limiting is off.
+    /// Reads the section `rateLimit`. Returns `None` if response rate limiting is off.
     fn read(at: &Key<'_>) -> Option<RateLimitConfig> {
         let log_only = at.key("mode").word(&[("on", Some(false)), ("logOnly", Some(true)), ("off", None)]);
         Some(RateLimitConfig {
@@ -223,7 +223,7 @@ impl Limits {
     }
 }
 
-/// Reads the secrets for DNS cookies. After a problem it returns zeros, and the configuration is discarded.
+/// Reads the secrets for DNS cookies. After an error it returns zeros, which are never used: the configuration is rejected.
 fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
     let file = at.key("secretFile");
     let secrets = file.check(at.document.machine.cookie_secrets(file.relative_path().as_deref()));
@@ -231,7 +231,7 @@ fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
 }
 
 impl Config {
-    /// Reads the configuration of `signpost serve`. Sections that others refer to come first.
+    /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
     pub fn read(at: &Key<'_>) -> Config {
         let mut health = at.key("health").if_set().map(|at| HealthConfig::read(&at));
         let votes = health.as_ref().and_then(HealthConfig::vote_namespace).cloned();
@@ -294,8 +294,8 @@ impl Config {
         config
     }
 
-    /// Returns the views that answers are compiled for: the external one, then each internal one that a
-    /// listener uses, ordered by cluster.
+    /// Returns the views for which answers are precomputed. The external view is first. Then follows the internal view of
+    /// each cluster whose clients a listener serves, ordered by cluster.
     pub fn views(&self) -> Vec<View> {
         let mut views = BTreeSet::from([View::External]);
         for listener in &self.listeners {
@@ -337,7 +337,7 @@ impl Config {
             .collect()
     }
 
-    /// Returns the closest zone that encloses a host name, whatever its schema.
+    /// Returns the configured zone with the longest name that contains `host`, even if that zone serves no host names.
     pub fn zone_of(&self, host: &HostName) -> Option<&ZoneConfig> {
         let name = Name::parse(host.as_str()).ok()?;
         self.zones.iter().filter(|zone| name.is_at_or_below(&zone.name)).max_by_key(|zone| zone.name.label_count())

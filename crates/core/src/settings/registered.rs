@@ -12,7 +12,7 @@ use crate::model::{Label, Region};
 /// Location of the Secrets that register clusters, and the permissions of these clusters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterSecrets {
-    /// API server that holds the Secrets; never manifests.
+    /// Access to the API server that holds the Secrets. A directory of manifests is not allowed here.
     pub source: ClusterSource,
     pub namespace: Label,
     /// True if API servers of registered clusters may have loopback, link-local and unspecified addresses.
@@ -21,7 +21,7 @@ pub struct ClusterSecrets {
     pub namespaces: Namespaces,
     pub ingress: IngressRanges,
     pub weight: u16,
-    /// Namespace of operators' directives, the same as for configured clusters.
+    /// Namespace in each registered cluster with operators' directives (ConfigMaps that, for example, drain a cluster).
     pub directive_namespace: Option<Label>,
     pub mcs: bool,
     pub hosts: bool,
@@ -103,16 +103,16 @@ impl ClusterSecrets {
         secrets
     }
 
-    /// Reports whether both read the same Secrets and validate them by the same rules.
+    /// Reports whether `self` and `other` read the same Secrets and validate them by the same rules.
     pub fn has_same_source(&self, other: &ClusterSecrets) -> bool {
         let source = |one: &ClusterSecrets| (one.source.clone(), one.namespace.clone(), one.local_servers);
         source(self) == source(other)
     }
 
-    /// Returns the configuration of a registered cluster.
+    /// Returns the configuration of a cluster that a Secret registers.
     ///
-    /// It has no vote, no clients and no network. Otherwise, everybody who may write these Secrets could
-    /// decide which endpoints are down and which answers clients inside other clusters get.
+    /// Such a cluster gets no health vote, no `clientCidrs` and no `network`. Otherwise, everybody who may write these
+    /// Secrets could decide which endpoints are down and which answers clients inside other clusters get.
     pub fn cluster_config(&self, name: &Label, registration: &Registration) -> ClusterConfig {
         let Registration { credentials, region, labels: _ } = registration.clone();
         ClusterConfig {

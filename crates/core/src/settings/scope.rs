@@ -8,7 +8,7 @@ use super::{ClusterConfig, ExportRule, Namespaces};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterScope {
-    /// True if the objects do not come from an API server.
+    /// True if the cluster's objects are read from manifests instead of an API server.
     pub manifests: bool,
     pub export: ExportRule,
     pub namespaces: Namespaces,
@@ -23,7 +23,7 @@ impl ClusterScope {
         }
     }
 
-    /// Reports whether the `new` settings allow everything that these settings allow.
+    /// Reports whether the `new` settings still select every object of the cluster that these settings select.
     pub fn is_within(&self, new: &ClusterScope) -> bool {
         let namespaces = match (&new.namespaces, &self.namespaces) {
             (Namespaces::All, _) => true,

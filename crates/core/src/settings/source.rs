@@ -18,7 +18,7 @@ pub enum ClusterSource {
     },
     /// Service account of the pod that this process runs in.
     InCluster,
-    /// Credentials from a Secret. `None`: the cluster is known only from the snapshot of an earlier process.
+    /// API server whose credentials come from a Secret that registers the cluster. `None`: the Secret is not read yet.
     Registered(Option<Credentials>),
 }
 
@@ -30,12 +30,13 @@ impl ClusterSource {
         ClusterSource::read_one(at, manifests, "`manifests`, `kubeconfig` and `inCluster: true`")
     }
 
-    /// Reads an API server from one of the keys `kubeconfig` and `inCluster`.
+    /// Reads how to connect to an API server from the configuration at `at`: the key `kubeconfig` or `inCluster`.
     pub fn read_api(at: &Key<'_>) -> Option<ClusterSource> {
         ClusterSource::read_one(at, None, "`kubeconfig` and `inCluster: true`")
     }
 
-    /// Returns the only source among the keys for API servers and `other`. `expected` lists all keys in the error.
+    /// Reads a cluster's source from the configuration section `at`, and reports an error unless exactly one is set.
+    /// `other` is a source that the caller has already read, with its key. `expected` names the keys in the error.
     fn read_one(at: &Key<'_>, other: Option<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
         let file = at.key("kubeconfig").required("file").checked_path(PathKind::ReadableFile, "the kubeconfig");
         let context = at.key("kubeconfig").key("context").text().map(str::to_owned);

@@ -29,7 +29,7 @@ pub fn nearest_word<'a>(written: &str, words: &[&'a str]) -> Option<&'a str> {
     near.min_by_key(|(distance, _)| *distance).map(|(_, word)| word)
 }
 
-/// Returns the end of the message for an unknown word: the possible word that resembles it, else all of them.
+/// Returns a hint for the invalid value `written`: "did you mean" with the most similar of `words`, or else a list of them.
 pub fn suggestion(written: &str, words: &[&str]) -> String {
     /// Maximum number of words that a message lists, because a federation may have a thousand clusters.
     const MAX_LISTED: usize = 20;
@@ -42,14 +42,14 @@ pub fn suggestion(written: &str, words: &[&str]) -> String {
     }
 }
 
-/// Records that the key with this `path` has a value that must be unique. Returns the path of an earlier key with the
-/// same value.
+/// Detects duplicates in the configuration: records in `uses` that the key at `path` has `value`. Returns the path of an
+/// earlier key with the same value, if there is one.
 pub fn earlier_use<'a, T: Eq + Hash>(uses: &'a mut HashMap<T, String>, value: T, path: &str) -> Option<&'a str> {
     let first = uses.entry(value).or_insert_with(|| path.to_owned());
     (first != path).then_some(first)
 }
 
-/// Returns the default namespace of Signpost's own objects. It also replaces invalid labels, so that reading continues.
+/// Returns `signpost`, the default namespace of Signpost's objects. It also stands in for invalid names in a configuration.
 pub fn default_label() -> Label {
     Label::from_valid(b"signpost")
 }
@@ -68,7 +68,7 @@ pub fn zone_name(text: &str) -> Result<Name, String> {
     }
 }
 
-/// Parses the name of an instance. It becomes a part of object names, which have up to 253 octets including a number.
+/// Parses the pod name of an instance. It may have 200 octets, so that object names derived from it fit into 253.
 pub fn pod_name(text: &str) -> Result<String, String> {
     let is_valid = text.len() <= 200 && are_labels(text);
     let expected = "a pod name: DNS labels separated by dots, up to 200 octets";
@@ -115,7 +115,7 @@ pub fn cidr(text: &str) -> Result<IpNet, String> {
     Ok(cidr)
 }
 
-/// Parses a CIDR that must not contain all addresses. `advice` completes the error for one that does.
+/// Parses a CIDR and rejects the prefix length 0, which matches all addresses. `advice` is appended to that error message.
 pub fn partial_cidr(text: &str, advice: &str) -> Result<IpNet, String> {
     let cidr = cidr(text)?;
     if cidr.prefix_len() > 0 { Ok(cidr) } else { Err(format!("{cidr} contains all clients{advice}")) }

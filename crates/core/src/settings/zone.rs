@@ -14,7 +14,7 @@ use crate::names::{Name, NameError};
 const MAX_ZONES: usize = 256;
 /// Range of the TTLs of services in seconds.
 const TTLS: RangeInclusive<u64> = 5..=86_400;
-/// Longest label that the schema `mcs` puts in front of a zone's name.
+/// Longest fixed label below the apex of a Multi-Cluster Services zone. The zone's name must leave room for it.
 const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
 
 /// DNS zone that this server is authoritative for.
@@ -22,27 +22,27 @@ const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
 pub struct ZoneConfig {
     pub name: Name,
     pub schema: Schema,
-    /// Zone file with static data: SOA, NS and other records at fixed names.
+    /// Path of the zone file, which contains SOA, NS and other records that do not come from clusters.
     pub file: PathBuf,
     /// TTL in seconds of service records and of NODATA answers.
     pub ttl: u32,
-    /// TTL in seconds of NXDOMAIN answers, and of services that have no address yet.
+    /// TTL in seconds of NXDOMAIN answers, and of negative answers for services that have no address yet.
     pub negative_ttl: u32,
     /// Maximum number of addresses in one answer, except for pods of headless services.
     pub max_answers: u8,
     /// Maximum number of pods of headless services, and of SRV records, in one answer.
     pub max_pods: u16,
-    /// Mode of answers to clients outside of clusters.
+    /// Selection of addresses (all, the nearest, or one) in answers to clients outside of clusters.
     pub external_mode: AnswerMode,
-    /// Mode of answers to clients inside a cluster.
+    /// Selection of addresses (all, the nearest, or one) in answers to clients inside a cluster.
     pub internal_mode: AnswerMode,
     pub families: FamilyRule,
     pub hostnames: BalancerNameMode,
     /// Services or host names that have their own settings.
     pub services: HashMap<FederatedKey, ServiceConfig>,
-    /// Permissions to claim host names; empty unless the schema is `hosts`.
+    /// Rules that permit Ingresses and routes to use host names in this zone; empty unless the zone serves such names.
     pub claims: Vec<ClaimRule>,
-    /// True if listeners with TLS and the `appProtocol` of Services result in HTTPS and SVCB records.
+    /// True if HTTPS and SVCB records are generated from Gateway listeners with TLS and from `appProtocol` of Services.
     pub https_records: bool,
     /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
     pub acme_challenges: Option<Name>,
@@ -51,8 +51,8 @@ pub struct ZoneConfig {
 /// Settings of one service. They replace those of its zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceConfig {
-    /// TTL in seconds, which takes precedence over annotations; `None`: the zone's, or a lower one that a cluster's
-    /// annotation requests.
+    /// TTL in seconds, which takes precedence over annotations. If `None`, the zone's TTL applies, or a lower one that an
+    /// annotation in one of the clusters requests.
     pub ttl: Option<u32>,
     pub max_answers: u8,
     pub external_mode: AnswerMode,
@@ -63,13 +63,13 @@ pub struct ServiceConfig {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Selection of a service's addresses for an answer. SRV answers contain all bands in every mode, because SRV
-/// priorities state the order.
+/// Setting for how many of a service's addresses an answer contains. It does not drop less preferred clusters from SRV
+/// answers, because SRV priorities already tell the client which clusters to try first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnswerMode {
     /// Answers contain all addresses, the best ones first.
     Ordered,
-    /// Answers contain the addresses of the best band, and `spare` addresses of the next bands.
+    /// Answers contain the addresses of the best band (group of equally preferred clusters), and `spare` further ones.
     Nearest { spare: u8 },
     /// Answers contain one address.
     Single,
@@ -85,15 +85,15 @@ pub enum Schema {
     Mcs,
     /// Host names of routes, Ingresses and annotated Services.
     Hosts,
-    /// Names with static data only; no services.
+    /// Only the names in the zone file; no services.
     Static,
 }
 
 /// Rule for the address families (A, AAAA) that a service is answered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FamilyRule {
-    /// Answers contain IPv6 addresses only if no available cluster has only IPv4, so that clients which prefer IPv6
-    /// do not all use the other clusters. An available cluster with only IPv6 overrides this rule.
+    /// Answers omit AAAA records while an available cluster has only IPv4. Clients that prefer IPv6 would otherwise never
+    /// use that cluster. Exception: the AAAA records stay if another available cluster has only IPv6.
     Common,
     /// Answers contain every address family that any exporting cluster has.
     Any,
@@ -175,7 +175,7 @@ impl ZoneConfig {
         zone
     }
 
-    /// Checks that the other keys of the zone are possible with its schema.
+    /// Reports settings that conflict with the zone's `schema` (its naming scheme), such as `services` in a static zone.
     fn check_schema(&self, at: &Key<'_>, clusters: &ClusterNames<'_>) {
         at.key("schema").shown_at(&at.key("name")).report_if(
             self.schema.has_services() && clusters.configured.is_empty() && !clusters.has_secrets,
@@ -239,7 +239,8 @@ impl ZoneConfig {
     }
 }
 
-/// Answer modes of a zone or service. `spare` is kept even if no mode uses it, because services inherit it.
+/// Answer modes of a zone or service, for external and for internal clients. `spare` is the number of extra addresses in
+/// the mode `nearest`. A zone stores it even if it uses other modes, because its services may use `nearest`.
 #[derive(Clone, Copy)]
 struct Modes {
     external: AnswerMode,
@@ -269,7 +270,7 @@ impl Modes {
 }
 
 impl BalancerNameMode {
-    /// Reads the mode. Aliases are possible only in schemas whose names need no other records.
+    /// Reads the keyword `addresses` or `cname`. `cname` is an error in Multi-Cluster Services zones and in static zones.
     fn read(at: &Key<'_>, schema: Schema) -> Option<BalancerNameMode> {
         let mode = at.word(&[("addresses", BalancerNameMode::Addresses), ("cname", BalancerNameMode::Cname)])?;
         at.report_if(
@@ -288,7 +289,7 @@ fn host_in_zone(text: &str, zone: &Name) -> Result<HostName, String> {
     if name.is_at_or_below(zone) { Ok(host) } else { Err(format!("{name} is outside the zone {zone}")) }
 }
 
-/// Parses the domain to which the ACME challenges of `zone` are delegated. It often has a label such as `_acme`.
+/// Parses the domain to which the ACME challenges of `zone` are delegated. Labels with an underscore (`_acme`) are common.
 fn acme_domain(text: &str, zone: &Name) -> Result<Name, String> {
     let is_valid = |label: &[u8]| label.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
     let domain = Name::parse(&text.to_ascii_lowercase()).ok();

@@ -43,7 +43,7 @@ const SIZE_STEP: usize = if cfg!(loom) { 64 } else { 16 };
 const MAX_BLOCK: usize = if cfg!(loom) { 2 * SIZE_STEP } else { 1024 };
 const SIZE_CLASSES: usize = MAX_BLOCK / SIZE_STEP;
 
-/// Memory chunks and freed blocks of a map.
+/// Memory pool for the entries of a hash map: large chunks that are divided into blocks, and lists of freed blocks.
 pub(super) struct Arena {
     /// Stacks of freed blocks, by size class.
     returned: [AtomicPtr<FreeBlock>; SIZE_CLASSES],
@@ -55,11 +55,11 @@ pub(super) struct Arena {
 struct Chunk {
     /// Arena that the chunk belongs to.
     arena: *const Arena,
-    /// Chunk that was added before.
+    /// Previously allocated chunk of the same arena; the chunks form a linked list.
     previous: *mut Chunk,
 }
 
-/// Beginning of a block that is not in use.
+/// Header at the start of a freed memory block, which links the block into a free list.
 struct FreeBlock {
     #[cfg(loom)]
     access: Access,
@@ -85,7 +85,7 @@ pub(super) struct BlockAllocator {
     recycled: [AtomicPtr<FreeBlock>; SIZE_CLASSES],
     /// Start of the unused rest of the newest chunk.
     unused: AtomicPtr<u8>,
-    /// Size of the unused rest in bytes.
+    /// Number of bytes at the end of the newest chunk that are not allocated yet.
     unused_bytes: usize,
 }
 

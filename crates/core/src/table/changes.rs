@@ -4,17 +4,17 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 
-/// Cache of answers that must never be older than the table.
+/// Cache of answers that is notified of each change of the answer table, so that it never serves outdated data.
 pub trait ChangeObserver: Send + Sync {
     /// Invalidates all answers. The table's writer calls this before and after each change, so it must be fast.
     fn invalidate(&self);
 }
 
-/// Observers of a table and of all tables that replace it.
+/// Answer caches to notify when the answer table changes. The list is passed on to each table that replaces this one.
 #[derive(Clone, Default)]
 pub(super) struct Observers(Arc<ArcSwap<Vec<Weak<dyn ChangeObserver>>>>);
 
-/// Change of the table that is in progress until this value is dropped.
+/// Guard that marks a change of the answer table as in progress. Dropping it invalidates the answer caches again.
 #[must_use = "the change must happen before this value is dropped"]
 pub(super) struct Change(Observers);
 

@@ -19,21 +19,21 @@ pub(crate) struct ClusterState {
     pub(super) synced: AtomicBool,
     pub(super) from_snapshot: AtomicBool,
     pub(super) namespaces: Namespaces,
-    /// Bits of the cluster's [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`] and [`MASS_LOSS`], or 0
-    /// in normal operation.
+    /// Conditions that affect all services of the cluster: the bits of its [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`]
+    /// and [`MASS_LOSS`]. 0 in normal operation.
     pub(super) impairments: AtomicU16,
-    /// Services that still exist while [`MASS_LOSS`] is set.
+    /// Services that the cluster still has after losing most of them. Only used while [`MASS_LOSS`] is set.
     pub(super) survivors: ArcSwap<SurvivingServices>,
 }
 
 /// Bit of [`ClusterState::impairments`]: the cluster's API server is unresponsive.
 pub(super) const UNRESPONSIVE: u16 = 1 << 9;
-/// Bit of [`ClusterState::impairments`]: the cluster lost most of its services, and not all entries are updated yet.
+/// Bit of [`ClusterState::impairments`]: the cluster lost most of its services, but the answer table still lists some.
 pub(super) const MASS_LOSS: u16 = 1 << 10;
 /// Bit of [`ClusterState::impairments`]: most services of the cluster became unready at once. Like an overloaded
 /// cluster, it is listed behind all others.
 pub(super) const MASS_UNREADY: u16 = 1 << 11;
-/// Bits of [`ClusterState::impairments`] for the result of [`Shedding::to_bits`].
+/// Mask of the bits in [`ClusterState::impairments`] that hold the cluster's load shedding ([`Shedding::to_bits`]).
 pub(super) const SHEDDING: u16 = UNRESPONSIVE - 1;
 
 impl ClusterState {
@@ -71,7 +71,8 @@ impl ClusterState {
         self.impairments.load(Ordering::Acquire) & MASS_LOSS != 0
     }
 
-    /// Reports whether the cluster lost the candidate's service, even if the entry still has the candidate.
+    /// Reports whether answers must skip this cluster (`candidate`) although the service's table `entry` still lists it.
+    /// This happens just after the cluster lost most of its services, until the table is updated.
     #[inline]
     pub fn has_lost(&self, candidate: CandidateEntry, entry: ServiceEntry<'_>) -> bool {
         // An import is no backend of the cluster.
@@ -90,14 +91,13 @@ pub const MAX_SURVIVING_SERVICES: usize = 256;
 
 /// Services that a cluster still has after it lost most of them, sorted and without duplicates.
 ///
-/// Until the entries of all lost services are rewritten, this short list decides which candidates of the cluster exist.
-/// In the benchmark `cluster_loss`, answers are correct after 0.24 s with the list and after 1.3 s without it. The
-/// target is 1 s.
+/// Removing the cluster from the table entries of all lost services takes time. Meanwhile, answers use the cluster only for
+/// the services in this list. In the benchmark `cluster_loss`, answers are thus correct after 0.24 s, not 1.3 s.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SurvivingServices(pub Vec<ServiceKey>);
 
 impl SurvivingServices {
-    /// Reports whether the entry's service is one of them.
+    /// Reports whether the list contains the service that `entry` describes.
     fn contains(&self, entry: ServiceEntry<'_>) -> bool {
         let mut labels = NameLabels::new(map::entry_key(entry.octets()).name);
         let (name, namespace) = (labels.next(), labels.next());

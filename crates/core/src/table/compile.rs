@@ -19,7 +19,7 @@ use crate::model::{
 use crate::names::Name;
 use crate::settings::{self, ClusterConfig, Config, Visibility};
 
-/// Load shedding and health of a service, which are not part of the clusters' objects.
+/// Load shedding and health of a service: the inputs for its answers that do not come from Kubernetes objects.
 pub struct RuntimeOverrides<'a> {
     /// Load shedding of the service in each cluster.
     pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
@@ -37,7 +37,7 @@ impl RuntimeOverrides<'_> {
 
 /// Service compiled for one zone.
 pub(super) struct CompiledService<'a> {
-    /// Entry of the name map, see `entry.rs`.
+    /// Encoded service as it is stored in the answer table; `entry.rs` describes the layout.
     pub entry: &'a [u8],
     pub notes: Vec<Note>,
 }
@@ -49,9 +49,9 @@ pub(super) struct Compiler {
     encoder: Encoder,
     ingress: IngressAddresses,
     cluster_ips: Vec<IpAddr>,
-    /// Addresses of all backends that are visible in several views.
+    /// Load balancer and pod addresses of the service being compiled. They are collected to detect duplicates.
     visible_addresses: Vec<IpAddr>,
-    /// Addresses of all backends that are visible only in the view of their own cluster.
+    /// ClusterIPs and ServiceImport addresses of the service being compiled. Only clients in the same cluster get them.
     local_addresses: Vec<IpAddr>,
 }
 
@@ -92,8 +92,8 @@ impl BackendRules<'_> {
 }
 
 impl Compiler {
-    /// Compiles a service for one zone. `owner` is the name `S.N.Z` or the host name in wire form. Returns an error if the
-    /// zone file occludes this name.
+    /// Encodes a service as an entry of the answer table for one zone. `owner` is `SERVICE.NAMESPACE.ZONE` or the host
+    /// name, in wire form. Returns an error if a delegation or DNAME in the zone file occludes this name.
     pub fn compile(
         &mut self,
         service: &FederatedService,
@@ -176,7 +176,8 @@ impl Compiler {
         }
     }
 
-    /// Appends the candidate of a backend, or two if the backend [is split](BackendRules::is_split).
+    /// Appends a backend (the service in one cluster) to the entry; twice if [its addresses differ by
+    /// client](BackendRules::is_split).
     fn encode_backend(
         &mut self,
         backend: &ClusterBackend,
@@ -257,8 +258,8 @@ impl Compiler {
         }
     }
 
-    /// Reports whether a view can see an address twice. Equal clusterIPs of two clusters do not count,
-    /// because no view sees both.
+    /// Reports whether one client could get the same address from two backends of the service. Equal clusterIPs of two
+    /// clusters do not count, because no client gets both.
     fn shares_addresses(&mut self) -> bool {
         let (visible_addresses, local_addresses) = (&mut self.visible_addresses, &self.local_addresses);
         visible_addresses.sort_unstable();
@@ -279,7 +280,8 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
     }
 }
 
-/// Orders the addresses of each family by health: failing ones last. Down addresses are omitted unless all are down.
+/// Sorts the addresses of each family so that those with failing probes come last, and summarises their health. Addresses
+/// that are confirmed to be down are omitted, unless their whole family is down.
 fn order_by_health(
     addresses: &[IpAddr],
     health: impl Fn(IpAddr) -> health::Health,
@@ -316,7 +318,7 @@ fn order_by_health(
     (Cow::Owned(ordered), summary)
 }
 
-/// Returns the settings of a service, or `None` if they equal those of its zone.
+/// Returns a service's own answer settings, such as its TTL, or `None` if they equal the defaults of its zone.
 fn settings(
     service: &FederatedService,
     policy: &ServicePolicy,
@@ -351,10 +353,10 @@ fn settings(
     (settings != zone_settings).then_some(settings)
 }
 
-/// Number of a service's records, to find those that answers do not contain.
+/// Counts of a service's records, used to report records that do not fit into answers.
 #[derive(Default)]
 struct RecordTotals {
-    /// Addresses that exceed the capacity of the entry.
+    /// Number of load balancer addresses that are dropped because a cluster has more than 255 of one family.
     omitted: usize,
     /// Highest number of records of one type that a single cluster has.
     most_records: usize,

@@ -75,40 +75,40 @@ use crate::model::{ClusterId, Protocol};
 use crate::names::{names_equal, octets_at, split_first_name};
 use crate::settings::AnswerMode;
 
-/// Length of a candidate in octets.
+/// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.
 const CANDIDATE_OCTETS: usize = 21;
-/// Offsets of fields in a candidate.
+/// Offsets of fields within an encoded candidate (one cluster that has the service).
 const PORTS_AT: usize = 10;
 const ADDRESSES_AT: usize = 14;
 const HEALTH_AT: usize = 18;
-/// Maximum number of candidates of a uniform service.
+/// Maximum number of candidates (clusters) of a uniform service, the common case that is stored in a compact layout.
 pub(crate) const MAX_UNIFORM_CANDIDATES: usize = 8;
 
 // Values of `kind` in the head.
 const SERVICE: u8 = 0;
-/// Kind of a service in which several candidates have the same address.
+/// Value of the octet `kind` for a service in which several candidates (clusters) have the same address.
 const SERVICE_WITH_SHARED_ADDRESSES: u8 = 1;
-/// Kind of a service whose entry has the compact layout.
+/// Value of the octet `kind` for a service that is stored in the compact layout (see the module's documentation).
 const UNIFORM_SERVICE: u8 = 2;
 pub(super) const NAMESPACE: u8 = 3;
-/// Flag of `kind`: a compact entry has states, because a candidate sheds load or is not ready.
+/// Flag in an entry's `kind` octet: the compact layout stores a state per cluster, because one sheds load or is unready.
 const WITH_STATES: u8 = 1 << 5;
-/// Flag of `kind`: a candidate of a compact entry is not ready. Unready candidates are omitted from answers,
-/// unless none is ready.
+/// Flag in an entry's `kind` octet: a cluster of a service in the compact layout is not ready. Unready clusters are omitted
+/// from answers, unless none is ready.
 const WITH_UNREADY: u8 = 1 << 6;
-/// Bit of a candidate's state in a compact entry; the other bits are those of [`Shedding`].
+/// Bit that marks a cluster as not ready in its 16-bit state in the compact layout. The other bits hold its [`Shedding`].
 const UNREADY: u16 = 1 << 15;
-/// Flag of `kind`: the service has settings that differ from those of its zone.
+/// Flag in an entry's `kind` octet: the service has settings, such as a TTL, that differ from those of its zone.
 const WITH_SETTINGS: u8 = 1 << 4;
-/// Length of the settings in octets.
+/// Encoded length in octets of a service's own settings: TTL, answer limits and session affinity.
 const SETTINGS_OCTETS: usize = 11;
 
-/// Decoder for a service's entry in the name map.
+/// Decoder for the binary entry that the answer table stores for a service: its clusters, addresses and ports.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceEntry<'a>(&'a [u8]);
 
 impl<'a> ServiceEntry<'a> {
-    /// Returns `None` if the entry is a namespace.
+    /// Wraps the octets of a table entry. Returns `None` if they describe a namespace instead of a service.
     #[inline]
     pub(super) fn new(octets: &'a [u8]) -> Option<ServiceEntry<'a>> {
         (octets[1] != NAMESPACE).then_some(ServiceEntry(octets))
@@ -119,7 +119,7 @@ impl<'a> ServiceEntry<'a> {
         self.0
     }
 
-    /// Returns the octets of the address at this offset.
+    /// Returns the IP address that is stored at `offset` in this entry: 4 octets if `v4`, otherwise 16.
     #[inline]
     pub(crate) fn address(self, offset: u32, v4: bool) -> &'a [u8] {
         &self.0[offset as usize..][..address_size(v4)]
@@ -137,13 +137,13 @@ impl<'a> ServiceEntry<'a> {
         entry_name(self.0)
     }
 
-    /// Reports whether several candidates have the same address.
+    /// Reports whether several candidates (clusters that have the service) have the same address.
     #[inline]
     pub(crate) fn shares_addresses(self) -> bool {
         self.0[1] & !WITH_SETTINGS == SERVICE_WITH_SHARED_ADDRESSES
     }
 
-    /// Returns the settings that differ from the zone's. Uniform services have none.
+    /// Returns the service's own settings, or `None` if those of its zone apply, as they do for all compact entries.
     #[inline]
     pub(crate) fn settings(self) -> Option<ServiceSettings> {
         (self.0[1] & WITH_SETTINGS != 0).then(|| self.read_settings())
@@ -162,60 +162,60 @@ impl<'a> ServiceEntry<'a> {
         }
     }
 
-    /// Returns the offset of the candidates in the general layout.
+    /// Returns the offset of the list of candidates (clusters) in an entry that does not have the compact layout.
     #[inline]
     fn candidates_at(self) -> usize {
         name_end(self.0) + if self.0[1] & WITH_SETTINGS == 0 { 0 } else { SETTINGS_OCTETS }
     }
 
-    /// Reports whether the service is uniform, so that an answer only has to order the candidates.
+    /// Reports whether the service is uniform: so simple that an answer only has to order its clusters.
     ///
-    /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] candidates with equal weights and ports. Each
-    /// is exposed, not headless, and has one IPv4 ingress address and one IPv4 clusterIP. All are ready. All
+    /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] clusters with equal weights and ports. In each, it is
+    /// ready, reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
     /// addresses are different, and none is failing or down.
     #[inline]
     pub fn is_uniform(self) -> bool {
         self.0[1] & !WITH_STATES == UNIFORM_SERVICE
     }
 
-    /// Reports whether the entry has the compact layout: it is uniform, or would be if all candidates were ready.
+    /// Reports whether the entry has the compact layout. It is used if `is_uniform` holds, apart from clusters' readiness.
     #[inline]
     fn is_compact(self) -> bool {
         self.0[1] & !(WITH_STATES | WITH_UNREADY) == UNIFORM_SERVICE
     }
 
-    /// Reports whether the ready candidates form a uniform service and others are not ready.
+    /// Reports whether some, but not all, clusters are unready, and the service is otherwise simple (`is_uniform`).
     #[inline]
     pub fn is_uniform_among_ready(self) -> bool {
         self.0[1] == UNIFORM_SERVICE | WITH_STATES | WITH_UNREADY && self.compact_readiness().any(|ready| ready)
     }
 
-    /// Returns whether each candidate of a compact entry is ready, or no items if no state is stored.
+    /// Returns the readiness of each cluster in a compact entry. Yields nothing if all are ready and none sheds load.
     pub(crate) fn compact_readiness(self) -> impl Iterator<Item = bool> {
         self.compact_states().map(|bits| bits & UNREADY == 0)
     }
 
-    /// Reports whether the service is uniform and all its candidates are ready without shedding load.
+    /// Reports whether the service is uniform (ready clusters with equal weights and ports) and no cluster sheds its load.
     #[inline]
     pub(crate) fn is_uniform_without_load(self) -> bool {
         self.0[1] == UNIFORM_SERVICE
     }
 
-    /// Returns the weight of every candidate of a compact entry. Drained candidates are only returned if all
-    /// are drained, so 0 counts as 1.
+    /// Returns the weight of each cluster in a compact entry, where all weights are equal. A weight of 0 is returned as 1:
+    /// it means that all clusters are drained, and answers then contain all of them.
     #[inline]
     pub(crate) fn uniform_weight(self) -> u32 {
         u32::from(u16_at(self.0, name_end(self.0)).max(1))
     }
 
-    /// Returns the [shedding bits](Shedding::to_bits) of each candidate of a compact entry, or no items if no
-    /// state is stored. Answers combine the bits of all candidates.
+    /// Returns the [load shedding bits](Shedding::to_bits) of each cluster in a compact entry. Yields nothing if all
+    /// clusters are ready and none sheds load.
     #[inline(always)]
     pub(crate) fn compact_loads(self) -> impl Iterator<Item = u16> + use<'a> {
         self.compact_states().map(|bits| bits & !UNREADY)
     }
 
-    /// Returns the state of each candidate of a compact entry, or no items if none is stored.
+    /// Returns the readiness and load shedding bits of each cluster in a compact entry. Yields nothing if all are 0.
     #[inline(always)]
     fn compact_states(self) -> impl Iterator<Item = u16> + use<'a> {
         let at = self.compact_states_at();
@@ -223,34 +223,34 @@ impl<'a> ServiceEntry<'a> {
         self.0[at..at + 2 * count].as_chunks().0.iter().map(|&load| u16::from_le_bytes(load))
     }
 
-    /// Returns the offset of the states of a compact entry.
+    /// Returns the offset at which a compact entry stores the readiness and load shedding bits of its clusters.
     #[inline(always)]
     fn compact_states_at(self) -> usize {
         name_end(self.0) + 2 + (2 + 8) * self.len()
     }
 
-    /// Returns the cluster ids of a compact entry in their stored form.
+    /// Returns the `ClusterId` of each cluster, as two little-endian octets. The entry must have the compact layout.
     #[inline(always)]
     pub(crate) fn uniform_clusters(self) -> &'a [[u8; 2]] {
         let at = name_end(self.0) + 2;
         self.0[at..at + 2 * self.len()].as_chunks().0
     }
 
-    /// Returns each cluster of a compact entry with its ingress address (lower half) and clusterIP (upper half).
+    /// Returns each cluster of a compact entry with two IPv4 addresses: load balancer (low 32 bits), clusterIP (high 32).
     #[inline(always)]
     pub(crate) fn uniform_candidates(self) -> impl Iterator<Item = (ClusterId, u64)> {
         let clusters = self.uniform_clusters().iter().map(|&id| ClusterId(u16::from_le_bytes(id)));
         clusters.zip(self.uniform_addresses().iter().map(|&pair| u64::from_le_bytes(pair)))
     }
 
-    /// Returns the ingress address and clusterIP of each candidate of a compact entry in their stored form.
+    /// Returns 8 octets per cluster of a compact entry: the load balancer's IPv4 address, then the clusterIP.
     #[inline(always)]
     pub(crate) fn uniform_addresses(self) -> &'a [[u8; 8]] {
         let at = name_end(self.0) + 2 + 2 * self.len();
         self.0[at..at + 8 * self.len()].as_chunks().0
     }
 
-    /// Returns the ports of a compact entry.
+    /// Returns the ports that all clusters of the service share. The entry must have the compact layout.
     #[inline(always)]
     pub(crate) fn uniform_ports(self) -> PortList<'a> {
         let each = 2 + 8 + if self.is_uniform_without_load() { 0 } else { 2 };
@@ -277,7 +277,8 @@ impl<'a> ServiceEntry<'a> {
         (0..self.len()).map(move |n| self.candidate(n))
     }
 
-    /// Reports whether a candidate exists for a view with these proximities, which are indexed by `ClusterId`.
+    /// Reports whether the service exists for a client, that is, whether the client can use it in at least one cluster.
+    /// `proximities` says for each `ClusterId` how the client can reach that cluster.
     pub(crate) fn is_visible_from(self, proximities: &[Proximity]) -> bool {
         self.candidates().any(|candidate| candidate.is_visible_from(proximities[candidate.cluster().index()]))
     }
@@ -315,7 +316,8 @@ impl<'a> ServiceEntry<'a> {
         PortList { octets: self.0, offset: at as usize }
     }
 
-    /// Returns names in wire form. `end` comes from [`CandidateEntry::aliases_at`].
+    /// Returns the host names of a cluster's load balancers in wire form. `end` is the offset in this entry at which their
+    /// list ends, as returned by [`CandidateEntry::aliases_at`].
     pub(crate) fn aliases(self, end: NonZero<u32>) -> impl Iterator<Item = &'a [u8]> + Clone {
         let end = end.get() as usize - 2;
         let mut rest = &self.0[end - usize::from(u16_at(self.0, end))..end];
@@ -341,28 +343,28 @@ pub(crate) fn address_size(v4: bool) -> usize {
     if v4 { 4 } else { 16 }
 }
 
-/// Consecutive addresses of one family.
+/// Position and number of consecutive IPv4 or IPv6 addresses within a service's encoded entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct AddressSpan {
-    /// Offset in the entry.
+    /// Offset of the first address within the service's encoded entry.
     pub offset: u32,
     pub count: u32,
 }
 
 impl AddressSpan {
-    /// Returns the offset of the `n`th address.
+    /// Returns the offset of the span's `n`th address within the service's encoded entry. `v4` is true for IPv4.
     #[inline]
     pub fn offset(self, n: u32, v4: bool) -> u32 {
         self.offset + n * address_size(v4) as u32
     }
 
-    /// Returns the offset of each address.
+    /// Returns the offset of each address of the span within the service's encoded entry. `v4` is true for IPv4.
     pub fn offsets(self, v4: bool) -> impl Iterator<Item = u32> {
         (0..self.count).map(move |n| self.offset(n, v4))
     }
 }
 
-/// IPv4 and IPv6 addresses of a candidate or host.
+/// Positions of the IPv4 and IPv6 addresses of a cluster or pod within a service's encoded entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct AddressSpans {
     pub v4: AddressSpan,
@@ -381,7 +383,7 @@ impl AddressSpans {
 pub(crate) struct ServiceSettings {
     /// TTL in seconds.
     pub ttl: u32,
-    /// Limits of answers to external and internal clients.
+    /// Answer mode and maximum number of addresses for clients outside of clusters; `internal` is for those inside.
     pub external: AnswerLimits,
     pub internal: AnswerLimits,
     /// True if each client gets the same order every time (`sessionAffinity: ClientIP`).

@@ -10,7 +10,7 @@ use std::num::NonZeroU16;
 use crate::model::{ClusterAddress, ClusterBackend, FederatedService, Label, MAX_PORTS, Note, Port, Protocol, Reason};
 use crate::settings::{Config, ExportRule, Schema};
 
-/// Reports whether zones with this schema contain the backend of a service.
+/// Reports whether a service in one cluster (`backend`) is published in zones with the naming scheme `schema`.
 pub fn is_exported_to(backend: &ClusterBackend, schema: Schema) -> bool {
     match schema {
         Schema::Mcs => backend.export_created_at.is_some(),
@@ -27,7 +27,8 @@ pub fn missing_export(rule: ExportRule) -> Reason {
     }
 }
 
-/// Service as exported to each kind of zone, computed on first use.
+/// Builder of the versions of a service that zones publish. They omit the clusters that do not export the service. Ordinary
+/// zones and Multi-Cluster Services zones get different versions, each computed on first use.
 pub(super) struct Exports<'a> {
     service: Option<&'a FederatedService>,
     config: &'a Config,
@@ -40,14 +41,14 @@ impl<'a> Exports<'a> {
         Exports { service, config, federation: None, mcs: None }
     }
 
-    /// Returns the service for zones with the schema `federation`, or `None` if no cluster exports it.
+    /// Returns the service with only its exported clusters, for `SERVICE.NAMESPACE.ZONE` names; `None` if there are none.
     pub fn in_federation(&mut self) -> Option<&FederatedService> {
         let service = self.service;
         self.federation.get_or_insert_with(|| exported_service(service?)).as_deref()
     }
 
-    /// Returns the service for zones with the schema `mcs`, or `None` if no cluster exports or imports it.
-    /// Adds conflicts between ServiceExports to `notes`.
+    /// Returns the service as zones of the Multi-Cluster Services (MCS) API publish it, or `None` if no cluster exports or
+    /// imports it. Adds conflicts between ServiceExports to `notes`.
     pub fn in_mcs(&mut self, notes: &mut Vec<Note>) -> Option<&FederatedService> {
         let (service, config) = (self.service, self.config);
         self.mcs.get_or_insert_with(|| merged_exports(service?, config, notes)).as_ref()

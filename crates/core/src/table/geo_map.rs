@@ -14,23 +14,24 @@ use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
 use crate::settings::{ClusterConfig, Config, PlaceList};
 
-/// Prefixes from one source with their locations.
+/// IP prefixes with their geographic locations, from one source such as a GeoIP database.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
 
 /// Proximity of each cluster for external clients, by their location. Valid for one list of clusters.
 pub struct GeoMap {
     orderings: ClientOrderings,
-    /// Proximities by ordering, then by cluster. One contiguous array needs few cache lines per answer.
+    /// Table of how near each cluster is to clients, stored row by row. Each column is a cluster. Each row belongs to one
+    /// preference order of the clusters in `orderings`.
     proximities: Box<[Proximity]>,
     cluster_count: usize,
 }
 
 impl GeoMap {
-    /// Builds the map. `places` has the prefixes of the files in `config.location.places`, `databases` those
-    /// of each database.
+    /// Builds the map from client networks to cluster proximities. `places` has the IP prefixes read from the files in
+    /// `config.location.places`. `databases` has the prefixes of each GeoIP database.
     ///
-    /// Places from the configuration and its files take precedence over the clusters' client CIDRs, and these
-    /// over the databases. Earlier databases take precedence over later ones.
+    /// If prefixes overlap, the order of precedence is: `location.places` (inline or in files), the clusters' client CIDRs,
+    /// and then the databases in their configured order.
     pub fn new(config: &Config, places: GeoLayer, databases: Vec<GeoLayer>) -> GeoMap {
         let mut operator = places;
         operator.extend(inline_places(config));
@@ -47,7 +48,7 @@ impl GeoMap {
         &self.orderings
     }
 
-    /// Returns the proximity of each cluster if it is the same for all clients.
+    /// Returns how near each cluster is, if that is the same for all external clients. Otherwise returns `None`.
     pub(super) fn common_proximities(&self) -> Option<&[Proximity]> {
         (!self.orderings.depends_on_location()).then(|| self.proximities(UNKNOWN_LOCATION))
     }
@@ -59,7 +60,7 @@ impl GeoMap {
         (self.proximities(ordering), scope)
     }
 
-    /// Starts [`look_up`](GeoMap::look_up) and prefetches the memory that its second step reads.
+    /// Starts to look up the location of `address`. The lookup has three steps, each prefetching the memory for the next.
     #[inline(always)]
     pub(super) fn begin_lookup(&self, address: ClientAddress<'_>) -> LookupProgress {
         let (progress, next) = self.orderings.prefixes(address.is_subnet).begin(address.address);
@@ -67,7 +68,7 @@ impl GeoMap {
         progress
     }
 
-    /// Continues [`look_up`](GeoMap::look_up) and prefetches the memory that its last step reads.
+    /// Runs step two of three in the lookup of a client's location. Returns `None` if `begin_lookup` has not run step one.
     #[inline(always)]
     pub(super) fn continue_lookup(&self, address: ClientAddress<'_>) -> Option<LookupProgress> {
         let (progress, last) = self.orderings.prefixes(address.is_subnet).advance(address.progress?);
@@ -87,21 +88,21 @@ pub struct ClientAddress<'a> {
     address: &'a IpAddr,
     /// True if the address is the first one of a client subnet (RFC 7871).
     is_subnet: bool,
-    /// Progress of a lookup that was started for this address.
+    /// Intermediate result of a location lookup for this address, if one was started early to prefetch memory.
     progress: Option<LookupProgress>,
 }
 
 impl<'a> ClientAddress<'a> {
-    /// `is_subnet` is true if `address` is the first address of a client subnet instead of the client's own
-    /// address.
+    /// Wraps `address` for a lookup of the client's location. `is_subnet` is true if `address` comes from the EDNS Client
+    /// Subnet option, and false if it is the source address of the query.
     #[inline]
     pub fn new(address: &'a IpAddr, is_subnet: bool) -> ClientAddress<'a> {
         ClientAddress { address, is_subnet, progress: None }
     }
 
-    /// Adds the progress that [`prefetch_location`](super::PinnedTable::prefetch_location) or
-    /// [`prefetch_ordering`](super::PinnedTable::prefetch_ordering) returned for this address. The
-    /// [`PinnedTable`](super::PinnedTable) must be the same.
+    /// Attaches a partly done location lookup of this address, so that it is resumed. `progress` must come from
+    /// [`prefetch_location`](super::PinnedTable::prefetch_location) or
+    /// [`prefetch_ordering`](super::PinnedTable::prefetch_ordering) of the same [`PinnedTable`](super::PinnedTable).
     #[inline]
     pub fn with_progress(self, progress: Option<LookupProgress>) -> ClientAddress<'a> {
         ClientAddress { progress, ..self }
@@ -112,7 +113,7 @@ impl<'a> ClientAddress<'a> {
     }
 }
 
-/// Returns the prefixes in the configuration itself. They take precedence over equal prefixes from files.
+/// Returns the IP prefixes and locations written directly in the configuration. They override equal prefixes from files.
 pub fn inline_places(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocation)> {
     let inline = config.location.places.iter().filter_map(|place| match place {
         PlaceList::Inline { region, availability_zone, cidrs } => Some((region, availability_zone, cidrs)),
@@ -140,8 +141,8 @@ pub fn cluster_clients(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocat
     })
 }
 
-/// Publisher of new geo maps (see [`GeoMap`]) for the current table. It is valid until the table is replaced,
-/// because a geo map belongs to the table's list of clusters.
+/// Handle that replaces the [`GeoMap`] (client networks to cluster proximities) of the current answer table. It is valid
+/// until the table is replaced, because a map only fits the table's list of clusters.
 pub struct GeoMapPublisher(pub(super) TableReader);
 
 impl GeoMapPublisher {
@@ -165,8 +166,8 @@ fn region_distances(config: &Config) -> RegionDistances<'_> {
     RegionDistances { coordinates: &config.location.regions, distances: &config.location.distances }
 }
 
-/// Returns the proximity of each cluster for a view, by cluster. For the external view, it is the proximity
-/// for clients with unknown location.
+/// Returns how near each cluster is to the clients of `view`, indexed by cluster. For the external view, the result applies
+/// to clients whose location is unknown.
 pub(super) fn view_proximities(view: View, config: &Config) -> Box<[Proximity]> {
     let clusters = &config.clusters;
     let View::Internal(own) = view else {

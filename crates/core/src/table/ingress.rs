@@ -7,19 +7,19 @@ use crate::location::is_special_purpose;
 use crate::model::{ClusterBackend, ClusterId, Note, Reason};
 use crate::settings::{BalancerNameMode, ClusterConfig, Visibility};
 
-/// Ingress addresses of a cluster backend that may be published: globally routable ones, and those in the
-/// cluster's declared ranges.
+/// Load balancer addresses of a service in one cluster, split by who may get them in answers. Only globally routable
+/// addresses and those in the address ranges configured for the cluster are published.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IngressAddresses {
     /// Addresses for external clients, in the order of the Kubernetes object and without duplicates.
     pub external: Vec<IpAddr>,
     /// Addresses for internal clients. They include all external ones.
     pub internal: Vec<IpAddr>,
-    /// Addresses outside the cluster's declared ranges, which are not published.
+    /// Addresses that answers omit, because they are outside the ingress ranges configured for the cluster.
     pub undeclared: Vec<IpAddr>,
 }
 
-/// Number of a backend's first addresses that are compared with each other to find repeated ones.
+/// Number of addresses up to which duplicates are found by linear search. Further addresses are looked up in a set.
 const DIRECTLY_COMPARED: usize = 32;
 
 impl IngressAddresses {
@@ -29,7 +29,7 @@ impl IngressAddresses {
         ingress
     }
 
-    /// Sets the addresses like [`new`](IngressAddresses::new) and reuses the memory.
+    /// Recomputes the addresses for `backend` like [`new`](IngressAddresses::new), but reuses the allocated vectors.
     pub fn set(&mut self, backend: &ClusterBackend, cluster: &ClusterConfig) {
         let IngressAddresses { external, internal, undeclared } = self;
         for list in [&mut *external, internal, undeclared] {
@@ -55,14 +55,15 @@ impl IngressAddresses {
         }
     }
 
-    /// Returns a note for each address that is not published.
+    /// Returns a diagnostic note for each address that answers omit because it is outside the configured ranges.
     pub(super) fn undeclared_notes(&self, cluster: ClusterId) -> impl Iterator<Item = Note> {
         let reason = |address| Reason::UndeclaredAddress { address, is_special_purpose: is_special_purpose(address) };
         self.undeclared.iter().map(move |address| Note::in_cluster(cluster, reason(*address)))
     }
 
-    /// Explains why a load balancer or gateway has no external address. Returns `None` if a CNAME replaces the addresses,
-    /// or if the reason why the backend is not ready already explains it.
+    /// Returns a diagnostic note that explains why a cluster's load balancer or gateway has no address for external
+    /// clients. Returns `None` if no note is needed: answers use a CNAME instead, or the route is already known to be
+    /// unready.
     pub(super) fn no_external_address(&self, backend: &ClusterBackend, mode: BalancerNameMode) -> Option<Note> {
         let origin = backend.origin.as_deref().filter(|origin| origin.is_behind_gateway);
         let mut subject = origin.map(|origin| match &origin.gateways[..] {

@@ -40,24 +40,24 @@ use crate::names::names_equal;
 
 /// Number of slots of an empty map. All numbers of slots are powers of two.
 const MIN_SLOTS: usize = if cfg!(loom) { 4 } else { 64 };
-/// Position of the tag's lowest bit in a slot. User-space addresses are below 2⁴⁷ on all Linux platforms with
-/// four levels of page tables, and mmap(2) returns higher ones only on request.
+/// Bit position at which a slot stores the tag (upper bits of the hash) above the entry's address. User-space addresses are
+/// below 2⁴⁷ on Linux with four levels of page tables, and mmap(2) returns higher ones only on request.
 const TAG_SHIFT: u32 = 48;
 /// Mask for the entry's address in a slot.
 const ADDRESS: usize = (1 << TAG_SHIFT) - 1;
 /// Value of a slot whose entry was removed. No entry has this address.
 const REMOVED: usize = 1;
 const CACHE_LINE: usize = 64;
-/// Number of slots that are searched for an entry to prefetch. Three of ten names are not in their first slot.
+/// Number of hash slots that are searched for an entry to prefetch. 30 % of the names are not in the first slot tried.
 const PREFETCH_PROBES: usize = 4;
-/// Number of retired entries after which `seize` looks for readers. This search interrupts every thread of
-/// the process.
+/// Number of removed entries that the crate `seize` collects before it checks whether readers still use them. This check
+/// interrupts every thread of the process.
 const RETIRE_BATCH: usize = 256;
-/// Number of entries that are prefetched while the slot array is replaced. Each would otherwise be a cache miss.
+/// Number of entries to prefetch ahead while the hash table is resized. Each would otherwise be a cache miss.
 const REHASH_PREFETCH: usize = 8;
 
-/// Offsets of zone and name in an entry. The first octet is the length of the name. The map ignores the
-/// octets between.
+/// Offset of the zone index in an encoded entry. An entry begins with the length of its name (1 octet), fields that the
+/// caller defines (3 octets), the zone index (1 octet) and the name.
 const ZONE_AT: usize = 4;
 const NAME_AT: usize = 5;
 
@@ -70,7 +70,7 @@ pub(super) struct NameKey<'a> {
     pub name: &'a [u8],
 }
 
-/// Appends the head of an entry, which contains the key. The map does not use `kind` and `extra`.
+/// Appends the header of an entry: its key, and the caller's fields `kind` and `extra`, which the map only stores.
 pub(super) fn append_head(octets: &mut Vec<u8>, key: NameKey<'_>, kind: u8, extra: [u8; 2]) {
     octets.extend_from_slice(&[key.name.len() as u8, kind]);
     octets.extend_from_slice(&extra);
@@ -78,7 +78,7 @@ pub(super) fn append_head(octets: &mut Vec<u8>, key: NameKey<'_>, kind: u8, extr
     octets.extend_from_slice(key.name);
 }
 
-/// Returns the offset after the name.
+/// Returns the offset at which the name ends in the encoded entry `octets`.
 #[inline]
 pub(super) fn name_end(octets: &[u8]) -> usize {
     NAME_AT + usize::from(octets[0])
@@ -122,7 +122,7 @@ fn tag(hash: u64) -> usize {
     (hash >> TAG_SHIFT) as usize | 1
 }
 
-/// Returns the entry in a slot if its tag matches the hash.
+/// Returns the entry that a slot's value points to, if the hash bits stored in that value (the tag) match `hash`.
 #[inline(always)]
 fn match_tag(pointer: *mut EntryHead, hash: u64) -> Option<*mut EntryHead> {
     let entry = pointer.map_addr(|address| address ^ tag(hash) << TAG_SHIFT);
@@ -331,7 +331,8 @@ impl PinnedMap<'_> {
         self.search_all(hash, key.zone, key.name)
     }
 
-    /// Returns the first entry with the hash's tag, after at most as many slots as `attempts` has items.
+    /// Searches for an entry by `hash` alone, without comparing keys, so the result may belong to another name. The search
+    /// reads at most one slot for each item of `attempts`.
     #[inline(always)]
     fn first_match(&self, hash: u64, attempts: impl Iterator<Item = ()>) -> Option<*mut EntryHead> {
         let slots = self.slots();
@@ -362,7 +363,7 @@ impl PinnedMap<'_> {
         self.slots().prefetch(hash);
     }
 
-    /// Prefetches the entry for this hash, if it is in one of the first slots. Most answers need its first
+    /// Loads the entry for this hash into the CPU cache, if a short search finds it. Most answers need the entry's first
     /// two cache lines; `third_line` adds one more.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64, third_line: bool) {

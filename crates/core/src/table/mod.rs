@@ -66,35 +66,36 @@ use crate::zonefile::ZoneData;
 /// Minimum TTL in seconds. With lower values, resolvers cache too few answers.
 pub const MIN_TTL: u32 = 5;
 
-/// Data that answers are made from. Only the name map, the geo map and the cluster states change after creation.
+/// All data from which queries are answered. Only `names`, `geo_map` and the clusters' states change after creation.
 pub struct AnswerTable {
-    /// Zones with more labels come first, so the first match is the closest enclosing zone.
+    /// Served zones, sorted with more labels first, so that the first match for a name is its closest enclosing zone.
     zones: Box<[Zone]>,
     names: map::MapReader,
     /// Hash function with a random seed, which prevents attackers from choosing names that collide.
     hasher: FixedState,
     seed: u64,
     views: Box<[View]>,
-    /// View of each cluster's internal clients, or the external view if no listener has such a view.
+    /// For each `ClusterId`, the view that answers clients inside that cluster. The default is the external view.
     internal_views: Box<[ViewIndex]>,
-    /// Proximity of each cluster, by view and then by cluster.
+    /// Distance and reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`.
     proximities: Box<[Box<[Proximity]>]>,
-    /// Client CIDRs of the clusters.
+    /// Map from a client's address to the cluster that it is in, built from the clusters' client CIDRs.
     clients: ClientTable,
-    /// Clients that may query `_explain` names.
+    /// Client networks that may query the diagnostic `_explain` names, which tell how an answer was chosen.
     explain_to: Box<[IpNet]>,
-    /// Proximities for external clients by their location.
+    /// Map from the address of a client outside the clusters to its distance from each cluster.
     geo_map: ArcSwap<GeoMap>,
     cluster_states: Box<[ClusterState]>,
-    /// Number of clusters that are not synced. Pending registrations count as one.
+    /// Number of clusters whose objects are not loaded yet, plus 1 while the Secrets that register clusters are not listed.
     unsynced: AtomicUsize,
-    /// Namespaces that registered clusters can export, if the registration Secrets were not listed yet.
+    /// Namespaces that clusters registered by Secrets may use. Names in them may still appear until the Secrets are read.
+    /// `None` if there were no Secrets to wait for when this table was created.
     pending_registrations: Option<Namespaces>,
-    /// True until [`Publisher::ignore_pending_registrations`].
+    /// True while the Secrets that register clusters are unread; [`Publisher::ignore_pending_registrations`] ends the wait.
     awaits_registrations: AtomicBool,
-    /// Number of clusters whose `impairments` are not 0.
+    /// Number of clusters that shed load, are unresponsive, or in which most services are lost or unready.
     impaired_clusters: AtomicUsize,
-    /// Number of reasons why only the full path can answer: one for each cluster that is from a snapshot, and
+    /// Number of conditions that disable the fast path for answers: one for each cluster whose data is from a snapshot, and
     /// one for each that lost most of its services.
     full_path_reasons: AtomicUsize,
     version: Option<Box<[u8]>>,
@@ -162,8 +163,8 @@ impl AnswerTable {
     }
 }
 
-/// Returns the hash of a key. The zone changes all bits of the hash, so equal names in different zones have
-/// different slots and tags.
+/// Returns the hash of a name and its zone. The zone affects all bits, so equal names in different zones do not collide in
+/// the hash table.
 #[inline]
 fn hash_key(hasher: &FixedState, key: NameKey<'_>) -> u64 {
     let mut hasher = hasher.build_hasher();

@@ -13,7 +13,7 @@ use crate::settings::{self, ClusterConfig};
 /// Checker for the DNS names of a service. It adds a note for each name that answers must omit.
 pub(super) struct NameChecker<'a> {
     pub zone: &'a Zone,
-    /// Name `S.N.Z` or host name in wire form.
+    /// Name of the service in wire form: `SERVICE.NAMESPACE.ZONE` or a host name.
     pub owner: &'a [u8],
     /// Zones of the configuration.
     pub zones: &'a [settings::ZoneConfig],
@@ -21,8 +21,8 @@ pub(super) struct NameChecker<'a> {
 }
 
 impl NameChecker<'_> {
-    /// Returns the hosts of a headless service. Pods with the same hostname are one host, for example if the
-    /// template of a Deployment sets it. The pods are ordered by hostname.
+    /// Groups the pods of a headless service by hostname, in sorted order, and checks each resulting DNS name. Several pods
+    /// can have the same hostname, for example if the template of a Deployment sets it.
     pub fn hosts<'s>(&mut self, backend: &'s ClusterBackend, cluster: &ClusterConfig) -> Vec<HostParts<'s>> {
         let same_hostname = |a: &Pod, b: &Pod| a.hostname == b.hostname;
         let host = |pods: &'s [Pod]| {
@@ -49,7 +49,8 @@ impl NameChecker<'_> {
         self.zone.has_deep_names() && self.zone.node(self.owner).is_some_and(ZoneNode::has_rrsets)
     }
 
-    /// Checks a host name that is a wildcard for names of the zone file that it does not match.
+    /// Warns if the host name is a wildcard such as `*.example.com`, and the zone file has a name such as `a.example.com`.
+    /// The wildcard does not apply to that name, because wildcards never match existing names (RFC 4592).
     pub fn check_wildcard(&mut self) {
         let Some(parent) = self.owner.strip_prefix(b"\x01*").and_then(|parent| Name::from_wire(parent).ok()) else {
             return;
@@ -59,7 +60,7 @@ impl NameChecker<'_> {
         }
     }
 
-    /// Checks the names `_port._proto.S.N.Z`.
+    /// Adds a note for each SRV name `_port._proto.SERVICE.NAMESPACE.ZONE` that is too long or hidden by the zone file.
     pub fn check_ports(&mut self, service: &FederatedService) {
         // `_port` and `_proto` have at most 70 octets, so most names need no check.
         let may_be_too_long = self.owner.len() + 70 > MAX_NAME_LENGTH;
@@ -79,7 +80,8 @@ impl NameChecker<'_> {
         }
     }
 
-    /// Checks a name with these labels before `S.N.Z` and returns its flags.
+    /// Checks a name below the service's, formed by prepending `labels`. Returns the flag `NAME_TOO_LONG`, the flag
+    /// `STATIC` (the zone file overrides the name), or 0 if the name can be served.
     pub fn name_flags(&mut self, labels: &[&[u8]]) -> u8 {
         // Host names have no names for ports, clusters and pods.
         if self.zone.has_hosts() {
@@ -94,8 +96,8 @@ impl NameChecker<'_> {
         if self.check_static(labels) { flag::STATIC } else { 0 }
     }
 
-    /// Reports whether static data replaces the service's data at the name with these labels before `S.N.Z`.
-    /// If so, adds a note.
+    /// Reports whether the zone file overrides or occludes the name that consists of `labels` and the service's name. If
+    /// so, adds a diagnostic note.
     pub fn check_static(&mut self, labels: &[&[u8]]) -> bool {
         if !self.zone.has_deep_names() {
             return false;
@@ -111,7 +113,7 @@ impl NameChecker<'_> {
         true
     }
 
-    /// Returns the name with these labels before `S.N.Z`.
+    /// Returns the service's name with `labels` in front of it.
     pub fn name(&self, labels: &[&[u8]]) -> Name {
         let owner = Name::from_wire(self.owner).expect("the owner is a valid name");
         let child = |name: Name, label: &&[u8]| name.child(label).expect("the length was checked");

@@ -12,10 +12,10 @@ use super::map::NameKey;
 use super::{AnswerTable, ServiceEntry, hash_key, map};
 use crate::names::NameLabels;
 
-/// Writer of the name map with the state that only the writer needs.
+/// Writer of the hash map from DNS names to services and namespaces. It also counts the services of each namespace.
 pub(super) struct NameWriter {
     pub(super) map: map::MapWriter,
-    /// Number of services per view, by zone and namespace.
+    /// For each zone and namespace, the number of services that are visible in each view.
     pub(super) namespaces: Vec<HashMap<Box<[u8]>, Vec<u32>, FixedState>>,
 }
 
@@ -43,7 +43,7 @@ impl NameWriter {
         self.update_parents(table, key, &before, &ViewSet::default(), -1);
     }
 
-    /// Calls [`update_namespace`](NameWriter::update_namespace) for each name between a service and the apex.
+    /// Adds `change` to the service counts of each name between the service `key` and the zone apex, such as its namespace.
     fn update_parents(
         &mut self,
         table: &AnswerTable,
@@ -67,7 +67,8 @@ impl NameWriter {
         }
     }
 
-    /// Adds `change` to the namespace's number of services in those `views` that are not in `except`.
+    /// Updates a namespace after one of its services appeared (`change` is 1) or disappeared (-1) in some views. The
+    /// affected views are `views` minus `except`. The namespace's DNS name exists in each view that still has a service.
     fn update_namespace(
         &mut self,
         table: &AnswerTable,
@@ -104,14 +105,16 @@ impl NameWriter {
     }
 }
 
-/// Returns the key without its first label.
+/// Returns the key of the parent DNS name, for example `shop` for `cart.shop`.
 fn parent_of(key: NameKey<'_>) -> NameKey<'_> {
     NameKey { name: &key.name[1 + usize::from(key.name[0])..], ..key }
 }
 
 impl AnswerTable {
-    /// Returns the views that a service exists in: all if a cluster exposes it, otherwise those of its own
-    /// clusters and those that reach its pods. Returns an empty set for a namespace.
+    /// Returns the views (groups of clients) in which the service with this table `entry` exists. An exposed service exists
+    /// in all views. Any other exists only for clusters that run it or can reach its pods.
+    ///
+    /// Returns an empty set if `entry` describes a namespace.
     pub(super) fn visible_in(&self, entry: &[u8]) -> ViewSet {
         let mut set = ViewSet::default();
         let Some(service) = ServiceEntry::new(entry) else { return set };
@@ -125,7 +128,7 @@ impl AnswerTable {
     }
 }
 
-/// Returns the entry of a namespace, which has the views that a service of the namespace exists in.
+/// Encodes the table entry of a namespace. `views` are those in which at least one of its services is visible.
 fn encode_namespace(key: NameKey<'_>, views: &ViewSet) -> Vec<u8> {
     let mut octets = Vec::new();
     map::append_head(&mut octets, key, NAMESPACE, [0; 2]);
@@ -133,7 +136,7 @@ fn encode_namespace(key: NameKey<'_>, views: &ViewSet) -> Vec<u8> {
     octets
 }
 
-/// Returns the views of a namespace's entry, or `None` if the entry is a service.
+/// Decodes a table entry of a namespace into the views in which its name exists. Returns `None` for a service's entry.
 pub(super) fn decode_namespace(octets: &[u8]) -> Option<ViewSet> {
     if octets[1] != NAMESPACE {
         return None;

@@ -8,7 +8,7 @@ use crate::wire::rtype;
 /// other names are pointers to the zone's name in the question.
 pub struct NegativeSoa {
     pub(crate) octets: Box<[u8]>,
-    /// Offsets of the pointers. Unused elements repeat the owner's offset 0.
+    /// Offsets in `octets` of the compression pointers of the owner name, MNAME and RNAME; 0 for a name without one.
     pub(crate) pointers: [usize; 3],
 }
 

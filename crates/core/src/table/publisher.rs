@@ -33,7 +33,7 @@ pub struct Publisher {
     config: Arc<Config>,
     table: Arc<AnswerTable>,
     names: NameWriter,
-    /// Shared with all readers.
+    /// Handle of the published table, which all readers share.
     reader: TableReader,
     compiler: Compiler,
     /// Buffer for a name in wire form.
@@ -68,7 +68,7 @@ impl Publisher {
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None }
     }
 
-    /// Notifies the caches of answers. A method that can change an answer holds the guard until the change is complete.
+    /// Invalidates the caches of answers, now and when the returned guard is dropped. Hold it during each change.
     fn begin_change(&self) -> Change {
         self.reader.observers.begin_change()
     }
@@ -106,7 +106,7 @@ impl Publisher {
         self.publish_with(key, service, &RuntimeOverrides::NONE)
     }
 
-    /// Publishes a service like [`publish`](Publisher::publish), with its load and health.
+    /// Publishes a service like [`publish`](Publisher::publish), with the load shedding and health from `overrides`.
     pub fn publish_with(
         &mut self,
         key: &FederatedKey,
@@ -165,8 +165,8 @@ impl Publisher {
         self.update_states(key, |cluster, state| state.shedding = shedding(cluster));
     }
 
-    /// Updates whether a cluster has a ready endpoint of a service. The service must not be headless there,
-    /// and nothing else may have changed.
+    /// Updates whether `cluster` has a ready endpoint of a service, without rebuilding the service's table entry. Use it
+    /// only if nothing else has changed and the Service is not headless in that cluster.
     pub fn set_ready(&mut self, key: &FederatedKey, cluster: ClusterId, ready: bool) {
         self.update_states(key, |id, state| {
             if id == cluster {
@@ -175,7 +175,7 @@ impl Publisher {
         });
     }
 
-    /// Changes the state of the service's candidates in all zones.
+    /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones.
     fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
         let Publisher { table, names, name, entry_buffer, reader, .. } = self;
         for zone in table.zones_of(key) {
@@ -194,8 +194,8 @@ impl Publisher {
         }
     }
 
-    /// Marks a cluster as synced, or as absent because it did not sync in time. From now on, names that it does not
-    /// have count as nonexistent.
+    /// Stops waiting for a cluster, because it has synced or has missed its deadline. Until this call, unknown names that
+    /// the cluster might have get SERVFAIL instead of NXDOMAIN.
     pub fn set_synced(&mut self, cluster: ClusterId) {
         let _change = self.begin_change();
         let cluster_state = &self.table.cluster_states[cluster.index()];
@@ -204,8 +204,8 @@ impl Publisher {
         }
     }
 
-    /// Ends the wait for the registration Secrets. From now on, names that only registered clusters may have count
-    /// as nonexistent.
+    /// Stops waiting for the list of Secrets that register further clusters. From now on, names that only those clusters
+    /// could have count as nonexistent.
     pub fn ignore_pending_registrations(&mut self) {
         let _change = self.begin_change();
         if self.table.awaits_registrations.swap(false, Ordering::AcqRel) {
@@ -221,7 +221,8 @@ impl Publisher {
         self.count_full_path_reason(before, from_snapshot);
     }
 
-    /// Updates the number of reasons for the full path when a reason of a cluster changes from `before` to `now`.
+    /// Updates the number of reasons that disable the fast path for answers, such as a cluster served from a snapshot.
+    /// `before` says whether one such reason applied until this call, and `now` whether it applies afterwards.
     fn count_full_path_reason(&mut self, before: bool, now: bool) {
         match (before, now) {
             (false, true) => self.table.full_path_reasons.fetch_add(1, Ordering::Release),
@@ -230,25 +231,25 @@ impl Publisher {
         };
     }
 
-    /// Updates the load shedding of a whole cluster. No entry is rewritten.
+    /// Updates the load shedding of a whole cluster. This is a single write, whatever the number of services.
     pub fn set_cluster_shedding(&mut self, cluster: ClusterId, shedding: Shedding) {
         self.set_impairments(cluster, SHEDDING, shedding.to_bits());
     }
 
-    /// Sets whether a cluster's API server is unresponsive. Its data may be outdated, so its candidates come
-    /// last in their band. No entry is rewritten.
+    /// Sets whether a cluster's API server is unresponsive. Its data may be outdated, so answers list it last among equally
+    /// preferred clusters. This is a single write, whatever the number of services.
     pub fn set_unresponsive(&mut self, cluster: ClusterId, unresponsive: bool) {
         self.set_impairments(cluster, UNRESPONSIVE, if unresponsive { UNRESPONSIVE } else { 0 });
     }
 
-    /// Sets whether most services of a cluster became unready at once. It then comes behind all other clusters. No
-    /// entry is rewritten.
+    /// Sets whether most services of a cluster became unready at once. Answers then list it behind all other clusters. This
+    /// is a single write, whatever the number of services.
     pub fn set_mass_unready(&mut self, cluster: ClusterId, unready: bool) {
         self.set_impairments(cluster, MASS_UNREADY, if unready { MASS_UNREADY } else { 0 });
     }
 
-    /// Limits a cluster's services to `survivors`, at most [`MAX_SURVIVING_SERVICES`]. No entry is rewritten.
-    /// `None` ends this when all entries are up to date.
+    /// Removes all services of a cluster from answers at once, except `survivors` (at most [`MAX_SURVIVING_SERVICES`]).
+    /// This bridges the time after a mass deletion until each service's table entry is rebuilt. `None` ends the hiding.
     pub fn set_surviving_services(&mut self, cluster: ClusterId, survivors: Option<Vec<ServiceKey>>) {
         let _change = self.begin_change();
         let cluster_state = &self.table.cluster_states[cluster.index()];
@@ -263,7 +264,7 @@ impl Publisher {
         self.count_full_path_reason(before, now);
     }
 
-    /// Adds a service that was published with a backend in this cluster. Call it after each publication.
+    /// Keeps a newly published service visible while `set_surviving_services` hides the cluster's other services.
     fn add_survivor(&mut self, cluster: ClusterId, key: &FederatedKey) {
         let cluster_state = &self.table.cluster_states[cluster.index()];
         if !cluster_state.has_mass_loss() {
@@ -282,7 +283,7 @@ impl Publisher {
         cluster_state.survivors.store(survivors.into());
     }
 
-    /// Replaces the bits in `mask` of the cluster's impairments.
+    /// Sets the bits in `mask` of the cluster's `impairments` (such as load shedding or unresponsiveness) to `bits`.
     fn set_impairments(&mut self, cluster: ClusterId, mask: u16, bits: u16) {
         let impairments = &self.table.cluster_states[cluster.index()].impairments;
         let before = impairments.load(Ordering::Relaxed);
@@ -306,8 +307,8 @@ impl Publisher {
         self.names.map.reserve(services * zones);
     }
 
-    /// Sets the function that numbers zones for metrics by their configured name. It also applies to later
-    /// configurations.
+    /// Sets the function that maps a zone's configured name to its index in the metrics. It stays in effect after the
+    /// configuration is reloaded.
     pub fn label_zones(&mut self, label: impl Fn(&str) -> u8 + Send + Sync + 'static) {
         self.zone_labeler = Some(Box::new(label));
         self.apply_zone_labels();
@@ -327,7 +328,7 @@ impl Publisher {
         self.table.geo_map.store(Arc::new(geo_map));
     }
 
-    /// Returns a publisher for later geo maps. It is valid until [`replace`](Publisher::replace).
+    /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
         GeoMapPublisher(self.reader.clone())
     }
@@ -343,7 +344,7 @@ impl Publisher {
 }
 
 impl AnswerTable {
-    /// Returns the zones in which a key has a name. For a host name, this is at most the closest enclosing zone.
+    /// Returns the zones that publish this service or host name. A host name is only in the closest enclosing zone.
     fn zones_of(&self, key: &FederatedKey) -> impl Iterator<Item = &Zone> + use<'_> {
         let host_zone = key.as_host().map(|host| {
             let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");

@@ -26,7 +26,7 @@ pub struct TableReader {
 }
 
 impl TableReader {
-    /// Notifies an observer of all changes, for as long as it exists.
+    /// Registers an observer that is notified of each change of the answer table, until the observer is dropped.
     pub fn observe(&self, observer: Weak<dyn ChangeObserver>) {
         self.observers.add(observer);
     }
@@ -60,9 +60,9 @@ impl TableReader {
 pub struct PinnedTable<'a> {
     table: &'a AnswerTable,
     geo_map: &'a GeoMap,
-    /// Proximity of each cluster if it is the same for all external clients.
+    /// Distance and reachability of each cluster for external clients. `None` if they depend on the client's location.
     common_proximities: Option<&'a [Proximity]>,
-    /// True if every cluster was synced when the batch began.
+    /// True if the objects of every cluster were loaded when the current batch of queries began.
     all_synced: bool,
     needs_full_path: bool,
     /// True if no cluster sheds load, is unresponsive or lost most of its services.
@@ -78,7 +78,7 @@ pub struct ZoneIndex(usize);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NameHash(u64);
 
-/// View of a client, and for external clients the effect of their location.
+/// Client's view (inside which cluster, or external) and its proximity to each cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientContext<'a> {
     view: ViewIndex,
@@ -100,8 +100,8 @@ impl<'a> ClientContext<'a> {
         self.proximities
     }
 
-    /// Returns the scope prefix length for client subnets (RFC 7871 section 7.2.1). All clients within this
-    /// prefix get the same order.
+    /// Returns the scope prefix length for client subnets (RFC 7871 section 7.2.1). All clients within this prefix get the
+    /// clusters in the same order.
     #[inline]
     pub fn scope(&self) -> u8 {
         self.scope
@@ -114,8 +114,8 @@ impl PinnedTable<'_> {
         self.table.zones.iter().position(|zone| zone.contains(query)).map(ZoneIndex)
     }
 
-    /// Returns the zone with services whose apex begins at the start of `name`, and the length of the apex in
-    /// octets. Returns `None` if there is none, or if a zone below it could be closer.
+    /// Returns the zone whose apex is at the start of `name` (wire form; other data may follow), and the apex's length in
+    /// octets. Only finds zones that serve services and have no other zone nested in them.
     #[inline(always)]
     pub fn find_service_zone(&self, name: &[u8]) -> Option<((ZoneIndex, &Zone), usize)> {
         for (n, zone) in self.table.zones.iter().enumerate() {
@@ -142,20 +142,21 @@ impl PinnedTable<'_> {
         &self.table.zones[index.0]
     }
 
-    /// Returns the hash of a name, which has the labels before the apex in wire form.
+    /// Returns the hash for looking up a name in `zone`. `name` consists of the labels before the apex, in wire form.
     #[inline]
     pub fn hash_name(&self, zone: &Zone, name: &[u8]) -> NameHash {
         NameHash(hash_key(&self.table.hasher, NameKey { zone: zone.number, name }))
     }
 
-    /// Prefetches the slot of a name. Call it some queries before [`prefetch_entry`](PinnedTable::prefetch_entry).
+    /// Prefetches a name's hash table slot into the CPU cache. Call it a few queries before
+    /// [`prefetch_entry`](PinnedTable::prefetch_entry).
     #[inline]
     pub fn prefetch_slot(&self, hash: NameHash) {
         self.names.prefetch_slot(hash.0);
     }
 
-    /// Prefetches the entry of a name. Call it some queries before [`service`](PinnedTable::service). `ports`
-    /// includes the port list.
+    /// Prefetches a service's data into the CPU cache, including its port list if `ports` is true. Call it a few queries
+    /// before [`service`](PinnedTable::service).
     #[inline]
     pub fn prefetch_entry(&self, hash: NameHash, ports: bool) {
         self.names.prefetch_entry(hash.0, ports);
@@ -175,7 +176,7 @@ impl PinnedTable<'_> {
         self.geo_map.continue_lookup(address)
     }
 
-    /// Returns the service with this name, which is `S.N` in wire form.
+    /// Looks up a service in `zone`. `name` is `SERVICE.NAMESPACE` in wire form, and `hash` comes from `hash_name`.
     #[inline]
     pub fn service(&self, hash: NameHash, zone: &Zone, name: &[u8]) -> Option<ServiceEntry<'_>> {
         self.names.get(hash.0, NameKey { zone: zone.number, name }).and_then(ServiceEntry::new)
@@ -193,7 +194,7 @@ impl PinnedTable<'_> {
         self.unimpaired
     }
 
-    /// Reports whether the proximities of the clusters differ between external clients.
+    /// Reports whether an external client's location affects which clusters are nearest to it.
     #[inline(always)]
     pub(crate) fn depends_on_location(&self) -> bool {
         self.common_proximities.is_none()
@@ -221,16 +222,16 @@ impl PinnedTable<'_> {
         self.has_namespace(zone, name, client_context)
     }
 
-    /// Reports whether some answers need the full path, because a cluster [is from a
-    /// snapshot](super::Publisher::set_from_snapshot) or [lost most of its
-    /// services](super::Publisher::set_surviving_services).
+    /// Reports whether all queries must bypass the fast path for answers. This is the case while a cluster's data [is from
+    /// a snapshot](super::Publisher::set_from_snapshot) on disk, or while [most of a cluster's services are
+    /// hidden](super::Publisher::set_surviving_services).
     #[inline]
     pub fn needs_full_path(&self) -> bool {
         self.needs_full_path
     }
 
-    /// Reports whether a cluster that [is from a snapshot](super::Publisher::set_from_snapshot) has a backend of
-    /// this service.
+    /// Reports whether the service has a backend in a cluster whose data still [comes from a
+    /// snapshot](super::Publisher::set_from_snapshot) on disk, not from its API server.
     #[inline]
     pub fn is_from_snapshot(&self, entry: ServiceEntry<'_>) -> bool {
         self.needs_full_path && self.has_snapshot_backend(entry)
@@ -244,15 +245,17 @@ impl PinnedTable<'_> {
         entry.candidates().any(|candidate| is_restored(candidate.cluster()))
     }
 
-    /// Reports whether a cluster was not synced when the batch began.
+    /// Reports whether some cluster's objects were not loaded yet when the current batch of queries began.
     #[inline]
     pub fn has_unsynced_clusters(&self) -> bool {
         !self.all_synced
     }
 
-    /// Reports whether an unsynced cluster can export services in this namespace. With `cluster`, only the
-    /// cluster of this name counts. Call it before the lookup: a cluster's services are in the table before it
-    /// counts as synced.
+    /// Reports whether services of `namespace` may be missing from the table, because a cluster is not loaded yet. If
+    /// `cluster` is given, only the cluster with that name is checked.
+    ///
+    /// Call this before looking up the service. Otherwise, a cluster could finish loading between the two calls, and its
+    /// service would seem not to exist.
     pub fn may_miss_services(&self, namespace: &[u8], cluster: Option<&[u8]>) -> bool {
         if !is_label(namespace) || !cluster.is_none_or(is_label) {
             return false;
@@ -273,8 +276,8 @@ impl PinnedTable<'_> {
                 .any(|cluster_state| cluster_state.namespaces.allows(namespace))
     }
 
-    /// Returns the view of a client. With [`ViewRule::BySource`], a query with a client subnet is external,
-    /// because it concerns other clients.
+    /// Returns whether a client counts as external or as inside a cluster. With [`ViewRule::BySource`], a query with an
+    /// EDNS client subnet is external, because a resolver sent it on behalf of other clients.
     #[inline(always)]
     pub fn view(&self, rule: ViewRule, client: &IpAddr, has_subnet: bool) -> View {
         match rule {
@@ -284,8 +287,8 @@ impl PinnedTable<'_> {
         }
     }
 
-    /// Returns the context of a client. `address` is only called if the location matters. The table has the
-    /// views of all listeners.
+    /// Returns the client's view with its proximity to each cluster. `address` is only called if the client's location
+    /// matters. `view` must be the view of a configured listener.
     #[inline(always)]
     pub fn client_context<'o>(&self, view: View, address: impl FnOnce() -> ClientAddress<'o>) -> ClientContext<'_> {
         let (view, proximities, scope) = match view {
@@ -323,7 +326,7 @@ impl PinnedTable<'_> {
         self.table.response_limit.as_ref()
     }
 
-    /// Reports why the limit for responses does not apply to a client; `None` if it does.
+    /// Returns the reason why a client is exempt from response rate limiting, or `None` if it is not exempt.
     pub fn limit_exemption(&self, client: &IpAddr) -> Option<LimitExemption> {
         let is_cluster_client = self.table.clients.cluster_of(*client).is_some();
         self.table.response_limit.as_ref()?.exemption(*client, is_cluster_client)

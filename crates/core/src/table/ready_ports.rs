@@ -17,15 +17,16 @@ fn port_name(port: &Port) -> PortName<'_> {
     (port.name.as_ref(), port.protocol)
 }
 
-/// Ports of a service that at least one cluster does not lack.
+/// Ports of a service that have a ready endpoint in at least one cluster. If one of these ports is unready in another
+/// cluster, that cluster gets no SRV record for the port.
 pub(super) struct ReadyPorts<'a> {
-    /// Ports of clusters whose addresses all clients get.
+    /// Ports that are ready in a cluster whose load balancer is usable by clients both inside and outside the clusters.
     everywhere: BTreeSet<PortName<'a>>,
-    /// Ports of clusters whose addresses the clients inside all clusters get.
+    /// Ports that are ready in a cluster whose load balancer is usable by clients inside the clusters.
     inside_clusters: BTreeSet<PortName<'a>>,
 }
 
-/// Clients that get the load balancer addresses of a backend.
+/// Kinds of clients (outside or inside the clusters) whose answers contain the load balancer addresses of a backend.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Reach {
     external: bool,
@@ -43,7 +44,7 @@ impl Reach {
 }
 
 impl<'a> ReadyPorts<'a> {
-    /// Returns `None` if no single port is unready, which is the usual case.
+    /// Collects the ready ports of a service. Returns `None` if no cluster has an unready port, which is the usual case.
     pub fn new(service: &'a FederatedService, clusters: &[ClusterConfig]) -> Option<ReadyPorts<'a>> {
         if service.backends.iter().all(|backend| backend.unready_ports.is_empty()) {
             return None;
@@ -66,7 +67,7 @@ impl<'a> ReadyPorts<'a> {
         Some(ready)
     }
 
-    /// Returns the ports of a backend for SRV records.
+    /// Returns the ports of a backend for SRV records, without those that are unready here but ready in another cluster.
     pub fn published<'b>(&self, backend: &'b ClusterBackend, cluster: &ClusterConfig) -> Cow<'b, [Port]> {
         if backend.unready_ports.is_empty() {
             return Cow::Borrowed(&backend.ports);

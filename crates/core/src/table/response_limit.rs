@@ -11,22 +11,22 @@ use crate::settings::{Config, RateLimitConfig};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResponseLimit {
     responses_per_second: u32,
-    /// Limit for all workers together.
+    /// Permitted rate of responses to one client network, for all worker threads together.
     pub rate: ResponseRate,
-    /// One in this many limited responses is sent in a short form; the others are dropped.
+    /// One in this many responses above the limit is sent truncated or as BADCOOKIE; the others are dropped.
     pub slip: u32,
-    /// True if limited responses are only counted.
+    /// True if responses above the limit are only counted, and still sent.
     pub log_only: bool,
-    /// Clients without a limit, in addition to those inside clusters.
+    /// Client networks that are exempt from the rate limit. Clients inside clusters are always exempt.
     exempt: Box<[IpNet]>,
 }
 
-/// Rate of responses to a client network.
+/// Permitted rate and burst size of responses to one client network, as the parameters of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ResponseRate {
-    /// Time between two responses at the limit, in ticks. 0: there is no limit.
+    /// Time between two responses at the permitted rate, in ticks of about 1 µs. 0 means that there is no limit.
     pub interval: u32,
-    /// Time in ticks whose responses a client network can use at once.
+    /// Burst size as a time in ticks (about 1 µs): a client network can get `capacity / interval` responses at once.
     pub capacity: u32,
 }
 
@@ -42,7 +42,7 @@ impl ResponseRate {
 /// Reason why a client has no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitExemption {
-    /// The client is inside a cluster or in the configured list.
+    /// The client is inside a cluster, or in one of the networks that the configuration exempts from the rate limit.
     Client,
     /// The client's address is not globally routable, and neither are the others of its network. A forged query with
     /// such an address cannot direct responses to a victim on the Internet.
@@ -50,10 +50,10 @@ pub enum LimitExemption {
 }
 
 impl ResponseLimit {
-    /// Number of ticks per second: about one microsecond each.
+    /// Number of ticks per second. A tick, about one microsecond, is the unit of time of the rate limit.
     pub const TICKS_PER_SECOND: u32 = 1 << 20;
-    /// Minimum number of responses that a client network can use at once. With fewer, a low limit would affect
-    /// networks whose queries arrive in small groups, although their average rate is below it.
+    /// Minimum burst size in responses per client network. With a smaller one, a low limit would affect networks whose
+    /// queries arrive in small groups, although their average rate is below it.
     const MIN_BURST: u32 = 20;
 
     /// Returns `None` if the configuration has no limit.
@@ -68,8 +68,8 @@ impl ResponseLimit {
         })
     }
 
-    /// Returns the share of each receive queue, for the XDP cache, but at least one response per second. The cache passes
-    /// further queries to the workers.
+    /// Returns the rate limit for one of the `queues` receive queues of the XDP cache: an equal share of the configured
+    /// rate, but at least one response per second. Queries above it go to the worker threads.
     pub fn among(&self, queues: u16) -> ResponseRate {
         ResponseRate::share(self.responses_per_second, queues)
     }

@@ -22,7 +22,7 @@ pub struct PreparedRrset {
     count: u16,
     body_at: u32,
     body_length: u32,
-    /// Position of the additional RRsets, each with its length (2 octets), number of records (1) and records.
+    /// Offset of the RRsets for the additional section. Each has its length (2 octets), record count (1) and records.
     additional_at: u32,
     additional_length: u32,
 }
@@ -67,7 +67,7 @@ impl PreparedRrsets {
         u32::from(read_u16(body, 6)) << 16 | u32::from(read_u16(body, 8))
     }
 
-    /// Returns the records of each additional RRset, and their number.
+    /// Returns the RRsets for the additional section of an answer with `rrset`, each in wire form with its record count.
     pub fn additional(&self, rrset: &PreparedRrset) -> impl Iterator<Item = (&[u8], u16)> {
         let mut rest =
             &self.octets[rrset.additional_at as usize..(rrset.additional_at + rrset.additional_length) as usize];
@@ -88,7 +88,7 @@ pub(super) struct RrsetBuilder {
 }
 
 impl RrsetBuilder {
-    /// Adds an RRset with its additional RRsets. Returns the number of records that exceed [`MAX_RRSET_OCTETS`].
+    /// Encodes an RRset and its additional section. Returns how many records were left out to fit [`MAX_RRSET_OCTETS`].
     #[must_use]
     pub fn add(&mut self, rtype: u16, ttl: u32, rdatas: &[Vec<u8>], additional: &[AdditionalRrset]) -> usize {
         let body_at = self.octets.len();

@@ -6,13 +6,13 @@ use crate::names::Name;
 use crate::wire::rtype;
 use crate::zonefile::ZoneData;
 
-/// Reports whether static records of this type replace all records of a service at their name. These types say where
-/// clients connect. Others, such as CAA, HTTPS, MX and TXT, are served beside the records of the service.
+/// Reports whether zone file records of this type replace all records of a service with the same name. These types say
+/// where clients connect. Others, such as CAA, HTTPS, MX and TXT, are served beside the records of the service.
 pub fn replaces_service(rtype: u16) -> bool {
     matches!(rtype, rtype::A | rtype::AAAA | rtype::CNAME | rtype::DNAME | rtype::SRV)
 }
 
-/// Host names of a zone file by their parent. A wildcard below the parent does not match them (RFC 4592).
+/// Names in a zone file, by parent name. They exist, so a route's wildcard `*.PARENT` must not match them (RFC 4592).
 #[derive(Default)]
 pub(super) struct StaticChildren(HashMap<Name, Vec<Name>, foldhash::fast::FixedState>);
 

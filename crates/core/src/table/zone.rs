@@ -23,10 +23,10 @@ use crate::zonefile::{RrSet, ZoneData};
 pub struct ServicePolicy {
     /// TTL in seconds.
     pub ttl: u32,
-    /// Limits of answers to external and internal clients.
+    /// Answer mode and maximum number of addresses for clients outside of clusters; `internal` is for those inside.
     pub external: AnswerLimits,
     pub internal: AnswerLimits,
-    /// Maximum number of pods, and of SRV records, in an answer.
+    /// Maximum number of pods of a headless service in one answer. It also limits the number of SRV records.
     pub max_pods: u16,
     pub families: FamilyRule,
     pub hostnames: BalancerNameMode,
@@ -42,64 +42,64 @@ pub struct AnswerLimits {
     pub max_addresses: u8,
 }
 
-/// Zone of the table. A configured zone with the schema `mcs` consists of two of them.
+/// Zone in the answer table. A configured zone for Multi-Cluster Services (MCS) becomes two: `ZONE` and `svc.ZONE`.
 pub struct Zone {
     /// Index in the table's zones, of which there are at most 256.
     pub(super) number: u8,
     /// Index in the configuration's zones.
     pub(super) config_index: usize,
-    /// Number of the zone in metrics, see [`Publisher::label_zones`](super::Publisher::label_zones).
+    /// Index under which the metrics count this zone; see [`Publisher::label_zones`](super::Publisher::label_zones).
     label: AtomicU8,
     pub(super) apex: Name,
     label_count: usize,
     /// True if the zone has services and contains no apex of another zone, so all its names belong to it.
     pub(super) is_innermost: bool,
-    /// True if the zone is innermost and has the schema `federation`, and no static data is at or above the
-    /// names `S.N.Z`. Only the service's entry then decides about such a name.
+    /// True if a query for `SERVICE.NAMESPACE.ZONE` needs only one lookup of the service. This holds if the zone serves
+    /// names of this form, contains no other zone, and its zone file cannot override them.
     pub(super) allows_fast_path: bool,
-    /// Name of the configured zone, which owns the SOA record. The apex of the MCS services is below this name.
+    /// Name of the configured zone, which owns the SOA record. It differs from `apex` only if the apex is `svc.ZONE`.
     name: Name,
     schema: ZoneSchema,
     pub(crate) policy: ServicePolicy,
-    /// Header of the A records at the names `S.N.Z`.
+    /// Prepared A record, without the address, for answers at the names of services.
     pub(crate) a_record_header: ARecordHeader,
-    /// Names with static data and empty non-terminals, by owner name in wire form.
+    /// Names in the zone file, including empty non-terminals, by owner name in wire form.
     nodes: HashMap<Box<[u8]>, ZoneNode, FixedState>,
     soa: NegativeSoa,
     nodata_ttl: u32,
     nxdomain_ttl: u32,
-    /// True if static data can be at or above the names `S.N.Z`.
+    /// True if the zone file may have records, delegations or DNAMEs that override or occlude names of services.
     has_deep_names: bool,
     has_wildcards: bool,
-    /// True if wildcards or ACME aliases can answer for names that neither the zone file nor the name map has.
+    /// True if the zone can answer for names that are not stored: by wildcards, or by CNAMEs for ACME challenges.
     has_synthesized_names: bool,
     acme_challenges: Option<Name>,
-    /// Empty unless the schema is `hosts`.
+    /// Names in the zone file, which wildcard hosts of Ingresses and routes must not match. Empty in other kinds of zones.
     pub(super) static_children: StaticChildren,
 }
 
-/// Names of services below the apex.
+/// Form of the names that services have in a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ZoneSchema {
     StaticOnly,
     Federation,
-    /// Part of a zone with the schema `mcs` that is not below the label `svc`. It contains no services.
+    /// Zone for Multi-Cluster Services (MCS), without its subtree `svc.ZONE`. It contains no services.
     McsParent,
-    /// Services of a zone with the schema `mcs`, below the label `svc`. Negative answers have the SOA record
-    /// of the configured zone.
+    /// Subtree `svc.ZONE` of a zone for Multi-Cluster Services (MCS), which contains the services. Negative answers have
+    /// the SOA record of `ZONE`.
     McsServices,
-    /// Host names with any number of labels, including the apex.
+    /// Host names of Ingresses and routes. They can be the apex or any number of labels below it.
     Hosts,
 }
 
-/// Label above all services of a zone with the schema `mcs`.
+/// Label `svc` in the names of Multi-Cluster Services: `SERVICE.NAMESPACE.svc.ZONE`.
 const SVC: &[u8] = b"svc";
-/// Label and data of the record with the schema version (MCS DNS specification, section 2.2).
+/// First label of the TXT record that states the schema version (Multi-Cluster Services DNS specification, section 2.2).
 const DNS_VERSION: &[u8] = b"dns-version";
 const SCHEMA_VERSION: &[u8] = b"\x051.0.0";
 const SCHEMA_VERSION_TTL: u32 = 28_800;
 
-/// Owner name of the zone file, or an empty non-terminal above one.
+/// Name in the zone file with its RRsets. An empty non-terminal is a node without RRsets.
 #[derive(Default)]
 pub struct ZoneNode {
     pub rrsets: PreparedRrsets,
@@ -113,17 +113,18 @@ pub struct ZoneNode {
 enum NodeKind {
     #[default]
     Plain,
-    /// The name has an NS RRset below the apex. `mandatory_glue`: a name server is at or below the name.
+    /// The name is delegated: it has NS records and is not the apex. `mandatory_glue` is true if one of the name servers is
+    /// inside the delegated zone, so that a referral must include its addresses (RFC 9471).
     ZoneCut { mandatory_glue: bool },
     /// The name has a DNAME record (RFC 6672).
     Dname,
 }
 
-/// Result of a search in the static data, from the apex to a name (RFC 1034 section 4.3.2 step 3).
+/// Result of a search in the zone file's records, from the apex to a name (RFC 1034 section 4.3.2 step 3).
 pub enum StaticMatch<'a> {
     /// The name itself exists.
     Exact(&'a ZoneNode),
-    /// A zone cut is at or above the name. `labels` is the number of its labels.
+    /// The name is at or below the zone cut `node`, whose owner name has `labels` labels.
     ZoneCut { node: &'a ZoneNode, labels: usize, mandatory_glue: bool },
     /// A DNAME record is above the name. `labels` is the number of its owner's labels.
     Dname { node: &'a ZoneNode, labels: usize },
@@ -143,7 +144,7 @@ impl ZoneNode {
 }
 
 impl Zone {
-    /// Returns the number of the zone in metrics.
+    /// Returns the index under which the metrics count this zone's queries.
     #[inline]
     pub fn label(&self) -> u8 {
         self.label.load(Ordering::Relaxed)
@@ -153,7 +154,7 @@ impl Zone {
         self.label.store(label, Ordering::Relaxed);
     }
 
-    /// Builds the zones of the table for a configured zone: two for the schema `mcs`, otherwise one.
+    /// Builds the table's zones for a configured zone: `ZONE` and `svc.ZONE` for Multi-Cluster Services, otherwise one.
     pub(super) fn build(config_index: usize, config: &settings::ZoneConfig, data: &ZoneData, seed: u64) -> Vec<Zone> {
         let new_zone = |schema, apex: &Name| Zone::new(config_index, config, data, seed, schema, apex);
         match config.schema {
@@ -301,7 +302,7 @@ impl Zone {
         self.label_count
     }
 
-    /// Returns the table key of a name below the apex. `name` is in wire form.
+    /// Returns the hash table key of `name` (wire form): the zone's number and the labels before the apex.
     pub(super) fn key<'n>(&self, name: &'n [u8]) -> NameKey<'n> {
         NameKey { zone: self.number, name: &name[..name.len() - self.apex.as_wire().len()] }
     }
@@ -316,19 +317,19 @@ impl Zone {
         &self.apex
     }
 
-    /// Reports whether services have names of the form `S.N.Z` in this zone.
+    /// Reports whether this zone contains services with names of the form `SERVICE.NAMESPACE.ZONE`.
     #[inline]
     pub fn has_services(&self) -> bool {
         matches!(self.schema, ZoneSchema::Federation | ZoneSchema::McsServices)
     }
 
-    /// Reports whether the zone has the schema `hosts`.
+    /// Reports whether the zone serves the host names of Ingresses and routes (`schema: hosts`).
     #[inline]
     pub fn has_hosts(&self) -> bool {
         self.schema == ZoneSchema::Hosts
     }
 
-    /// Sets the zone's index in the table. `before` has all zones that can be below this one.
+    /// Sets the zone's index in the table. `before` are the zones that precede it, which include all zones nested in it.
     pub(super) fn set_position(&mut self, before: &[Zone]) {
         // Validation allows at most 256 zones.
         self.number = before.len() as u8;
@@ -336,13 +337,13 @@ impl Zone {
         self.allows_fast_path = self.is_innermost && self.schema == ZoneSchema::Federation && !self.has_deep_names;
     }
 
-    /// Reports whether only a service's entry decides about the name `S.N.Z`.
+    /// Reports whether a query for `SERVICE.NAMESPACE.ZONE` can be answered without searching the zone file or other zones.
     #[inline]
     pub fn allows_fast_path(&self) -> bool {
         self.allows_fast_path
     }
 
-    /// Reports whether static data can be at or above the names `S.N.Z`.
+    /// Reports whether the zone file may have records, delegations or DNAMEs that override or occlude names of services.
     pub fn has_deep_names(&self) -> bool {
         self.has_deep_names
     }
@@ -357,7 +358,7 @@ impl Zone {
         self.has_synthesized_names
     }
 
-    /// See [`ZoneConfig::acme_challenges`](settings::ZoneConfig::acme_challenges).
+    /// Returns the domain to which ACME challenges are [delegated](settings::ZoneConfig::acme_challenges), if any.
     #[inline]
     pub fn acme_challenges(&self) -> Option<&Name> {
         self.acme_challenges.as_ref()
@@ -378,8 +379,8 @@ impl Zone {
         &self.soa
     }
 
-    /// Searches the static data from the apex down to the name. `at_parent`: the query type is DS, which
-    /// belongs to the parent side of a zone cut.
+    /// Searches the zone file's records from the apex down to the queried name. `at_parent` is true for DS queries, which
+    /// belong to the parent side of a zone cut.
     pub fn search_static(&self, query: &Question, at_parent: bool) -> StaticMatch<'_> {
         let count = query.label_count();
         let mut found = None;

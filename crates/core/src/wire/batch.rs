@@ -12,25 +12,26 @@ const _: () = assert!(BATCH <= u32::BITS as usize, "a `u32` has a bit for each d
 /// Size of a receive buffer in octets. All queries are far shorter, and UDP answers have at most 1,232 octets.
 pub const SLOT_SIZE: usize = 2048;
 const _: () = assert!(MAX_PROXY_HEADER + MAX_UDP_PAYLOAD <= SLOT_SIZE, "a long query fits together with its header");
-/// Workers measure the answer time of one in this many batches. Reading the clock twice costs as much as a query.
+/// Sampling interval for the latency metric: one in this many batches is timed. Timing costs as much as a query.
 pub const TIMING_INTERVAL: u32 = 64;
 
 /// Datagrams that a transport has received together. Each `index` must be less than [`received`](Self::received).
 pub trait DatagramBatch {
-    /// Returns the number of entries, at most [`BATCH`].
+    /// Returns the number of datagrams in the batch, at most [`BATCH`]. Slots that are empty or discarded also count.
     fn received(&self) -> usize;
 
     /// Returns the receive buffer of a datagram.
     fn buffer(&mut self, index: usize) -> &mut [u8; SLOT_SIZE];
 
-    /// Returns a datagram, or `None` for an empty entry. A socket returns such an entry after its shutdown.
+    /// Returns the datagram at `index`, or `None` if that slot is empty, as happens after the socket was shut down.
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>>;
 
     /// Returns the datagram if it has a valid IPv4 source and may be answered, which is the usual case. This is a
     /// faster form of [`admit_any`](Self::admit_any). After `None`, call that function for the decision.
     fn admit_ipv4(&self, index: usize) -> Option<Admitted<'_, Ipv4Addr>>;
 
-    /// Returns the datagram, or the reason why it must not be answered. Returns `None` for an empty entry.
+    /// Checks whether the datagram at `index` may be answered. Returns the datagram if so, and otherwise the reason to drop
+    /// it. Returns `None` if the batch has no datagram at `index`.
     #[inline(never)]
     fn admit_any(&mut self, index: usize) -> Option<Result<Admitted<'_, IpAddr>, DatagramDrop>> {
         let query = self.datagram(index)?;
@@ -100,7 +101,7 @@ pub enum DatagramDrop {
     Oversized,
     /// Missing or malformed PROXY header in a datagram of a proxy.
     ProxyHeader,
-    /// PROXY header above the maximum length.
+    /// The PROXY protocol header exceeds the maximum length.
     LongProxyHeader,
     /// PROXY header of a peer that is not a known proxy.
     UnknownProxy,

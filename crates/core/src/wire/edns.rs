@@ -45,7 +45,7 @@ pub struct CookiePosition(NonZeroU16);
 /// Cookies of a query (RFC 7873).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueryCookie {
-    /// Client cookie, followed by the server cookie if it has 16 octets, otherwise by zeros.
+    /// Client cookie (8 octets), then server cookie (16). Zeros replace a server cookie that is absent or of another size.
     pub octets: [u8; COOKIE_LENGTH],
     pub server: ServerCookieForm,
 }
@@ -62,7 +62,7 @@ pub enum ServerCookieForm {
 }
 
 impl CookiePosition {
-    /// Returns the position for a value that starts at this offset. Messages have at most 65,535 octets.
+    /// Returns the position of a COOKIE option's value that starts `offset` octets into the query; `None` for the offset 0.
     #[inline(always)]
     pub(super) fn new(offset: usize) -> Option<CookiePosition> {
         NonZeroU16::new(offset as u16).map(CookiePosition)
@@ -93,7 +93,7 @@ impl CookiePosition {
 /// Client-subnet option (RFC 7871): the network of the client for which a resolver sends the query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientSubnet {
-    /// FAMILY: 1 for IPv4, 2 for IPv6, or 0.
+    /// FAMILY field of the option: 1 for IPv4, 2 for IPv6, or 0 if the option has no address.
     pub(super) family: u8,
     /// SOURCE PREFIX-LENGTH: number of address bits that the option contains.
     pub(super) source: u8,

@@ -11,7 +11,7 @@ use crate::names::octets_at;
 
 /// Longest name in octets that this parser reads.
 const MAX_PLAIN_NAME: usize = 2 * HALF_NAME;
-/// Length in octets that most names do not exceed. The rest of a name is copied only if needed.
+/// Number of octets of the queried name that the parser copies at first. It copies the second half only if needed.
 const HALF_NAME: usize = 64;
 /// Maximum number of labels before the zone's name. `_port._proto.SERVICE.NAMESPACE` and names of pods have
 /// four such labels.
@@ -21,17 +21,17 @@ const QTYPE_QCLASS_LENGTH: usize = 4;
 /// Offset of the end of the longest question in a message.
 const MAX_QUESTION_END: usize = HEADER_LENGTH + MAX_PLAIN_NAME + QTYPE_QCLASS_LENGTH;
 
-/// Parsed query. One instance is reused for all queries.
+/// Query as read by the fast parser: one question of class IN. One instance is reused for all queries.
 #[repr(C)]
 pub struct PlainQuery {
-    /// Lower-case name, followed by arbitrary octets.
+    /// Queried name in wire format and lower case. The octets after its end are arbitrary.
     name: [u8; MAX_PLAIN_NAME],
     length: u8,
     pub qtype: u16,
     pub edns: Option<Edns>,
 }
 
-/// Labels in front of the zone's name.
+/// Labels of the queried name that precede the zone's name, such as `cart.shop` in `cart.shop.example.com`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NamePrefix {
     pub labels: usize,
@@ -66,8 +66,8 @@ impl PlainQuery {
     /// Reads the query in `buffer[..length]`. Octets after `length` may have any value. Returns `None` if this parser
     /// cannot read the message.
     ///
-    /// The function `zone` finds the zone. It is called with suffixes of the name that omit at least two labels. If a
-    /// suffix is a zone's name, it returns the zone and the length of this name.
+    /// The callback `zone` gets suffixes of the name that start after `SERVICE.NAMESPACE`, so at the third label or later.
+    /// If a suffix is a zone's name, the callback returns the zone and the length of this name.
     #[inline(always)]
     pub fn read<Z>(
         &mut self,
@@ -103,9 +103,9 @@ impl PlainQuery {
         Some((prefix, zone))
     }
 
-    /// Returns service and namespace: the first two labels, or the two that follow a port's labels. Also
-    /// returns the rest of the name. Returns `None` for a malformed name, and if the labels end after
-    /// [`HALF_NAME`].
+    /// Locates `SERVICE.NAMESPACE` in the name: the first two labels, or the two after `_port._proto`. Also returns the
+    /// rest of the name. Returns `None` for a malformed name, or if these labels extend beyond the first [`HALF_NAME`]
+    /// octets.
     #[inline(always)]
     fn service_labels(&self) -> Option<(NamePrefix, &[u8])> {
         let is_port = self.name[1] == b'_';
@@ -115,7 +115,7 @@ impl PlainQuery {
         Some((NamePrefix { labels: if is_port { 4 } else { 2 }, last_two: last }, &self.name[end..HALF_NAME]))
     }
 
-    /// Returns the end of the two labels that start at `start`, if it is within [`HALF_NAME`].
+    /// Returns the offset after the two labels at offset `start` of the name; `None` if invalid or beyond [`HALF_NAME`].
     #[inline(always)]
     fn end_of_two_labels(&self, start: usize) -> Option<usize> {
         let length = |at: usize| usize::from(self.name[at % HALF_NAME]);
@@ -126,8 +126,9 @@ impl PlainQuery {
         (are_labels && end <= HALF_NAME).then_some(end)
     }
 
-    /// Finds the zone's name after any number of labels from two on. It is not inlined, so that the usual
-    /// case can use more registers.
+    /// Finds the zone of the queried name when the usual forms, such as `SERVICE.NAMESPACE.ZONE`, did not match. Removes
+    /// two leading labels, then three and so on, until the callback `zone` recognises the rest as the name of a zone. This
+    /// function is not inlined, which leaves more registers for the usual forms.
     #[inline(never)]
     fn walk_labels<Z>(
         &mut self,
@@ -151,7 +152,7 @@ impl PlainQuery {
         None
     }
 
-    /// Copies one half of the name and converts it to lower case.
+    /// Copies `HALF_NAME` octets of the queried name, from offset `start` on, and converts them to lower case.
     #[inline(always)]
     fn copy_lowercase_half(&mut self, message: &[u8; MAX_QUESTION_END], start: usize) {
         for at in (start..start + HALF_NAME).step_by(LOWERCASE_BLOCK) {
@@ -177,7 +178,7 @@ impl PlainQuery {
         self.edns.as_ref()?.subnet.as_ref()?.address()
     }
 
-    /// Returns the end of the question in the message.
+    /// Returns the offset in the query message of the first octet after the question section.
     #[inline(always)]
     pub fn end(&self) -> usize {
         HEADER_LENGTH + usize::from(self.length) + QTYPE_QCLASS_LENGTH

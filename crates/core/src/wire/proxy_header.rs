@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-/// Length of the part that every header has, in octets.
+/// Length in octets of the fixed part of a PROXY protocol v2 header, which precedes the addresses.
 const FIXED_LENGTH: usize = 16;
 /// Maximum length of a header in octets, including its extensions (TLVs). A header fits into the smallest TCP
 /// segment that every host accepts.
@@ -35,10 +35,10 @@ pub enum ProxyHeaderError {
 }
 
 impl ProxyHeader {
-    /// Reads the header at the start of a datagram or connection. Returns `None` if more octets are needed.
+    /// Reads the PROXY header at the start of a datagram or connection. Returns `None` if more octets are needed.
     ///
-    /// A proxy must send a header with each query, and other peers must not. The receiver never guesses whether
-    /// there is one (section 2), because anybody could then choose an address.
+    /// `is_proxy` is true if the peer is a known proxy. It must then send a header, and other peers must not. The receiver
+    /// never guesses whether there is one (section 2 of the specification), because anybody could then forge an address.
     pub fn read(octets: &[u8], is_proxy: bool) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
         let compared = octets.len().min(SIGNATURE.len());
         if octets[..compared] != SIGNATURE[..compared] {

@@ -28,7 +28,7 @@ pub enum DropReason {
 /// Reason for not answering a question. The response code is FORMERR, except for [`FormatError::CookieOnly`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FormatError {
-    /// Missing, incomplete or second question. The response cannot repeat it.
+    /// The question is missing or incomplete, or there are several. The response then has no question section.
     Question,
     /// The records after the question are malformed.
     Records,
@@ -36,7 +36,7 @@ pub enum FormatError {
     CookieOnly,
 }
 
-/// Permitted lengths of the option's value with a server cookie (RFC 7873 section 4.2).
+/// Permitted lengths in octets of a COOKIE option's value that includes a server cookie (RFC 7873 section 4.2).
 const LONG_COOKIE: RangeInclusive<usize> = 16..=40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -46,13 +46,13 @@ pub struct RequestHeader {
     pub format_error: Option<FormatError>,
 }
 
-/// Question of a query, with its name in lower case. Each worker reuses one instance. The order of the fields
-/// puts the used ones into few cache lines, because most names are short.
+/// Question section of a query, with the name in lower case. Each worker reuses one instance. The name buffer comes last,
+/// so that a query with a short name touches few cache lines.
 #[repr(C)]
 pub struct Question {
     pub qtype: u16,
     pub qclass: u16,
-    /// End of the question in the message.
+    /// Offset in the DNS message of the first octet after the question section.
     pub end: usize,
     length: usize,
     labels: usize,
@@ -106,7 +106,7 @@ impl Question {
         &self.name[self.suffix_at(count)..self.suffix_at(without)]
     }
 
-    /// Returns the octets of the name from `start` to before `end`.
+    /// Returns the octets `start..end` of the queried name in wire format.
     #[inline]
     pub fn between(&self, [start, end]: [u8; 2]) -> &[u8] {
         &self.name[usize::from(start)..usize::from(end)]
@@ -118,7 +118,7 @@ impl Question {
         &self.name[..self.suffix_at(count)]
     }
 
-    /// Reads the uncompressed name at `at` and returns its end, or `None` if it is malformed.
+    /// Stores the uncompressed name at offset `at` of `message`. Returns the offset after it, or `None` if it is malformed.
     #[inline(always)]
     pub fn read_name(&mut self, message: &[u8], at: usize) -> Option<usize> {
         let message = message.get(at..)?;
@@ -246,9 +246,9 @@ fn read_question(message: &[u8], query: &mut Question) -> Option<()> {
     Some(())
 }
 
-/// Reads the OPT record if it has the usual form and is the only record after the question. Usual are version 0 and
-/// either no option, a cookie without or with a server cookie of 16 octets, or a client subnet with an IPv4 /24.
-/// Returns false for all other messages; [`read_records`] reads those.
+/// Fast path for a message whose only record after the question is an OPT record of version 0. It may have no option, a
+/// cookie (with a server cookie of 16 octets or none), or a client subnet with an IPv4 /24. Returns false for all other
+/// messages; [`read_records`] reads those.
 #[inline(always)]
 fn read_common_opt(message: &[u8], at: usize, edns: &mut Option<Edns>) -> bool {
     // Several octets are compared as one number, in which the variable bits are masked out.

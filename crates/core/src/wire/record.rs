@@ -42,7 +42,7 @@ pub(crate) fn append_record(octets: &mut Vec<u8>, rtype: u16, ttl: u32, rdata: &
 pub(crate) struct ARecordHeader(u128);
 
 impl ARecordHeader {
-    /// `ttl` is in seconds.
+    /// Prepares an A record with this TTL in seconds.
     #[inline(always)]
     pub fn new(ttl: u32) -> ARecordHeader {
         let mut header = [0; A_RECORD];
@@ -50,7 +50,7 @@ impl ARecordHeader {
         ARecordHeader(u128::from_le_bytes(header))
     }
 
-    /// Returns the record with this address, whose octets are in little-endian order.
+    /// Returns the complete A record. `address` is `u32::from_le_bytes` of the four octets of the IPv4 address.
     #[inline(always)]
     pub(crate) fn with_address(self, address: u32) -> [u8; A_RECORD] {
         (self.0 | u128::from(address) << (8 * RR_HEADER)).to_le_bytes()

@@ -115,8 +115,8 @@ impl<'a> MessageWriter<'a> {
         self.extended = Some(error);
     }
 
-    /// Limits the answer to the first `scope` bits of the client subnet. With several calls, the longest
-    /// scope counts.
+    /// Declares the answer valid only for clients that share the first `scope` bits of the client subnet (RFC 7871). With
+    /// several calls, the longest scope counts.
     pub fn narrow_scope(&mut self, scope: u8) {
         self.scope = self.scope.max(scope);
     }
@@ -125,10 +125,10 @@ impl<'a> MessageWriter<'a> {
         self.limit.saturating_sub(self.at)
     }
 
-    /// Reports whether a part of a service's addresses is a better answer than a truncated one.
+    /// Reports whether an answer that is too long should list fewer addresses instead of being marked as truncated.
     ///
-    /// This applies to clients that accept at most 512 octets over UDP. Many of them do not repeat truncated
-    /// queries over TCP.
+    /// This applies to clients that accept at most 512 octets over UDP. Many of them do not repeat truncated queries over
+    /// TCP.
     pub fn accepts_subset(&self) -> bool {
         self.accepts_subset
     }
@@ -163,8 +163,8 @@ impl<'a> MessageWriter<'a> {
         }
     }
 
-    /// Lowers the TTLs of the records from position `from` on to at most `ttl`. The records' owners are compression
-    /// pointers.
+    /// Lowers the TTLs of all records after offset `from` of the message to at most `ttl`. The owner name of each of these
+    /// records must be a compression pointer.
     pub fn limit_ttls(&mut self, from: usize, ttl: u32) {
         let mut at = from;
         while at < self.at {

@@ -154,8 +154,8 @@ impl WarningList {
     }
 }
 
-/// Offsets of the SOA's numbers from the end of its data. The two names in front of them vary in length (RFC
-/// 1035 section 3.3.13).
+/// Distance in octets of the SERIAL field from the end of a SOA's RDATA. It counts from the end because the two names at
+/// the start vary in length (RFC 1035 section 3.3.13).
 const SOA_SERIAL: usize = 20;
 pub(super) const SOA_MINIMUM: usize = 4;
 

@@ -15,11 +15,10 @@ pub enum DelegationError {
     NotDelegated { parent: Name, child: Name },
 }
 
-/// Checks that the closest zone around each zone delegates it. The NS records may be at the inner zone's
-/// apex, or at a name between the two if a zone between them is served elsewhere.
+/// Checks that each configured zone is delegated by the closest configured zone above it. The NS records may be at the
+/// child's apex, or at a name between the two if an intermediate zone is served elsewhere.
 ///
-/// `invalid` are zones whose files cannot be read. Their delegations are unknown, but they must be delegated
-/// themselves.
+/// `invalid` lists zones whose files cannot be read. They are checked as children, but not as parents.
 pub fn check_delegations(zones: &[ZoneData], invalid: &[Name]) -> Vec<DelegationError> {
     let by_apex: HashMap<&Name, &ZoneData> = zones.iter().map(|zone| (&zone.apex, zone)).collect();
     let check = |child: &Name| {

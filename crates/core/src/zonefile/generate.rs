@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 
 use super::text::{Token, number};
 
-/// Largest width of a number in digits. A label has at most 63 octets.
+/// Largest width in digits that `${offset,width,base}` in `$GENERATE` may request. A label has at most 63 octets.
 const MAX_WIDTH: usize = 63;
 
-/// Parses `first-last` or `first-last/step`.
+/// Parses the range of a `$GENERATE` directive: `first-last` or `first-last/step`.
 pub(super) fn parse_range(text: &str) -> Option<StepBy<RangeInclusive<u32>>> {
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-')?;
@@ -18,8 +18,8 @@ pub(super) fn parse_range(text: &str) -> Option<StepBy<RangeInclusive<u32>>> {
     (first <= last).then(|| (first..=last).step_by(step))
 }
 
-/// Returns the text of a record with `$` in place of the number. If all data is in one pair of quotes, as in
-/// `MX "10 mail-$"`, the quotes are removed.
+/// Returns the text of the record in a `$GENERATE` directive, with its `$` placeholders. If all data is in one pair of
+/// quotes, as in `MX "10 mail-$"`, the quotes are removed.
 pub(super) fn template(owner: &Token<'_>, header: &[Token<'_>], data: &[Token<'_>]) -> String {
     let mut out = owner.raw.to_owned();
     for token in header {
@@ -36,8 +36,8 @@ pub(super) fn template(owner: &Token<'_>, header: &[Token<'_>], data: &[Token<'_
     out
 }
 
-/// Replaces `$` and `${offset,width,base}` by the number, and `$$` by `$`. `\$` stays as it is. Returns `None` if a
-/// replacement is malformed.
+/// Expands a `$GENERATE` template: replaces `$` and `${offset,width,base}` by `value`, and `$$` by `$`. `\$` stays as it
+/// is. Returns `None` if a placeholder is malformed.
 pub(super) fn substitute(template: &str, value: u32) -> Option<String> {
     let mut out = String::with_capacity(template.len() + 8);
     let mut rest = template;
@@ -63,8 +63,8 @@ pub(super) fn substitute(template: &str, value: u32) -> Option<String> {
     Some(out + rest)
 }
 
-/// Writes a number with an offset, a minimum width and a base: d, o, x or X, or n or N for the labels of reverse
-/// IPv6 names.
+/// Appends `value` as the `modifiers` of `$GENERATE` (`offset,width,base`) specify. The base is d, o, x or X, or n or N for
+/// the labels of reverse IPv6 names.
 fn write_number(out: &mut String, modifiers: &str, value: u32) -> Option<()> {
     let mut parts = modifiers.split(',');
     let offset: i64 = parts.next()?.parse().ok()?;

@@ -2,21 +2,21 @@
 
 use super::text::number;
 
-/// Length of the data in wire format, in octets.
+/// Length of a LOC record's RDATA in octets.
 pub(super) const LENGTH: usize = 16;
-/// Description of the text for errors.
+/// Description of a LOC record's expected syntax, for error messages.
 pub(super) const EXPECTED: &str = "latitude, longitude and altitude, like 52 22 23 N 4 53 32 E -2m";
 
-/// Value of latitude and longitude 0 (section 2), from which their thousandths of arc seconds are counted.
+/// Wire value of latitude or longitude 0 (RFC 1876 section 2). Angles are offsets from it in thousandths of arc seconds.
 const EQUATOR: u32 = 1 << 31;
 /// Altitudes are counted from 100 km below the reference spheroid, in centimetres.
 const LOWEST_ALTITUDE: i64 = -10_000_000;
-/// Default size, and horizontal and vertical precision, in centimetres (section 3): 1 m, 10 km and 10 m.
+/// Defaults of a LOC record's size and horizontal and vertical precision in centimetres (RFC 1876 section 3).
 const DEFAULT_EXTENTS: [u64; 3] = [100, 1_000_000, 1_000];
-/// Largest size and precision in centimetres.
+/// Largest value of a LOC record's size and precision fields, in centimetres.
 const MAX_EXTENT: u64 = 9_000_000_000;
 
-/// Encodes the words of a record, or returns `None` if they are invalid.
+/// Converts the zone-file fields of a LOC record to its RDATA in wire format, or returns `None` if they are invalid.
 pub(super) fn encode(words: &[&str]) -> Option<[u8; LENGTH]> {
     let (latitude, words) = parse_angle(words, ["N", "S"], 90)?;
     let (longitude, words) = parse_angle(words, ["E", "W"], 180)?;
@@ -41,7 +41,8 @@ pub(super) fn encode(words: &[&str]) -> Option<[u8; LENGTH]> {
     Some(out)
 }
 
-/// Parses `degrees [minutes [seconds]] direction`. Returns the value on the wire and the words after it.
+/// Parses a latitude or longitude such as `52 22 23 N`, of at most `limit` degrees. `directions` has the positive and the
+/// negative letter. Returns the wire value and the remaining words.
 fn parse_angle<'a, 'w>(words: &'w [&'a str], directions: [&str; 2], limit: u32) -> Option<(u32, &'w [&'a str])> {
     let end = words.iter().position(|word| directions.iter().any(|name| name.eq_ignore_ascii_case(word)))?;
     let (degrees, minutes, seconds) = match words[..end] {
@@ -74,7 +75,7 @@ fn parse_decimal(text: &str, places: usize) -> Option<u64> {
     number(&format!("{whole}{fraction:0<places$}"))
 }
 
-/// Encodes centimetres as a digit and a power of ten, which are rounded down (section 2).
+/// Encodes a LOC record's size or precision as one octet: leading digit and power of ten (RFC 1876 section 2).
 fn encode_extent(centimetres: u64) -> Option<u8> {
     let exponent = centimetres.checked_ilog10().unwrap_or(0);
     let digit = centimetres / 10_u64.pow(exponent);

@@ -42,7 +42,7 @@ fn parse_with_includes(text: &str, apex: &Name, file: &Path, read: ReadFile) -> 
     result.and_then(|()| zone.finish(&files)).map_err(|(at, reason)| at.locate(reason, &files))
 }
 
-/// Reads a file of at most `limit` bytes. Errors in its text have a line.
+/// Reads a UTF-8 file of at most `limit` bytes. An error about invalid UTF-8 includes the line number.
 fn read_text(read: ReadFile, path: &Path, limit: u64) -> Result<String, (Option<u32>, ZoneFileFault)> {
     let octets = read(path, limit + 1).map_err(|fault| (None, fault))?;
     if octets.len() as u64 > limit {
@@ -70,7 +70,7 @@ struct ZoneParser<'a> {
     files: Vec<PathBuf>,
     /// Number of `$INCLUDE` directives around the current entry.
     include_depth: usize,
-    /// Bytes that further included files may have.
+    /// Number of bytes that remain of the total size limit for the zone file and its included files.
     remaining_size: u64,
 }
 
@@ -116,7 +116,7 @@ impl<'a> ZoneParser<'a> {
         Ok(())
     }
 
-    /// Applies a directive that changes the records after it.
+    /// Applies a `$ORIGIN` or `$TTL` directive, which affects the records after it.
     fn apply_setting(&mut self, directive: &str, tokens: &[Token<'_>]) -> Result<(), ZoneFileFault> {
         let value = match tokens {
             [_, value] => Some(value),
@@ -137,8 +137,8 @@ impl<'a> ZoneParser<'a> {
         Ok(())
     }
 
-    /// Reads an included file, which starts with the current origin and owner. Afterwards, the origin is the same as
-    /// before (RFC 1035 section 5.1). So is the owner, and a `$TTL` stays in effect, as in BIND.
+    /// Handles `$INCLUDE`: parses the named file, starting with the current origin and owner name. Both are restored
+    /// afterwards (RFC 1035 section 5.1 for the origin). A `$TTL` in the included file stays in effect, as in BIND.
     fn include(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), LocatedFault> {
         let at = |reason| (Position { file, line: Some(tokens[0].line) }, reason);
         let (name, origin) = match tokens {

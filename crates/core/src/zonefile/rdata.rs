@@ -90,7 +90,7 @@ fn encode_fields(
     }
 }
 
-/// Encodes the next field. Most fields have one word.
+/// Appends the next RDATA field to `out` in wire format, consuming its text from `words` (usually one word).
 #[expect(clippy::too_many_lines, reason = "one short arm for each kind of field")]
 fn encode_field(
     rtype: u16,
@@ -195,7 +195,7 @@ fn parse_generic(rtype: u16, words: &[Token<'_>]) -> Result<Vec<u8>, ZoneFileFau
     if octets.len() == usize::from(length) { Ok(octets) } else { Err(bad()) }
 }
 
-/// Checks data in wire format and converts its names to lower case.
+/// Validates RDATA in wire format, and returns it with its domain names in lower case.
 fn to_canonical(format: RdataFormat, rdata: &[u8]) -> Result<Vec<u8>, String> {
     if rdata.is_empty() {
         return Err("it is empty".to_owned());
@@ -253,8 +253,8 @@ fn field_length(field: RdataField, octets: &[u8]) -> Option<usize> {
     }
 }
 
-/// Appends a bitmap of record types (RFC 4034 section 4.1.2): for each block of 256 types with a member its
-/// number, the length of its bits in octets, and the bits.
+/// Appends a bitmap of record types (RFC 4034 section 4.1.2). Each non-empty block of 256 types is written as block number,
+/// bitmap length in octets, and bitmap.
 fn push_type_bitmap(out: &mut Vec<u8>, mut numbers: Vec<u16>) {
     numbers.sort_unstable();
     for block in numbers.chunk_by(|a, b| a >> 8 == b >> 8) {
@@ -298,7 +298,7 @@ fn push_string(out: &mut Vec<u8>, word: &Token<'_>, label: &'static str) -> Resu
     Ok(())
 }
 
-/// Joins a word and all further ones.
+/// Concatenates `word` and all remaining `words`, for base64 or hexadecimal data that contains spaces.
 fn joined<'w, 't>(word: &'w Token<'t>, words: &mut slice::Iter<'w, Token<'t>>) -> String {
     std::iter::once(word).chain(words).map(|word| word.raw).collect()
 }

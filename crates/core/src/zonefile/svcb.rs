@@ -111,7 +111,7 @@ fn key_name(key: u16) -> String {
     known.map_or_else(|| format!("key{key}"), |(name, _)| (*name).to_owned())
 }
 
-/// Decodes a value with or without quotes.
+/// Decodes the value of an SVCB parameter as written in a zone file: removes optional quotes and resolves escapes.
 fn parse_value(raw: &str) -> Option<Vec<u8>> {
     let inner = match raw.strip_prefix('"') {
         Some(rest) => rest.strip_suffix('"')?,
@@ -121,7 +121,8 @@ fn parse_value(raw: &str) -> Option<Vec<u8>> {
     parse_string(&Token { raw: inner, quoted: true, line: 0 }).ok().filter(|_| !has_quote)
 }
 
-/// Encodes a value in the format of its key. `name` is the key as written: `key1` has the wire format of `alpn`.
+/// Converts the `value` of the SVCB parameter `key` to wire format; `None` if it is invalid. `name` is the key's spelling
+/// in the zone file. With a generic name such as `key3`, the value is only validated.
 fn encode_value(key: u16, value: Vec<u8>, name: &str) -> Option<Vec<u8>> {
     if name.starts_with("key") {
         return is_valid(key, &value).then_some(value);

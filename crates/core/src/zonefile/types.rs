@@ -4,7 +4,7 @@ use super::ZoneFileFault;
 use super::text::shortened;
 use crate::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
 
-/// Field of a record's data. The comments describe the text; the wire format follows from it.
+/// Type of a field in RDATA. The variants describe its syntax in zone files, which determines the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RdataField {
     V4,
@@ -12,37 +12,37 @@ pub(super) enum RdataField {
     U8,
     U16,
     U32,
-    /// Time in a SOA record.
+    /// Duration in seconds, such as the refresh time of a SOA record.
     Seconds,
     Name,
     /// One character string.
     Text,
-    /// Remaining character strings, at least one.
+    /// One or more character-strings up to the end of the record, as in TXT.
     Texts,
-    /// Letters and digits, encoded as a character string.
+    /// Tag of a CAA record: letters and digits, encoded as a character-string.
     Tag,
-    /// Octets of a string, without a length in front of them.
+    /// String that is encoded without a length octet, such as the value of a CAA record.
     Octets,
-    /// Remaining hexadecimal digits.
+    /// Binary data, written as hexadecimal digits up to the end of the record.
     Hex,
-    /// Remaining text in Base64.
+    /// Binary data, written in Base64 up to the end of the record.
     Base64,
     /// Number or mnemonic of a DNSSEC algorithm.
     Algorithm,
     /// Number or mnemonic of a certificate type (RFC 4398 section 2.1).
     CertificateType,
-    /// Remaining names of record types, encoded as a bitmap (RFC 4034 section 4.1.2).
+    /// List of record types up to the end of the record, encoded as a bitmap (RFC 4034 section 4.1.2).
     Types,
-    /// Remaining parameters (RFC 9460 section 2.1).
+    /// `key=value` parameters of an SVCB or HTTPS record, up to its end (RFC 9460 section 2.1).
     SvcParams,
-    /// Remaining words of a LOC record (RFC 1876 section 3).
+    /// Whole data of a LOC record: coordinates, altitude and precision (RFC 1876 section 3).
     Location,
 }
 
-/// Fields of a type's data, with their names for errors.
+/// RDATA fields of a record type in their order. Each has its syntax and its name for error messages.
 pub(super) type RdataFormat = &'static [(RdataField, &'static str)];
 
-/// Types whose data has a text format.
+/// Record types that have their own syntax in zone files: mnemonic, type number and RDATA fields.
 const TYPES: &[(&str, u16, RdataFormat)] = {
     use RdataField::*;
     const SVCB: RdataFormat = &[(U16, "priority"), (Name, "target"), (SvcParams, "parameter")];
@@ -164,7 +164,7 @@ const GENERIC_TYPES: &[(&str, u16)] = &[
 /// Extensions of other servers that look like types in their zone files.
 const EXTENSIONS: &[&str] = &["ALIAS", "ANAME", "LUA"];
 
-/// Returns the text format of a type's data; `None` if there is only the generic one.
+/// Returns the RDATA fields of a record type; `None` if it can only be written in the generic format of RFC 3597.
 pub(super) fn format_of(rtype: u16) -> Option<RdataFormat> {
     TYPES.iter().find(|(_, number, _)| *number == rtype).map(|(_, _, fields)| *fields)
 }

@@ -22,7 +22,7 @@ use crate::model::ClusterLabels;
 pub enum ClusterSelector {
     All,
     Names(Vec<String>),
-    /// All requirements must be met.
+    /// Label selector: a cluster is selected if its labels meet all of these requirements.
     Labels(Vec<LabelRequirement>),
 }
 
@@ -33,9 +33,9 @@ pub enum LabelRequirement {
     In(String, Vec<String>),
     /// `key!=value` or `key notin (value, ...)`; also met without the label.
     NotIn(String, Vec<String>),
-    /// `prefix/key`
+    /// `prefix/key`: the cluster has this label, with any value.
     Exists(String),
-    /// `!key`
+    /// `!key`: the cluster does not have this label.
     Missing(String),
 }
 
@@ -151,7 +151,7 @@ fn is_label_key(text: &str) -> bool {
     }
 }
 
-/// Reports whether the text is valid as the name part of a label's key, and as a value that is not empty.
+/// Reports whether the text is a valid non-empty label value. The same rule applies to a label key after its `prefix/`.
 fn is_name(text: &str) -> bool {
     let octets = text.as_bytes();
     octets.len() <= 63

@@ -20,7 +20,7 @@ use super::selector::is_cluster_name;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Spread {
     clusters: BTreeMap<String, ClusterSpread>,
-    /// Values of all other clusters.
+    /// Weight and replica limits of all clusters that the annotation does not list by name.
     others: ClusterSpread,
 }
 
@@ -29,7 +29,7 @@ pub struct Spread {
 pub struct ClusterSpread {
     pub weight: u32,
     pub min_replicas: u32,
-    /// `None`: unlimited.
+    /// Maximum number of replicas in the cluster; `None` means unlimited.
     pub max_replicas: Option<u32>,
 }
 

@@ -13,71 +13,72 @@ use crate::report::PropagationState;
 use crate::request::NamespaceContent;
 use crate::template::Difference;
 
-/// Number of times that somebody in a member must revert a field before the controller leaves it.
+/// Number of times that somebody in a member cluster may revert a field before the controller stops rewriting it.
 pub const MAX_REVERTS: u32 = 3;
-/// Time from the return of a cluster until the readiness of its replicas is certain.
+/// Time after a cluster becomes reachable again until the controller trusts the readiness of its replicas.
 pub const SETTLING_TIME: Duration = Duration::from_secs(120);
-/// First and longest time until a rejected request is repeated.
+/// Initial and maximum backoff before the controller repeats a request that an API server rejected.
 const REJECTED_DELAYS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-/// First and longest time until a request that got no answer is repeated.
+/// Initial and maximum backoff before the controller repeats a request that got no answer.
 const FAILED_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
 
 /// Member cluster.
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub labels: ClusterLabels,
-    /// Kinds that were listed since the start.
+    /// Kinds of objects that the controller has listed in this cluster since it started.
     pub listed: BTreeSet<Kind>,
-    /// Kinds that the controller may not list. The cluster has no copies of them.
+    /// Kinds that RBAC forbids the controller to list here. It assumes that it has created no such objects here.
     pub forbidden: BTreeSet<Kind>,
-    /// Objects with the label of the federation.
+    /// Objects in this cluster that the controller created or adopted (label `signpost.dev/federation`).
     pub objects: BTreeMap<ObjectKey, MemberObject>,
     pub queue: WorkQueue,
     pub is_reachable: bool,
     /// Time at which the controller started to list the cluster.
     pub start: Timestamp,
-    /// Time of the last loss; `None` while the cluster is reachable.
+    /// Time at which the cluster became unreachable; `None` while it is reachable.
     pub lost_since: Option<Timestamp>,
     /// Time at which the cluster became reachable again; `None` if it was never lost.
     pub returned_at: Option<Timestamp>,
-    /// Verdict of the majority of all instances.
+    /// True if the majority of all Signpost instances considers the cluster dead.
     pub is_dead: bool,
     pub progress: HashMap<ObjectKey, Progress>,
-    /// Objects that were deleted while a request for them was under way, with their UIDs. The response can be older.
+    /// UIDs of objects deleted while a request for them was in flight, so that a late response does not add them again.
     pub removed: HashMap<ObjectKey, Arc<str>>,
-    /// Highest stamp of the federation API that the cluster has recorded.
+    /// Revision of the federation API that the controller has saved in a ConfigMap in this cluster before deletions. If the
+    /// federation API later shows an older record, it was restored from a backup.
     pub recorded: Revision,
 }
 
-/// Progress of an object in one cluster.
+/// State of the propagation of one federated object to one member cluster.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// State for the status of the federated object; `None` until the object was processed.
+    /// Propagation state that the federated object's status shows for this cluster; `None` until first processed.
     pub state: Option<PropagationState>,
     pub failure: Option<Failed>,
-    /// True if an object exists that does not belong to the federation.
+    /// True if the cluster already has an object with this name that does not belong to the federation.
     pub exists: bool,
     pub omits_node_ports: bool,
-    /// True if an update was rejected as invalid. The cause can be fields that a user of the member has added, so the
-    /// next update takes over all of them.
+    /// True if the next update must take ownership of all fields. It is set when an update is rejected as invalid, because
+    /// fields that a user of the member cluster has added can be the cause.
     pub needs_ownership: bool,
     /// Fields that somebody in the member has reverted.
     pub reverts: Vec<Revert>,
-    /// True if the current reverts are counted. They count again after the next write.
+    /// True if the fields that were changed back since the controller's last write are already counted in `reverts`.
     pub is_counted: bool,
     /// `spec.replicas` that the controller wrote last.
     pub written_replicas: Option<u32>,
-    /// `spec.replicas` of a request under way.
+    /// Value of `spec.replicas` in the write request that is in flight, if any.
     pub requested_replicas: Option<u32>,
     /// Number of times that somebody in the member has deleted the object.
     pub deletions: u32,
     pub pods: PodCapacity,
-    /// Result of the search in a namespace that is being deleted. Only the next step may use it, because somebody can
-    /// create objects in the namespace at any time.
+    /// Result of the search for foreign (not federated) objects in a namespace that the controller is about to delete. It
+    /// is valid only for the controller's next step, because somebody can create objects there at any time.
     pub content: Option<NamespaceContent>,
 }
 
-/// Failed requests for an object.
+/// Retry state of an object whose requests to a member cluster have failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failed {
     /// Reason and message for users; `None` if the request will probably succeed soon.
@@ -88,7 +89,7 @@ pub struct Failed {
     pub retry_at: Timestamp,
 }
 
-/// Field that somebody in a member has changed back.
+/// Field that the controller wrote and that somebody in the member cluster then changed back.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Revert {
     /// JSON pointer of the field.
@@ -98,14 +99,14 @@ pub struct Revert {
     pub count: u32,
 }
 
-/// Number of replicas that the cluster can run, as far as it is known to be limited.
+/// State that detects when a cluster cannot schedule all pods of a workload, and then limits its replicas there.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PodCapacity {
     /// Time since which not all replicas are ready.
     pub unready_since: Option<Timestamp>,
-    /// Maximum number of replicas and the end of this limit.
+    /// Maximum number of replicas, and the time at which this limit expires.
     pub limit: Option<(u32, Timestamp)>,
-    /// Number of counts of unschedulable pods. The time between them grows with it.
+    /// Number of times that the unschedulable pods were counted. The delay until the next count grows with it.
     pub attempts: u32,
     /// Time of the next count of unschedulable pods.
     pub next_count: Option<Timestamp>,
@@ -116,8 +117,8 @@ impl Cluster {
         Cluster { labels, is_reachable: true, start: now, ..Cluster::default() }
     }
 
-    /// Reports whether this kind was listed, so that a missing object is known to be missing. The ConfigMaps contain
-    /// the revision that the cluster has recorded.
+    /// Reports whether the controller has listed both this kind and ConfigMaps in the cluster. ConfigMaps are always
+    /// needed, because the controller keeps a ConfigMap there to detect a restore of the federation API from a backup.
     pub fn is_listed(&self, kind: Kind) -> bool {
         self.listed.contains(&kind) && self.listed.contains(&Kind::ConfigMap)
     }
@@ -132,14 +133,14 @@ impl Cluster {
         if self.is_available(kind) { None } else { Some(self.lost_since.unwrap_or(self.start)) }
     }
 
-    /// Reports whether the cluster has refused the list of this kind for `delay`, so that it has no copies. API servers
-    /// also refuse lists just after their start.
+    /// Reports whether the cluster has forbidden listing this kind for at least `delay`. The controller then assumes that
+    /// it has no such objects there. The delay is needed because API servers also refuse lists just after their start.
     pub fn is_refused(&self, now: Timestamp, kind: Kind, delay: Duration) -> bool {
         self.forbidden.contains(&kind) && self.unavailable_since(kind).is_some_and(|since| now >= since + delay)
     }
 
-    /// Reports whether the readiness of replicas is certain. After an outage, Kubernetes needs some time to notice that
-    /// nodes are lost.
+    /// Reports whether the cluster's counts of ready replicas can be trusted. They cannot for `SETTLING_TIME` after an
+    /// outage, because Kubernetes needs some time to notice lost nodes.
     pub fn is_settled(&self, now: Timestamp) -> bool {
         self.returned_at.is_none_or(|at| now >= at + SETTLING_TIME)
     }
@@ -167,7 +168,7 @@ impl Cluster {
 }
 
 impl Progress {
-    /// Forgets failures and deletions, because a user has changed the object. Reverts stay until the same field changes.
+    /// Forgets failures and deletions after a user changed the federated object. Counts of reverted fields are kept.
     pub fn reset(&mut self) {
         self.failure = None;
         self.omits_node_ports = false;
@@ -184,14 +185,14 @@ impl Progress {
         self.failure = Some(Failed { problem, error, attempts, retry_at });
     }
 
-    /// Reports whether the controller has given up a field, because somebody in the member has reverted it too often.
+    /// Reports whether the controller no longer rewrites this field, because the member cluster reverted it too often.
     pub fn has_yielded(&self, difference: &Difference) -> bool {
         self.reverts.iter().any(|revert| {
             revert.count >= MAX_REVERTS && revert.path == difference.path && revert.desired == difference.desired
         })
     }
 
-    /// Counts reverted fields once between two writes.
+    /// Counts each field in `differences` as reverted in the member, at most once between two writes of the object.
     pub fn count_reverts(&mut self, differences: &[Difference]) {
         if self.is_counted || defect!(EndlessReverts) {
             return;

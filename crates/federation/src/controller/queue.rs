@@ -9,7 +9,7 @@ use crate::model::ObjectKey;
 /// Reason for which an object is queued. Changes by users are processed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Lists, retries, and changes in other clusters.
+    /// Low priority, for objects that are queued because of a list, a retry or a change in another cluster.
     Resync,
     /// Change by a user of the federation.
     User,
@@ -22,7 +22,7 @@ pub struct WorkQueue {
     user: VecDeque<ObjectKey>,
     resync: VecDeque<ObjectKey>,
     queued: HashMap<ObjectKey, Priority>,
-    /// Objects with a request under way. The value is the priority with which they were queued again since.
+    /// Objects with a request under way. The value is `Some(priority)` if the object was queued again in the meantime.
     in_flight: HashMap<ObjectKey, Option<Priority>>,
     delayed: BTreeSet<(Timestamp, ObjectKey)>,
 }
@@ -45,7 +45,7 @@ impl WorkQueue {
         }
     }
 
-    /// Queues the object at this time. Earlier and later times remain, because each has its own reason.
+    /// Schedules the object to be queued at `at`. Other times that are scheduled for it stay in effect.
     pub fn push_at(&mut self, key: &ObjectKey, at: Timestamp) {
         self.delayed.insert((at, key.clone()));
     }
@@ -58,7 +58,7 @@ impl WorkQueue {
         }
     }
 
-    /// Returns the next object.
+    /// Removes and returns the next object that is due. Objects that users have changed come first.
     pub fn pop(&mut self, now: Timestamp) -> Option<ObjectKey> {
         self.wake(now);
         loop {
@@ -77,7 +77,7 @@ impl WorkQueue {
         self.in_flight.insert(key.clone(), None);
     }
 
-    /// Ends the request. The object is queued again if it was pushed in the meantime.
+    /// Marks the API request for this object as finished. The object is queued again if it was pushed in the meantime.
     pub fn finish(&mut self, key: &ObjectKey) {
         if let Some(Some(priority)) = self.in_flight.remove(key) {
             self.push(key, priority);
@@ -99,7 +99,7 @@ impl WorkQueue {
         self.queued.len() + self.in_flight.len()
     }
 
-    /// Returns the time of the next delayed object, or the smallest timestamp if an object waits now.
+    /// Returns the time at which the next object is due. It is `Timestamp::MIN` if an object is due already.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         if self.queued.is_empty() { self.delayed.first().map(|(at, _)| *at) } else { Some(Timestamp::MIN) }
     }

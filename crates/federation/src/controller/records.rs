@@ -14,7 +14,7 @@ pub struct Tombstone {
     pub key: ObjectKey,
     /// UID of the deleted federated object.
     pub uid: Arc<str>,
-    /// True if the member object is released instead of deleted.
+    /// True if the object stays in the member cluster, no longer managed, instead of being deleted.
     pub is_orphaned: bool,
 }
 
@@ -23,13 +23,13 @@ pub fn tombstone_name(cluster: &str, uid: &str) -> String {
     format!("tombstone-{cluster}-{uid}")
 }
 
-/// Reads the stamp in the record of the federation API. Returns `None` for other ConfigMaps.
+/// Parses the ConfigMap that stores the resourceVersion of the latest deletion of any federated object; else `None`.
 pub fn read_record(record: &Value) -> Option<Revision> {
     (record["metadata"]["labels"][RECORD_LABEL] == "revision").then_some(())?;
     record["data"]["revision"].as_str()?.parse().ok()
 }
 
-/// Reads the ConfigMap of a tombstone. `None`: it is another object, or somebody has damaged it.
+/// Parses the ConfigMap that records a deletion that a cluster missed. Returns `None` for other or damaged objects.
 pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
     record["metadata"]["labels"][RECORD_LABEL].as_str()?;
     let text = |key: &str| record["data"][key].as_str();
@@ -39,7 +39,7 @@ pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
     Some(Tombstone { cluster: text("cluster")?.into(), key, uid: text("uid")?.into(), is_orphaned })
 }
 
-/// Returns the stamp that an object of a member contains, either as a copy or as the record; 0 if it has none.
+/// Returns the federation API's resourceVersion that the controller stored in this member cluster's object; 0 if absent.
 pub fn recorded_revision(object: &MemberObject) -> Revision {
     if let Some(mark) = &object.mark {
         return mark.source_revision;

@@ -33,27 +33,30 @@ use std::collections::BTreeMap;
 
 use crate::model::{Kind, Revision};
 
-/// Largest plausible lead of the API over the highest stamp in the members. At 100 writes per second, a lead of this
-/// size would take 11 days in which no copy changes.
+/// Largest amount by which the federation API's resourceVersion may exceed the highest one stored in member clusters. A
+/// larger jump counts as a restore (`etcdutl snapshot restore --bump-revision`). At 100 writes per second, normal growth of
+/// this size would take 11 days in which no copy changes.
 const MAX_GROWTH: Revision = 100_000_000;
 
-/// Revisions and stamps that the controller has seen, from which it concludes whether the federation API was restored.
+/// Detector for a restore of the federation API from a backup. It compares the API's revisions with those stored earlier.
 #[derive(Debug, Default)]
 pub struct RestoreGuard {
     /// Latest revision of each kind in the federation API, from lists and watches.
     latest: BTreeMap<Kind, Revision>,
-    /// Latest revision in the responses to the controller's writes. It is separate from `latest`, because a response
-    /// can overtake a list, whose lower revision would then look like a restore.
+    /// Highest resourceVersion that the federation API has returned for a write of the controller. It is not stored in
+    /// `latest`: a list that was read before the write but arrives after it would then look like a restore from a backup.
     written: Revision,
-    /// Highest stamp of the API before a list went back to a lower revision; 0 if no list did.
+    /// Highest resourceVersion (plus `confirmed`) that the federation API had reached before a restore from a backup. It is
+    /// set when a list returns a lower resourceVersion than before, and is 0 until then.
     before_restore: Revision,
-    /// Highest stamp in any member, on a copy or in the record.
+    /// Highest resourceVersion of the federation API (plus `confirmed`) that is recorded in any member cluster.
     recorded: Revision,
-    /// Highest stamp in the record of any member.
+    /// Newest value of `own_record` that was copied to a member cluster. A lower `own_record` reveals a restored backup.
     member_record: Revision,
-    /// Stamp in the record of the federation API.
+    /// ResourceVersion (plus `confirmed`) of the last deletion of a federated object, as recorded in the federation API.
     own_record: Revision,
-    /// Number that the operator has last confirmed; 0 if there was no restore.
+    /// Offset that is added to each resourceVersion, so that versions after a restore from a backup exceed all earlier
+    /// ones. An operator sets it in `signpost.dev/confirmed-restore`; it is 0 before the first restore.
     confirmed: Revision,
 }
 
@@ -79,17 +82,20 @@ impl RestoreGuard {
         self.written = self.written.max(revision);
     }
 
-    /// Notes the stamp on a copy or in the record of a member.
+    /// Notes the federation API's version from which an object in a member cluster was copied. `stamp` is that
+    /// resourceVersion plus the offset for confirmed restores.
     pub fn recorded(&mut self, stamp: Revision) {
         self.recorded = self.recorded.max(stamp);
     }
 
-    /// Notes the stamp in the record of a member.
+    /// Notes when a federated object was last deleted, according to a member cluster. `stamp` is the federation API's
+    /// resourceVersion at that deletion, plus the offset for confirmed restores from a backup.
     pub fn member_record(&mut self, stamp: Revision) {
         self.member_record = self.member_record.max(stamp);
     }
 
-    /// Notes the stamp in the record of the federation API.
+    /// Notes when a federated object was last deleted, according to the federation API. `stamp` is the resourceVersion at
+    /// that deletion, plus the offset for confirmed restores from a backup.
     pub fn set_own_record(&mut self, stamp: Revision) {
         self.own_record = stamp;
     }
@@ -108,18 +114,19 @@ impl RestoreGuard {
         self.latest.values().copied().max().unwrap_or_default().max(self.written)
     }
 
-    /// Converts a revision into a stamp, which also grows across confirmed restores.
+    /// Converts a resourceVersion into a number that keeps growing even if the federation API is restored from a backup.
+    /// For example, if the operator confirmed a restore with the number 500, the version 401 becomes 901.
     pub fn stamp(&self, revision: Revision) -> Revision {
         self.confirmed.saturating_add(revision)
     }
 
-    /// Reports whether every kind was listed.
+    /// Reports whether every kind of object was listed in the federation API.
     pub fn is_complete(&self) -> bool {
         Kind::ALL.iter().all(|kind| self.latest.contains_key(kind))
     }
 
-    /// Returns the stamp that an operator must confirm before the controller may write again, or `None` if no data was
-    /// lost.
+    /// Returns the number that an operator must set in `signpost.dev/confirmed-restore` before the controller may write
+    /// again, or `None` if no unconfirmed restore of the federation API was detected.
     pub fn unconfirmed(&self) -> Option<Revision> {
         let highest = self.recorded.max(self.before_restore);
         let latest = self.stamp(self.latest());

@@ -9,7 +9,7 @@ pub struct PlannedChange {
     pub object: String,
     /// `create`, `update`, `adopt`, `delete`, `release` or `blocked`.
     pub action: String,
-    /// Changed fields, or the reason.
+    /// Fields that would change, or the reason for the action.
     pub detail: String,
 }
 
@@ -18,7 +18,7 @@ pub struct PlannedChange {
 #[serde(rename_all = "camelCase")]
 pub struct FederationStatus {
     pub is_leader: bool,
-    /// Reason why nothing is written to the members, such as a restored federation API.
+    /// Reason why writes to member clusters are paused, such as a federation API restored from backup; `None`: not paused.
     pub paused: Option<String>,
     pub clusters: Vec<ClusterStatus>,
     pub objects: Vec<ObjectStatus>,
@@ -31,11 +31,11 @@ pub struct ClusterStatus {
     pub is_synced: bool,
     pub is_reachable: bool,
     pub is_dead: bool,
-    /// Number of objects with the label of the federation.
+    /// Number of objects in this cluster that carry the federation's label, which marks them as managed by it.
     pub objects: usize,
-    /// Number of objects that wait for a request.
+    /// Number of objects that are queued for reconciliation with this cluster, or have a request in progress.
     pub queued: usize,
-    /// Objects whose federated object does not exist. They are never deleted.
+    /// Number of managed objects in this cluster whose original in the federation API is gone. They are never deleted.
     pub orphans: usize,
 }
 
@@ -46,6 +46,6 @@ pub struct ObjectStatus {
     pub kind: String,
     pub namespace: String,
     pub name: String,
-    /// Cluster, and `synced`, `pending`, `unreachable` or the reason of a problem with its message.
+    /// Pairs of cluster name and state: `synced`, `pending`, `unreachable`, or the reason and message of a problem.
     pub clusters: Vec<(String, String)>,
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::model::Kind;
 
-/// Condition without its times.
+/// Kubernetes status condition without its timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
     /// Field `type`.
@@ -40,7 +40,7 @@ impl Conditions {
         self.list.iter().find(|condition| condition["type"] == name)?["reason"].as_str()
     }
 
-    /// Adds or replaces a condition. An equal condition keeps its times.
+    /// Adds or replaces a condition. If the condition is unchanged, its timestamps are kept.
     pub fn set(&mut self, condition: Condition) {
         let Condition { name, status, reason, message } = condition;
         let index = self.list.iter().position(|old| old["type"] == name);

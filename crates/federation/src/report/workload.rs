@@ -17,15 +17,15 @@ use crate::model::{FederatedObject, Kind, MemberObject};
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
-/// Reason of `Progressing` after a complete rollout, as in Kubernetes. Deployment tools wait for it.
+/// Reason in a Deployment's condition `Progressing` after a complete rollout. Deployment tools wait for this value.
 const COMPLETE: &str = "NewReplicaSetAvailable";
-/// End of the message of a condition `Progressing` with the reason `ProgressDeadlineExceeded` (Kubernetes,
-/// pkg/controller/deployment/progress.go). It distinguishes the two types of `MemberStatus::failure`.
+/// End of the message that Kubernetes sets when a Deployment exceeds its progress deadline
+/// (pkg/controller/deployment/progress.go). Any other `MemberStatus::failure` means that pods cannot be created.
 const TIMED_OUT: &str = "has timed out progressing.";
-/// Largest number in the API.
+/// Largest number of replicas that the Kubernetes API can represent.
 const MAX_REPLICAS: u32 = i32::MAX as u32;
 
-/// Sums over all clusters.
+/// Replica counts of a workload, summed over all clusters.
 #[derive(Debug, Clone, Copy)]
 struct Totals {
     replicas: u32,
@@ -111,8 +111,8 @@ impl Totals {
     }
 }
 
-/// Reports whether a cluster has processed the current generation as far as possible now. A cluster that is
-/// unreachable or has a problem does not count, but its replicas are missing from `updatedReplicas`.
+/// Reports whether this cluster lets the federated workload's `observedGeneration` advance. That is the case once the
+/// cluster has processed the current generation. An unreachable cluster, or one with a problem, is not waited for.
 fn is_observed(federated: &FederatedObject, report: &ClusterReport) -> bool {
     match report.state {
         PropagationState::Synced => {
@@ -132,7 +132,8 @@ fn failures(federated: &FederatedObject, clusters: &[&ClusterReport]) -> (Vec<St
     failures.partition(|message| message.ends_with(TIMED_OUT))
 }
 
-/// Returns the condition `Available`. A rolling update may make as many replicas unavailable as the members allow.
+/// Returns the condition `Available` of a federated Deployment. It is true if the number of missing replicas is at most the
+/// sum of `maxUnavailable` over all member clusters.
 fn available(desired: u32, totals: Totals, clusters: &[&ClusterReport]) -> Condition {
     let missing = desired.saturating_sub(totals.available);
     let allowed =

@@ -34,7 +34,7 @@ pub struct AdminState {
     pub latest: Mutex<Option<(Instant, ComputedStatus)>>,
 }
 
-/// Status of the federation, and the same as JSON. Responses share the text, which can have several megabytes.
+/// Status of the federation with its JSON encoding. HTTP responses share the JSON, which can have several megabytes.
 #[derive(Clone)]
 pub struct ComputedStatus {
     status: Arc<FederationStatus>,

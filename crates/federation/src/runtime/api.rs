@@ -17,20 +17,20 @@ use crate::template::{adoption_patch, release_patch};
 
 /// Time limit of [`ApiServer::execute`].
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Objects per response to a list request.
+/// Maximum number of objects in one page of a list response.
 const PAGE_SIZE: u32 = 500;
-/// Responses to one list request. Further objects are not read.
+/// Maximum number of pages that are read of one list. Objects on further pages are not read.
 const MAX_PAGES: usize = 20;
 
-/// API server of the federation or of a member.
+/// Client that executes the controller's requests in one API server: that of the federation or of a member cluster.
 #[derive(Clone)]
 pub struct ApiServer {
     client: Client,
-    /// Value of the label [`FEDERATION_LABEL`].
+    /// Name of the federation. Its objects in the member clusters have it as the value of [`FEDERATION_LABEL`].
     federation: Arc<str>,
 }
 
-/// Part of a list.
+/// One page of the API server's response to a list request.
 struct Page {
     items: Vec<Value>,
     /// Token for the next page; `None` at the end of the list.
@@ -38,7 +38,7 @@ struct Page {
 }
 
 impl ApiServer {
-    /// `client` must not repeat requests (`kube::Config::default_retry`), because the controller does.
+    /// Wraps `client`, which must not retry requests (`kube::Config::default_retry`), because the controller does.
     pub fn new(client: Client, federation: &str) -> ApiServer {
         ApiServer { client, federation: federation.into() }
     }
@@ -100,8 +100,8 @@ impl ApiServer {
         }
     }
 
-    /// Takes over an existing object. Reading and changing it are separate requests, so a change in between leads to
-    /// [`Failure::Stale`].
+    /// Takes over an object that already exists in a member cluster: marks it as the federation's copy and writes `object`
+    /// to it. Fails with [`Failure::Stale`] if someone else changes the object between the read and the write.
     async fn adopt(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
         let mut existing = self.get(key).await.map_err(change_failure)?;
         let metadata = &existing["metadata"];
@@ -146,8 +146,8 @@ impl ApiServer {
         self.merge(key, &patch).await.map(|object| changed(key.kind, object)).map_err(change_failure)
     }
 
-    /// Deletes the object. Its dependents follow in the background: the default of ReplicationControllers would keep
-    /// their pods.
+    /// Deletes the object with the propagation policy `Background`, so that its dependents are deleted too. The default
+    /// policy of ReplicationControllers would keep their pods.
     async fn delete(&self, key: &ObjectKey, precondition: Option<&Precondition>) -> Result<Response, Failure> {
         let mut parameters = DeleteParams::background();
         parameters.preconditions = precondition.map(|precondition| Preconditions {
@@ -163,7 +163,7 @@ impl ApiServer {
         }
     }
 
-    /// Creates or replaces an object of the controller, and its namespace if necessary.
+    /// Creates or replaces an object in which the controller keeps its own state. Creates a missing namespace, too.
     async fn store(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
         let create_failure = |error| classify(&error, Operation::Create);
         let result = self.apply(key, object, true).await.map_err(create_failure);
@@ -243,7 +243,7 @@ fn require(patch: &mut Value, precondition: &Precondition) {
     patch["metadata"]["resourceVersion"] = json!(precondition.revision.to_string());
 }
 
-/// Makes the API server reject the patch if the object is no longer `existing`.
+/// Makes the API server reject the patch if the object was changed or replaced since it was read as `existing`.
 fn copy_version(existing: &Value, patch: &mut Value) {
     for field in ["uid", "resourceVersion"] {
         patch["metadata"][field] = existing["metadata"][field].clone();
@@ -254,8 +254,8 @@ fn stored(object: Value) -> Response {
     Response::Object(Arc::new(object))
 }
 
-/// Returns the response to a change of metadata, which deletes the object if it removes the last finalizer of an
-/// object that is being deleted.
+/// Converts the `object` that a metadata patch returned into a `Response`. The result is `Gone` if the object was being
+/// deleted and the patch has removed its last finalizer.
 fn changed(kind: Kind, object: Value) -> Response {
     let is_empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
     let metadata = &object["metadata"];

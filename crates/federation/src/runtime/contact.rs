@@ -23,17 +23,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without a successful probe after which an API server is unreachable. At least two probes fail in this time.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(20);
 
-/// Last successful probe of each member. Before the first one, the start of the probes.
+/// Time of the last successful probe of each member cluster's API server, or else the time when probing began.
 #[derive(Default)]
 pub struct Contacts(Mutex<BTreeMap<ClusterName, Instant>>);
 
 impl Contacts {
-    /// Returns the seconds since the last contact of all members.
+    /// Returns, for each member cluster, the seconds since the last successful probe of its API server.
     pub fn ages(&self) -> BTreeMap<String, u64> {
         self.lock().iter().map(|(cluster, last)| (cluster.to_string(), last.elapsed().as_secs())).collect()
     }
 
-    /// Adds new members and removes all except `clusters`.
+    /// Makes `clusters` the set of tracked members. Known ones keep their last contact, and new ones count from now.
     pub fn set_clusters(&self, clusters: impl Iterator<Item = ClusterName>) {
         let mut contacts = self.lock();
         let now = Instant::now();
@@ -55,16 +55,16 @@ impl Contacts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Probe {
     Failed,
-    /// The API server responded. The `resourceVersion` is missing if it refused the request.
+    /// The API server responded, with its current `resourceVersion`, or with `None` if it refused the request.
     Succeeded(Option<Revision>),
 }
 
-/// Consequence of a probe.
+/// Conclusions from one probe of an API server: whether its reachability changed, and whether to restart its watches.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Finding {
     /// New reachability, if it has changed.
     is_reachable: Option<bool>,
-    /// The watches need new lists.
+    /// True if the watches of this API server must restart and list all objects again.
     is_restart: bool,
 }
 
@@ -112,7 +112,7 @@ impl History {
     }
 }
 
-/// Probes an API server. Calls `restart` if its watches need new lists.
+/// Probes the API server `target` periodically. Calls `restart` if its watches must list all objects again.
 pub async fn run(
     target: &Target,
     client: Client,

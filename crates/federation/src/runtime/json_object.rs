@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::model::Json;
 
-/// API object for [`kube::Api`]. It contains only the text, because a `DynamicObject` copies each of its parts.
+/// API object of any kind for [`kube::Api`], kept as JSON text. A `DynamicObject` would copy each part of the JSON.
 #[derive(Debug, Clone)]
 pub struct JsonObject {
     text: Box<RawValue>,
@@ -27,7 +27,7 @@ impl JsonObject {
     }
 }
 
-/// Fields that are read of every object.
+/// Part of an object's JSON that is always parsed on receipt: its metadata.
 #[derive(Deserialize)]
 struct Head {
     #[serde(default)]
@@ -44,7 +44,7 @@ struct HeadMetadata {
 }
 
 impl<'de> Deserialize<'de> for JsonObject {
-    /// Accepts only the deserializer of `serde_json`, like [`RawValue`].
+    /// Keeps the object's JSON text and parses only its metadata. Works only with the deserializer of `serde_json`.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<JsonObject, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;
         let Head { metadata } = serde_json::from_str(text.get()).map_err(D::Error::custom)?;

@@ -22,9 +22,9 @@ use super::within;
 
 /// Name of the Lease of the leader.
 pub const LEASE: &str = "signpost-federate";
-/// Time without a change after which the Lease is free.
+/// Time for which the leader's Lease must stay unchanged before another instance may take it.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// Time from sending a successful renewal to the end of the leadership.
+/// Time for which this instance may act as leader, counted from sending its last successful renewal of the Lease.
 const LEADER_DURATION: Duration = Duration::from_secs(10);
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between a failed attempt and the next one. Two attempts fit into [`LEADER_DURATION`].
@@ -35,9 +35,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// State of the election, as seen by one instance.
 #[derive(Debug)]
 struct Election {
-    /// Holder name of this process.
+    /// `holderIdentity` that this process writes into the Lease.
     own_name: String,
-    /// Lease of another instance.
+    /// Last version of the Lease that was read while another instance held it; `None` if no other holder is known.
     other: Option<ObservedLease>,
     leader_until: Option<Instant>,
 }
@@ -58,8 +58,8 @@ impl Election {
         Election { own_name: format!("{identity}_{suffix:016x}"), other: None, leader_until: None }
     }
 
-    /// Processes the Lease that was just read, or its absence. Returns whether this instance may write itself into
-    /// it.
+    /// Updates the election state from the Lease that was just read (`None`: it does not exist). Returns whether this
+    /// instance may now acquire or renew the Lease.
     fn observe(&mut self, now: Instant, lease: Option<&Lease>) -> bool {
         let Some(lease) = lease else {
             // Somebody deleted the Lease. Its holder does not know that yet.
@@ -117,7 +117,7 @@ impl Election {
     }
 }
 
-/// Takes part in the election until `stop`, then releases the Lease. The workers must have ended before.
+/// Takes part in the leader election until `stop`, then releases the Lease. All writes must have ended before `stop`.
 pub async fn run(
     client: Client,
     namespace: &str,
@@ -162,7 +162,7 @@ pub async fn run(
     }
 }
 
-/// Reads the Lease and writes this instance into it, if it may.
+/// Reads the Lease, and acquires or renews it unless another instance holds it.
 async fn try_lead(client: &Client, leases: &Api<Lease>, election: &mut Election) -> Result<(), String> {
     let lease = leases.get_opt(LEASE).await.map_err(|error| root_cause(&error))?;
     if !election.observe(Instant::now(), lease.as_ref()) {

@@ -11,9 +11,9 @@ use super::server_name;
 use crate::controller::FederationStatus;
 use crate::request::{Failure, FederationRequest, MemberRequest, Request, Response, Target};
 
-/// Different values of the label `reason`. Further ones are counted as `Other`.
+/// Maximum number of distinct values of the metric label `reason`. Further reasons are counted as `Other`.
 const MAX_REASONS: usize = 32;
-/// Upper limits of the histogram in seconds. Requests end after 30 s.
+/// Bucket limits of the histogram of API request durations, in seconds. Requests time out after 30 s.
 const DURATION_BUCKETS: [f64; 9] = [0.005, 0.02, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0];
 
 /// Counters of this process. Gauges are computed from the state of the controller on every scrape.
@@ -25,12 +25,12 @@ pub struct Metrics {
     refused_requests: IntCounter,
 }
 
-/// Result for an Event of the controller.
+/// Outcome of the attempt to write a Kubernetes Event to the federation API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventResult {
     Written,
     Failed,
-    /// The queue was full.
+    /// The Event was dropped because the queue of unwritten Events was full.
     Dropped,
 }
 
@@ -146,7 +146,7 @@ fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
     Ok(registry)
 }
 
-/// Counts the problems of all objects by reason.
+/// Returns how many problems the federated objects currently have, for each problem reason.
 fn count_problems(status: &FederationStatus) -> Vec<(&str, f64)> {
     let mut counts = BTreeMap::new();
     for (_, state) in status.objects.iter().flat_map(|object| &object.clusters) {

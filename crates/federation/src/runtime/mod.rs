@@ -56,9 +56,9 @@ use self::shared::SharedController;
 use crate::model::{ClusterLabels, ClusterName};
 use crate::request::Target;
 
-/// Time for open requests after the stop.
+/// Maximum time that a shutdown waits for unfinished requests to API servers.
 const WORKER_STOP_TIME: Duration = Duration::from_secs(10);
-/// Time for releasing the Leases and for open requests to the HTTP server after the stop.
+/// Maximum time that a shutdown waits for the release of the Leases and for unfinished requests to the admin server.
 const SERVICE_STOP_TIME: Duration = Duration::from_secs(5);
 
 /// Member cluster with a client for its API server.
@@ -66,10 +66,10 @@ const SERVICE_STOP_TIME: Duration = Duration::from_secs(5);
 pub struct Member {
     pub name: ClusterName,
     pub labels: ClusterLabels,
-    /// Client that does not repeat failed requests (`kube::Config::default_retry`) and has a read timeout of a few
-    /// minutes. API servers send a bookmark to each watch every minute, so a silent connection is dead.
+    /// Client for the member's API server. It must not retry failed requests (`kube::Config::default_retry`). It needs a
+    /// read timeout of a few minutes to detect dead connections; live watches get a bookmark every minute.
     pub client: Client,
-    /// Number that changes with the client, such as a hash of its credentials. Connections are kept while it stays.
+    /// Number that changes with `client`, such as a hash of its credentials. A change restarts the member's connections.
     pub client_version: u64,
 }
 
@@ -91,8 +91,8 @@ pub enum RunError {
     Panic(JoinError),
 }
 
-/// Runs the control plane until `stop`. `members` changes when clusters are registered or removed. The requirements
-/// of [`Member::client`] also apply to `federation`.
+/// Runs the federation control plane until `stop` is cancelled. `members` delivers the current list of member clusters.
+/// `federation` is the client for the federation API. Like [`Member::client`], it needs a read timeout and no retries.
 pub async fn run(
     settings: ProcessSettings,
     federation: Client,
@@ -135,19 +135,19 @@ pub async fn run(
     }
 }
 
-/// Tasks of the process.
+/// Running tasks of the federation control plane, with the state that they share.
 struct Runtime {
     settings: Arc<ProcessSettings>,
     controller: Arc<SharedController>,
     metrics: Arc<Metrics>,
     contacts: Arc<Contacts>,
-    /// Version of the client and stop token of each running member.
+    /// For each running member cluster: its `Member::client_version`, and the token that stops its tasks.
     members: BTreeMap<ClusterName, (u64, CancellationToken)>,
     workers: JoinSet<()>,
-    /// All other tasks.
+    /// Auxiliary tasks, such as the leader election and the admin server. `workers` send the controller's API requests.
     services: JoinSet<()>,
     stop: CancellationToken,
-    /// Stops the services that continue until all workers have ended.
+    /// Stops the tasks in `services`. It is cancelled only after all `workers` have ended.
     stop_services: CancellationToken,
 }
 
@@ -174,7 +174,7 @@ impl Runtime {
         Ok(())
     }
 
-    /// Starts the leader election, the votes and the writer of Events.
+    /// Starts the leader election, the voting on unreachable member clusters, and the writer of Kubernetes Events.
     fn start_services(&mut self, federation: &Client, events: mpsc::Receiver<crate::request::UserEvent>) {
         let (settings, controller, stop, client) =
             (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
@@ -224,7 +224,7 @@ impl Runtime {
         }
     }
 
-    /// Starts the worker and the watches of an API server.
+    /// Starts the tasks for one API server: its watches, and the worker that sends the controller's requests to it.
     fn start_server(&mut self, target: Target, client: Client, stop: CancellationToken) {
         let api = ApiServer::new(client.clone(), &self.settings.federation.federation);
         let (controller, metrics) = (Arc::clone(&self.controller), Arc::clone(&self.metrics));
@@ -259,7 +259,7 @@ async fn wait_for(tasks: &mut JoinSet<()>) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Waits for a request for at most `time_limit`. The error is the cause of the failure, for a message.
+/// Awaits `request` for at most `time_limit`. On failure or timeout, returns the cause as text.
 async fn within<T, E: Error + 'static>(
     time_limit: Duration,
     request: impl Future<Output = Result<T, E>>,
@@ -268,7 +268,7 @@ async fn within<T, E: Error + 'static>(
     result.map_err(|error| signpost_kube::root_cause(&error))
 }
 
-/// Returns the name of an API server in logs and metrics. No cluster has a name with a space.
+/// Returns an API server's name for logs and metrics: the cluster's name, or "federation API", which no cluster can have.
 fn server_name(target: &Target) -> &str {
     match target {
         Target::Federation => "federation API",

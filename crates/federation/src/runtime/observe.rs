@@ -49,7 +49,7 @@ async fn watch_federated(client: &Client, kind: Kind, settings: &Settings, contr
         .await;
 }
 
-/// Returns the event for a change, or `None` if the controller waits for a list that it may not read.
+/// Converts a change in the federation API into a controller event. Returns `None` if listing `kind` is forbidden.
 pub fn federated_event(kind: Kind, change: Change<FederatedObject>) -> Option<Event> {
     Some(match change {
         Change::Listed(Listed { revision, objects }) => Event::FederatedListed { kind, revision, objects },
@@ -81,7 +81,7 @@ pub fn member_event(cluster: ClusterName, kind: Kind, change: Change<MemberObjec
     }
 }
 
-/// Watches the controller's own ConfigMaps. There are few, so each change passes the complete list.
+/// Watches the ConfigMaps that store the controller's state. After each change, passes all of them to the controller.
 async fn watch_records(client: &Client, settings: &Settings, controller: &SharedController) {
     let mut records = BTreeMap::new();
     let read = |object: Json<'_>| Some((ObjectKey::of(Kind::ConfigMap, &object)?, Value::from(object)));
@@ -115,7 +115,8 @@ async fn watch_confirmation(client: &Client, settings: &Settings, controller: &S
         .await;
 }
 
-/// Returns the confirmed revision of the controller's Namespace; 0 if there is none.
+/// Returns the revision in the Namespace's annotation `signpost.dev/confirmed-restore`, or 0 if it is missing or invalid.
+/// An operator sets it to confirm that the federation API was restored from a backup.
 pub fn read_confirmation(namespace: Json<'_>) -> Option<Revision> {
     let confirmed = namespace.get("metadata").get("annotations").get(CONFIRMATION_ANNOTATION).as_str();
     Some(confirmed.and_then(|text| text.trim().parse().ok()).unwrap_or_default())

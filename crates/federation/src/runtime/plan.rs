@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Plan {
     pub changes: Vec<PlannedChange>,
-    /// Members whose changes are unknown.
+    /// Member clusters that could not be read, so that the plan lacks their changes.
     pub unreadable: Vec<UnreadableMember>,
 }
 

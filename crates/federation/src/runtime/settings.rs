@@ -16,7 +16,7 @@ use crate::controller::Settings;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Settings of one process.
+/// Settings of one `signpost federate` process.
 #[derive(Debug, Clone)]
 pub struct ProcessSettings {
     pub federation: Settings,
@@ -46,7 +46,7 @@ impl ProcessSettings {
     }
 }
 
-/// Reports whether Kubernetes accepts the value of a label. An empty one would select nothing.
+/// Reports whether `text` is a valid, non-empty Kubernetes label value. An empty value would select nothing.
 fn is_label_value(text: &str) -> bool {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let has_valid_ends =
@@ -64,7 +64,8 @@ fn is_dns_name(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_dns_label)
 }
 
-/// Waits for the federation API and checks that it has no Nodes.
+/// Waits until the federation's API server responds, and checks that it has no Nodes. It must only store the federated
+/// workloads; with Nodes, it would also run their Pods.
 pub async fn check_federation(client: &Client) -> Result<(), RunError> {
     let nodes: Api<Node> = Api::all(client.clone());
     let mut is_logged = false;

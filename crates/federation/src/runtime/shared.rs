@@ -14,29 +14,30 @@ use crate::controller::{Controller, Event, FederationStatus, Settings};
 use crate::model::{ClusterLabels, ClusterName, Kind, ObjectKey};
 use crate::request::{Failure, Request, Response, Target, UserEvent};
 
-/// Name of the watch of the controller's own ConfigMaps in [`SharedController::unsynced`].
+/// Name under which [`SharedController::unsynced`] lists the watch of the controller's own ConfigMaps.
 const RECORDS: &str = "records";
-/// Name of the watch of the controller's own Namespace.
+/// Name under which `unsynced` lists the watch of the controller's own Namespace. An operator annotates that Namespace to
+/// confirm that the federation API was restored from a backup.
 const CONFIRMATION: &str = "confirmation of a restore";
 
-/// Time between two checks whether the controller has stopped writing.
+/// Time between two checks whether the controller has paused its writes to member clusters, so that this can be logged.
 const PAUSE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Number of federated objects whose status is computed without a pause, in less than a millisecond.
+/// Number of federated objects whose status is computed per lock of the controller's mutex. This takes under 1 ms.
 const OBJECTS_PER_LOCK: usize = 100;
-/// Pause between two parts of the status. The mutex is not fair: without a pause, the others would not get it.
+/// Sleep between two batches of a status report, so that other threads get the controller's mutex, which is unfair.
 const STATUS_PAUSE: Duration = Duration::from_micros(100);
 
-/// Controller behind a mutex. Its methods take microseconds, except for complete lists.
+/// Federation controller that all tasks share through a mutex. Calls take microseconds, except to apply a LIST result.
 pub struct SharedController {
     clock: Clock,
     state: Mutex<State>,
-    /// Lists of the federation API that have not been received yet. They change only while `state` is locked. Health
-    /// checks read them without this lock, which can take long.
+    /// Names of the federation API's watches that have not delivered their full list yet. The set changes only while
+    /// `state` is locked. It has its own mutex, because health checks must not wait long for `state`.
     unsynced: Mutex<BTreeSet<&'static str>>,
-    /// Changes when workers may have new work.
+    /// Notifies the workers that the controller may have new requests for them to send.
     changes: watch::Sender<()>,
-    /// Changes when the federation API must be listed again.
+    /// Notifies the watches of the federation API that they must list all objects again.
     federation_restart: watch::Sender<()>,
     user_events: mpsc::Sender<UserEvent>,
     metrics: Arc<Metrics>,
@@ -48,17 +49,17 @@ struct State {
     leader_until: Option<Instant>,
 }
 
-/// Work of one target.
+/// Next step for the worker that sends the controller's requests to one API server.
 pub enum Work {
     Request(ObjectKey, Request),
-    /// Unknown yet: the controller has more objects to examine.
+    /// No request was found yet, but the controller has more objects to examine. The worker should ask again at once.
     Continue,
-    /// Nothing until a change, or until this time has passed.
+    /// There is no request to send. The worker waits for a change of the controller, but at most for this time, if any.
     Wait(Option<Duration>),
 }
 
 impl SharedController {
-    /// Creates the controller. Events for users are sent to `user_events` and dropped while it is full.
+    /// Creates the controller. It queues Kubernetes Events in `user_events`, and drops them while that channel is full.
     pub fn new(settings: Settings, user_events: mpsc::Sender<UserEvent>, metrics: Arc<Metrics>) -> SharedController {
         let state = State { controller: Controller::new(settings), leader_until: None };
         SharedController {
@@ -143,7 +144,7 @@ impl SharedController {
         work
     }
 
-    /// Starts, extends or ends the leadership.
+    /// Sets the time until which this instance is the leader; `None` ends its leadership.
     pub fn set_leader_until(&self, end: Option<Instant>) {
         let mut state = self.lock();
         let was_leader = state.leader_until.is_some();
@@ -155,7 +156,7 @@ impl SharedController {
         }
     }
 
-    /// Logs the reason when the controller stops writing, because a federation API that was restored needs an operator.
+    /// Logs when and why the controller pauses its writes. After a restore of the federation API, an operator must act.
     pub async fn log_pauses(&self) {
         let (mut previous, mut logged) = (None, None);
         loop {
@@ -177,8 +178,8 @@ impl SharedController {
         self.lock().leader_until.is_some_and(|end| end > Instant::now())
     }
 
-    /// Returns the status. It is computed in parts, because changes and requests to API servers must not wait for all
-    /// of it. The call blocks its thread.
+    /// Returns the status of the federation. It is computed in batches, so that events and API requests need not wait for
+    /// the mutex until the end. The call blocks its thread.
     pub fn status(&self) -> FederationStatus {
         let pause = || std::thread::sleep(STATUS_PAUSE);
         let (mut status, clusters) = self.lock().controller.summary();
@@ -198,7 +199,7 @@ impl SharedController {
         }
     }
 
-    /// Returns the names of the lists of the federation API that have not been received yet.
+    /// Returns the names of the federation API's watches that have not delivered their full list of objects yet.
     pub fn unsynced(&self) -> Vec<&'static str> {
         self.lock_unsynced().iter().copied().collect()
     }
@@ -223,7 +224,7 @@ impl SharedController {
         self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `action` while the controller is busy.
+    /// Calls `action` while holding the controller's mutex.
     #[cfg(test)]
     pub fn while_locked(&self, action: impl FnOnce()) {
         let _state = self.lock();
@@ -236,7 +237,7 @@ impl SharedController {
     }
 }
 
-/// Returns the names of all lists of the federation API.
+/// Returns the names of all watches of the federation API. Each must deliver a full list before requests are sent.
 fn all_lists() -> BTreeSet<&'static str> {
     Kind::ALL.into_iter().map(Kind::name).chain([RECORDS, CONFIRMATION]).collect()
 }

@@ -15,9 +15,9 @@ use super::within;
 use crate::model::FIELD_MANAGER;
 use crate::request::UserEvent;
 
-/// Events that wait to be written. Further ones are dropped.
+/// Maximum number of Kubernetes Events that wait to be written. Further ones are dropped.
 pub const MAX_QUEUED: usize = 256;
-/// Characters of a message. Kubernetes rejects longer ones in the newer Events API.
+/// Maximum number of characters in an Event's message. Kubernetes rejects longer ones in the newer Events API.
 const MAX_MESSAGE: usize = 1024;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -24,21 +24,22 @@ use crate::model::FIELD_MANAGER;
 
 /// Annotation of an instance's Lease: JSON with the members that the instance cannot reach, and for how many seconds.
 const UNREACHABLE_ANNOTATION: &str = "signpost.dev/unreachable";
-/// Shortest time without contact that is published. It is longer than the time between two probes.
+/// Time without contact after which an instance publishes a member as unreachable. It exceeds the probe interval.
 const PUBLISHED_AFTER: Duration = Duration::from_secs(20);
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(15);
-/// Age after which a vote no longer counts. The instance still counts for the majority.
+/// Age after which a vote on unreachable members is ignored. Its instance still counts in the total number of voters.
 const VOTE_DURATION: Duration = Duration::from_secs(60);
-/// Age after which an instance no longer exists.
+/// Time without a change of its Lease after which an instance is considered gone and no longer counts as a voter.
 const INSTANCE_DURATION: Duration = Duration::from_secs(60 * 60);
-/// Time for publishing the vote, and for reading those of the others.
+/// Timeout for publishing this instance's vote on unreachable members and reading the votes of the other instances.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Seconds since an instance has reached each cluster. Clusters that it reaches are missing.
+/// Vote of one instance: the member clusters that it cannot reach, each with the seconds since the last contact.
 type Vote = BTreeMap<String, u64>;
 
-/// Returns the clusters that could not be reached for `dead_after`. `others` contains the votes of the other instances, and `None` for those without a
-/// valid one. A cluster that was dead stays dead while the missing votes could still confirm it.
+/// Returns the dead clusters: those that a majority of instances, including this one, has not reached for `dead_after`.
+/// `None` in `others` is an instance without a recent vote. Such an instance is assumed to agree with `before`, the
+/// previous result of this function.
 fn dead_clusters(
     dead_after: Duration,
     own: &Vote,
@@ -63,11 +64,11 @@ struct Instance {
     /// `metadata.resourceVersion`.
     revision: String,
     vote: Vote,
-    /// Time when this version was first read.
+    /// Time when this instance first read the Lease with this `resourceVersion`.
     first_read: Instant,
     last_read: Instant,
-    /// Time of the last read that returned an older version. The vote was published after it. `None` if no older
-    /// version was read: the vote can have any age.
+    /// Time when this process last read the previous version of the Lease. The current vote is newer than this time.
+    /// `None`: this process has seen no previous version, so the age of the vote is unknown.
     published_after: Option<Instant>,
 }
 
@@ -102,7 +103,8 @@ impl Instance {
     }
 }
 
-/// Publishes the vote of this instance and reports dead clusters until `stop`, then deletes the vote.
+/// Exchanges votes on unreachable members with the other instances, and tells the controller which clusters are dead.
+/// Deletes this instance's vote when `stop` is cancelled.
 pub async fn run(
     client: Client,
     settings: &Settings,

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use super::json_object::JsonObject;
 use crate::model::{FEDERATION_LABEL, Json, Kind, ObjectKey, RECORD_LABEL, Revision};
 
-/// Time between two objects of a list.
+/// Maximum time to wait for the next object while a list is being received.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Objects of one kind in one API server.
+/// Selection of objects to list and watch: one kind in one API server, optionally filtered by labels or fields.
 #[derive(Clone)]
 pub struct Source {
     kind: Kind,
@@ -43,35 +43,35 @@ pub enum Change<T> {
     Stored(T),
     /// The object with this UID was deleted, or is no longer relevant.
     Removed(ObjectKey, Arc<str>),
-    /// The API server refuses the list.
+    /// The API server denies permission to list or watch the objects.
     Forbidden,
 }
 
 impl Source {
-    /// Returns all objects of the federation API.
+    /// Returns a source for all objects of `kind` in the federation API.
     pub fn federated(client: Client, kind: Kind) -> Source {
         Source { kind, api: Api::all_with(client, &resource(kind)), labels: None, fields: None }
     }
 
-    /// Returns the objects of a member that belong to the federation.
+    /// Returns a source for the objects of `kind` in a member cluster that have the label of `federation`.
     pub fn member(client: Client, kind: Kind, federation: &str) -> Source {
         let labels = Some(format!("{FEDERATION_LABEL}={federation}"));
         Source { kind, api: Api::all_with(client, &resource(kind)), labels, fields: None }
     }
 
-    /// Returns the controller's own ConfigMaps.
+    /// Returns a source for the ConfigMaps in which the controller keeps its own state.
     pub fn records(client: Client, namespace: &str) -> Source {
         let api = Api::namespaced_with(client, namespace, &resource(Kind::ConfigMap));
         Source { kind: Kind::ConfigMap, api, labels: Some(RECORD_LABEL.to_owned()), fields: None }
     }
 
-    /// Returns a single Namespace.
+    /// Returns a source for the single Namespace `name`.
     pub fn namespace(client: Client, name: &str) -> Source {
         let (kind, fields) = (Kind::Namespace, Some(format!("metadata.name={name}")));
         Source { kind, api: Api::all_with(client, &resource(kind)), labels: None, fields }
     }
 
-    /// Lists the objects once. `read` reduces each object, or returns `None` if it is irrelevant.
+    /// Lists the objects once. `read` converts each object into a `T`, or returns `None` to skip it.
     pub async fn list<T>(&self, read: impl Fn(Json<'_>) -> Option<T>) -> Result<Listed<T>, watcher::Error> {
         let revision = self.revision().await?;
         let mut objects = Vec::new();
@@ -86,8 +86,8 @@ impl Source {
         Ok(Listed { revision, objects })
     }
 
-    /// Passes a complete list and all later changes to `emit`. Each change of `restart` causes a new list.
-    /// `server` names the API server in logs.
+    /// Lists and then watches the objects forever, passing the list and each change to `emit`. `read` converts an object,
+    /// or returns `None` to skip it. A signal on `restart` causes a new list. `server` names the API server in logs.
     pub async fn watch<T>(
         &self,
         server: &str,

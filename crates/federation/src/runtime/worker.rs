@@ -13,13 +13,13 @@ use super::metrics::Metrics;
 use super::shared::{SharedController, Work};
 use crate::request::Target;
 
-/// Requests that an API server processes at the same time. More of them do not make a member faster.
+/// Maximum number of concurrent requests to one API server. More of them do not make a member cluster faster.
 const MAX_REQUESTS: usize = 8;
-/// Shortest time between two questions to the controller without a change. It limits the load if a deadline has
-/// passed but the controller has no request.
+/// Minimum wait before the worker polls an unchanged controller for requests again. It prevents a busy loop if a deadline
+/// has passed but the controller has no request.
 const MIN_WAIT: Duration = Duration::from_millis(10);
 
-/// Sends the requests for `target` until `stop`, then waits for the open ones.
+/// Sends the controller's requests to the API server `target` until `stop`, then waits for the unfinished ones.
 pub async fn run(
     target: Target,
     api: ApiServer,

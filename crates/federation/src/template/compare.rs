@@ -26,12 +26,12 @@ const KEYED_LISTS: [(&str, &[&str]); 14] = [
     ("volumeMounts", &["mountPath"]),
     ("volumes", &["name"]),
 ];
-/// Objects that are one field for server-side apply. An additional entry changes their meaning.
+/// Names of label selector fields. They must match exactly, because an additional entry changes what they select.
 const SELECTORS: [&str; 4] = ["selector", "nodeSelector", "labelSelector", "namespaceSelector"];
-/// Objects that mean something else when they are empty than when they are missing.
+/// Names of fields for which an empty object (`{}`) means something else than a missing field.
 const MEANINGFUL_IF_EMPTY: [&str; 3] = ["emptyDir", "labelSelector", "namespaceSelector"];
-/// JSON objects that are compared entry by entry even if the member lacks them, so that each missing entry is a
-/// difference of its own.
+/// Names of fields that count as an empty object if the member cluster's copy lacks them. For example, missing `labels` are
+/// then reported as one difference per label.
 const SECTIONS: [&str; 5] = ["labels", "annotations", "spec", "data", "binaryData"];
 
 /// Returns the fields of `desired` that are missing or have another value in `actual`.
@@ -107,7 +107,7 @@ impl Comparison {
         }
     }
 
-    /// Runs `compare` with the name of a field, or the index of a list element, at the end of the path.
+    /// Appends `name` (a field name or list index) to the current JSON pointer, runs `compare`, and removes it again.
     fn enter(&mut self, name: &str, compare: impl FnOnce(&mut Comparison)) {
         let length = self.path.len();
         self.path.push('/');
@@ -121,7 +121,7 @@ impl Comparison {
     }
 }
 
-/// Returns the element of the member's list with the same keys as `desired`. It usually has the same index.
+/// Returns the element of `list` that equals `desired` in the fields `keys`. The position `index` is tried first.
 fn find_element<'a>(
     list: &'a [Json<'a>],
     index: usize,

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::MARKS;
 use crate::model::{FEDERATION_LABEL, FIELD_MANAGER, Json};
 
-/// Fields of `spec` that belong to the cluster and not to the content. Adoption keeps their values.
+/// Fields of `spec` that are specific to a member cluster. They keep their values when the federation adopts an object.
 const CLUSTER_FIELDS: [&str; 11] = [
     "f:clusterIP",
     "f:clusterIPs",
@@ -22,8 +22,8 @@ const CLUSTER_FIELDS: [&str; 11] = [
     "f:loadBalancerSourceRanges",
     "f:replicas",
 ];
-/// Manager of released fields: the default of `kubectl apply --server-side`, so that users can apply their own
-/// manifest without conflicts.
+/// Field manager that gets our fields when the federation stops managing an object. It is the default of `kubectl apply
+/// --server-side`, so that users can apply their own manifest without conflicts.
 const LOCAL_MANAGER: &str = "kubectl";
 
 /// Reports whether a user has set the field of `spec` at this path, as opposed to a value that the API server has
@@ -46,7 +46,7 @@ pub fn is_autoscaled(object: &Json<'_>) -> bool {
     })
 }
 
-/// Returns manager, subresource and fields of `spec` for each entry of `managedFields`.
+/// Returns one tuple for each entry of the object's `managedFields`: (manager, subresource, owned fields of `spec`).
 fn managed_spec_fields<'a>(object: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a str, &'a Json<'a>)> {
     let entries = object.get("metadata").get("managedFields").as_array().unwrap_or_default();
     entries.iter().map(|entry| {
@@ -55,10 +55,10 @@ fn managed_spec_fields<'a>(object: &'a Json<'a>) -> impl Iterator<Item = (&'a st
     })
 }
 
-/// Returns the merge patch that prepares an existing object for adoption. It makes us the owner of `spec`, so that
-/// our next apply removes what the federated object does not contain. Otherwise, ports with new numbers would
-/// duplicate the old names, and a volume could have two types. Entries of `data` that only the member has are kept.
-/// `None`: nothing to change.
+/// Returns the merge patch that makes the federation the field manager of an existing object's `spec`, or `None` if nothing
+/// changes. The next server-side apply then removes fields that the federated object lacks. Otherwise, a renumbered port
+/// would appear twice under one name, and a volume could have two types. Entries of `data` that only the member cluster has
+/// are kept.
 pub fn adoption_patch(object: &Value) -> Option<Value> {
     let mut entries = managed_fields(object).to_vec();
     let mut spec = Map::new();
@@ -82,8 +82,8 @@ pub fn adoption_patch(object: &Value) -> Option<Value> {
     is_changed.then(|| json!({"metadata": {"managedFields": without_empty(entries)}}))
 }
 
-/// Returns the merge patch that removes the marks and our field ownership from a member object, and changes
-/// nothing else.
+/// Returns the merge patch that detaches a member's object from the federation. It removes the federation's label,
+/// annotations and field ownership, and changes nothing else.
 pub fn release_patch(object: &Value) -> Value {
     let marks: Map<String, Value> = MARKS.iter().map(|name| (name.to_string(), Value::Null)).collect();
     let mut metadata = json!({"labels": {FEDERATION_LABEL: null}, "annotations": marks});
@@ -110,13 +110,13 @@ fn managed_fields(object: &Value) -> &[Value] {
     object["metadata"]["managedFields"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Reports whether an entry describes writes of others to the object itself, not to `status` or `scale`.
+/// Reports whether a `managedFields` entry is another manager's and covers the object itself, not `status` or `scale`.
 fn is_foreign(manager: &str, subresource: &str) -> bool {
     manager != FIELD_MANAGER && subresource.is_empty()
 }
 
-/// Adds fields to the entry of a manager that uses server-side apply. Of two entries for the same manager, the API
-/// server would ignore one.
+/// Makes `manager` an owner of `fields` by editing `entries`, the `managedFields` of `object`. If the manager already has
+/// an `Apply` entry, that entry is extended, because the API server would ignore a duplicate.
 fn add_fields(entries: &mut Vec<Value>, manager: &str, object: &Value, fields: Map<String, Value>) {
     let existing = entries
         .iter_mut()
@@ -133,7 +133,7 @@ fn add_fields(entries: &mut Vec<Value>, manager: &str, object: &Value, fields: M
     }
 }
 
-/// Adds all fields of another set.
+/// Merges the field set `others` into `fields`, recursively. Both have the `fieldsV1` format of `managedFields`.
 fn unite(fields: &mut Map<String, Value>, others: Map<String, Value>) {
     for (name, other) in others {
         match (fields.get_mut(&name), other) {
@@ -143,8 +143,8 @@ fn unite(fields: &mut Map<String, Value>, others: Map<String, Value>) {
     }
 }
 
-/// Returns `managedFields` without entries that own nothing. The API server ignores an empty list, but a list with an
-/// empty entry removes all entries.
+/// Returns `entries` as a `managedFields` value, without entries that own no fields. If none remain, returns `[{}]`, which
+/// clears `managedFields`; the API server would ignore `[]`.
 fn without_empty(mut entries: Vec<Value>) -> Value {
     entries.retain(|entry| entry["fieldsV1"].as_object().is_some_and(|fields| !fields.is_empty()));
     if entries.is_empty() { json!([{}]) } else { entries.into() }

@@ -16,12 +16,11 @@ use crate::model::{
 /// Namespaces that each cluster has for itself.
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
 
-/// Returns an object of the federation API, or `None` if it must not be propagated: system objects and those of
-/// `own_namespace`.
+/// Parses an object of the federation API. Returns `None` for objects that are not copied to member clusters: system
+/// objects (including all in `own_namespace`), and ConfigMaps and Secrets without `signpost.dev/clusters`.
 ///
-/// An object that can only be deleted after a change of its finalizers is always returned. If a user removes
-/// `signpost.dev/clusters` from a ConfigMap or Secret, no cluster is selected any longer. System objects get an
-/// invalid placement, which changes nothing in the members.
+/// If such an object has a finalizer that the controller must remove, it is returned anyway. Its placement then ensures
+/// that no copies are created.
 pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespace: &str) -> Option<FederatedObject> {
     let object = object.into_json();
     let key = ObjectKey::of(kind, &object)?;
@@ -66,7 +65,7 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespace: 
     })
 }
 
-/// Returns a selector in the form of the parameter `labelSelector`. A ReplicationController has only labels.
+/// Formats a workload's `spec.selector` for the query parameter `labelSelector`, such as `app=cart,tier in (a,b)`.
 fn pod_selector(selector: &Json<'_>) -> String {
     let text = |value: &Json<'_>| value.as_str().unwrap_or_default().to_owned();
     let (labels, expressions) = (selector.get("matchLabels"), selector.get("matchExpressions"));
@@ -85,7 +84,7 @@ fn pod_selector(selector: &Json<'_>) -> String {
     labels.map(|(key, value)| format!("{key}={}", text(value))).chain(expressions).collect::<Vec<_>>().join(",")
 }
 
-/// Reports whether each cluster creates this object itself.
+/// Reports whether the object belongs to Kubernetes itself or to Signpost's `own_namespace`, and so is never copied.
 fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespace: &str) -> bool {
     let is_system = |namespace: &str| SYSTEM_NAMESPACES.contains(&namespace) || namespace == own_namespace;
     is_system(&key.namespace)
@@ -98,7 +97,7 @@ fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespace: &str) -> 
         }
 }
 
-/// Returns an object of a member, or `None` without a name, UID or `resourceVersion`.
+/// Parses an object of a member cluster. Returns `None` if it lacks a name, UID or `resourceVersion`.
 pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberObject> {
     let object = &object.into_json();
     let metadata = object.get("metadata");
@@ -153,8 +152,8 @@ fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
     }
 }
 
-/// Returns the message of a condition that reports a failure. A rollout that took too long is more important than
-/// pods that cannot be created, because `kubectl rollout status` ends with it.
+/// Returns the failure message from a workload's `status.conditions`, if any. `ProgressDeadlineExceeded` takes precedence
+/// over `ReplicaFailure`, because it is the error with which `kubectl rollout status` exits.
 fn read_failure(conditions: &Json<'_>) -> Option<Arc<str>> {
     let conditions = conditions.as_array().unwrap_or_default();
     let find = |name: &str, field: &'static str, value: &str| {
@@ -178,7 +177,7 @@ fn revision(value: &Json<'_>) -> Option<Revision> {
     value.as_str()?.parse().ok()
 }
 
-/// Returns a text that is not empty.
+/// Returns the value as a string, or `None` if it is empty or not a string.
 fn text(value: &Json<'_>) -> Option<Arc<str>> {
     value.as_str().filter(|text| !text.is_empty()).map(Arc::from)
 }

@@ -15,11 +15,11 @@ static GROUPS: Mutex<PluginGroups> =
     Mutex::new(PluginGroups { running: Vec::new(), killed: Vec::new(), is_stopping: false });
 
 struct PluginGroups {
-    /// Groups whose plugin has not been waited for. Their IDs therefore belong to no other process.
+    /// Process groups of the plugins that are not reaped yet. Killing them is safe, as their IDs cannot have been reused.
     running: Vec<Pid>,
     /// Groups that may contain zombie processes.
     killed: Vec<Pid>,
-    /// True at the end of the program.
+    /// True once the program is shutting down. No plugin may start from then on.
     is_stopping: bool,
 }
 
@@ -41,8 +41,8 @@ fn kill(group: Pid) {
 }
 
 impl PluginGroups {
-    /// Waits for killed processes whose parent is this program. In a container, it is the parent of all processes that
-    /// have lost theirs, and each one would stay as a zombie.
+    /// Reaps the killed processes that are children of this program. As PID 1 of a container, it inherits all orphaned
+    /// processes, which would otherwise stay zombies.
     fn reap(&mut self) {
         self.killed.retain(|group| {
             loop {

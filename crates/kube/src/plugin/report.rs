@@ -12,7 +12,7 @@ use kube::config::ExecConfig;
 const MAX_PART_BYTES: usize = 300;
 /// Text in place of something that is not shown.
 const OMITTED: &str = "...";
-/// Last words of the names of arguments and variables with secret values.
+/// Words that mark an argument or variable as secret if its name ends with one, as in `--client-secret`.
 const SECRET_WORDS: [&str; 6] = ["key", "passphrase", "passwd", "password", "secret", "token"];
 
 /// Beginning and end of a plugin's standard error output.
@@ -117,7 +117,7 @@ fn is_secret_name(name: &str) -> bool {
     SECRET_WORDS.contains(&last.to_ascii_lowercase().as_str())
 }
 
-/// Reports whether the value of a secret argument or variable is the secret itself, and not its file.
+/// Reports whether the value of an option such as `--token` must be masked: it is neither empty nor an existing path.
 fn is_secret(value: &str) -> bool {
     !value.is_empty() && !Path::new(value).exists()
 }

@@ -13,14 +13,15 @@ use super::layout::{ENTRIES, Key};
 use crate::metrics::{XdpCounter, XdpMetrics};
 use signpost_core::wire::batch::SLOT_SIZE;
 
-/// Number of equal queries in an epoch after which the response is stored. Random names thus replace no entries.
+/// Number of times that a query must arrive before its response is cached. Floods of random names thus evict nothing. The
+/// count restarts whenever the record table changes.
 const MIN_QUERIES: u8 = 3;
-/// Number of equal queries after which storing is tried again, because the entry may have been replaced.
+/// Number of further identical cache misses after which a response is stored again, in case it was evicted.
 const RETRY_INTERVAL: u8 = 32;
-/// One in this many further queries is checked for a client without a rate limit.
+/// Every this many repetitions of a query, the XDP cache is told if the client is exempt from the rate limit.
 const EXEMPTION_INTERVAL: u8 = 4;
-/// A query replaces the count of another one with a probability of one in this many, so that two queries with the
-/// same position do not reset each other forever.
+/// Odds (one in this many) that a query takes over a repetition counter that another query with a colliding hash uses. If
+/// it always did, two alternating queries would keep resetting the counter, and neither would be cached.
 const REPLACEMENT_ODDS: u32 = 4;
 
 pub struct CacheFiller {
@@ -32,12 +33,12 @@ pub struct CacheFiller {
     metrics: Arc<XdpMetrics>,
 }
 
-/// Number of equal queries in an epoch. An error in it only stores a response too early or too late.
+/// Counter of one query's repetitions, which decides when its response is cached. A change of the record table resets it.
 #[derive(Clone, Copy, Default)]
 struct QueryCount {
-    /// Bits of the query's hash.
+    /// 16 bits of the query's hash, which distinguish queries that map to the same counter.
     tag: u16,
-    /// Lower bits of the epoch.
+    /// Lower 8 bits of the cache's epoch (version of the record table) in which the queries were counted.
     epoch: u8,
     count: u8,
 }
@@ -48,7 +49,7 @@ impl CacheFiller {
         CacheFiller { cache, reader, responder: Responder::new(seed), random: Random::new(seed), counts, metrics }
     }
 
-    /// Counts a query to the listener with this number and policy.
+    /// Counts a query, and caches its response once the query is frequent. `listener` is the receiving listener's number.
     pub fn count_query(&mut self, listener: u8, policy: ListenerPolicy, client: IpAddr, query: &[u8]) {
         let Some(key) = Key::new(listener, query) else { return };
         let (epoch, hash) = (self.cache.epoch(), self.cache.keys.hash_query(&key));

@@ -32,9 +32,9 @@ pub const MAX_QUERY: usize = 128;
 /// Number of responses that the cache can hold.
 pub const ENTRIES: usize = 1 << 14;
 
-/// Offset of the current epoch (64 bits). Increasing it invalidates all entries and exemptions at once.
+/// Offset of the epoch (64 bits), the cache's version. Increasing it invalidates all entries and rate limit exemptions.
 pub const EPOCH: usize = 0;
-/// Offset of the time at which the program stops answering, in nanoseconds of `CLOCK_MONOTONIC` (64 bits).
+/// Offset of the time (64 bits, ns of `CLOCK_MONOTONIC`) after which the XDP program no longer answers from the cache.
 pub const LEASE_END: usize = 8;
 
 /// Offset of the index. Like a CPU cache, it consists of *sets*, each with [`WAYS`] slots of 32 bits. The upper
@@ -43,11 +43,11 @@ pub const LEASE_END: usize = 8;
 ///
 /// The index lets entries lie next to each other whatever their hashes, so that few entries need few memory pages.
 pub const INDEX: usize = 64;
-/// The index has 2 to the power of this number of sets.
+/// Number of bits of a query's hash that select its set (group of slots) in the cache's index.
 pub const SET_BITS: i32 = 13;
-/// Number of slots in a set.
+/// Number of slots in each set (hash bucket) of the cache's index.
 pub const WAYS: usize = 8;
-/// Bits of a slot that contain the tag.
+/// Bits of an index slot that contain the tag, a part of the query's hash. The others are the number of the entry.
 pub const TAG_MASK: u32 = !(ENTRIES as u32 - 1);
 
 /// Offset of the exemptions from the rate limit, an array of 64-bit words. The upper [`EXEMPTION_BITS`] of the hash of
@@ -55,12 +55,12 @@ pub const TAG_MASK: u32 = !(ENTRIES as u32 - 1);
 pub const EXEMPTIONS: usize = INDEX + ((4 * WAYS) << SET_BITS);
 pub const EXEMPTION_BITS: i32 = 14;
 
-/// Returns the offset of the set for a query's hash, and its tag.
+/// Returns the offset of the index set (hash bucket) for a query's hash, and the tag that identifies the query in it.
 pub fn set_and_tag(hash: u64) -> (usize, u32) {
     (INDEX + 4 * WAYS * (hash >> (64 - SET_BITS)) as usize, (hash >> (32 - SET_BITS)) as u32 & TAG_MASK)
 }
 
-/// Returns the offset of the exemption for an address's hash.
+/// Returns the offset in the cache's memory of the word that exempts a client from the rate limit, by its address's `hash`.
 pub fn exemption(hash: u64) -> usize {
     EXEMPTIONS + 8 * (hash >> (64 - EXEMPTION_BITS)) as usize
 }
@@ -74,11 +74,11 @@ pub struct Key<'a> {
     query: &'a [u8],
 }
 
-/// Index of the last word of every [`Key`], whatever its length. The other words have the indexes 0, 1, 2 and so on.
+/// Index given to the last 8 octets of a query, whatever its length. The 8-octet words before have the indexes 0, 1, 2...
 pub const LAST_WORD: usize = MAX_QUERY / 8 - 1;
 
 impl<'a> Key<'a> {
-    /// Returns `None` if the query is too short or too long.
+    /// Creates the cache key of a query to the listener with this number; `None` if the query is too short or too long.
     #[inline]
     pub fn new(listener: u8, query: &'a [u8]) -> Option<Key<'a>> {
         (HEADER_LENGTH + 1..=MAX_QUERY).contains(&query.len()).then_some(Key { listener, query })
@@ -88,15 +88,15 @@ impl<'a> Key<'a> {
         self.query
     }
 
-    /// Returns the index and the offset of each word.
+    /// Returns the index, and the offset in the query, of each word (8 octets) that is hashed and compared.
     #[inline]
     fn words(&self) -> impl Iterator<Item = (usize, usize)> {
         let last = self.query.len() - 8;
         (0..last).step_by(8).enumerate().chain([(LAST_WORD, last)])
     }
 
-    /// Returns the word at an offset of the query. The ID differs between equal queries, so the listener's number and
-    /// the query's length replace it in the first word.
+    /// Returns the 8 octets at `offset` of the query, for hashing and comparing. The message ID differs between equal
+    /// queries, so the listener's number and the query's length replace it.
     #[inline]
     fn word(&self, offset: usize) -> [u8; 8] {
         let mut word = *self.query[offset..].first_chunk().expect("the word is within the query");
@@ -109,15 +109,15 @@ impl<'a> Key<'a> {
 
 /// Secret numbers for hashes, so that attackers cannot choose queries or addresses that collide.
 pub struct HashKeys {
-    /// Two numbers below 2³¹ for each word of a query.
+    /// Random numbers below 2³¹. The hash splits a query into pieces of 4 octets and adds one number to each piece.
     pub query: [[u32; 2]; MAX_QUERY / 8],
-    /// Odd factor that makes the upper bits of a query's hash depend on all others.
+    /// Odd factor by which a query's hash is finally multiplied, so that its upper bits depend on all others.
     pub mix: u64,
-    /// One factor for each 32 bits of an address.
+    /// Random factors for the hash of a client's IP address, one for each 32 bits of the address.
     pub address: [u64; 4],
 }
 
-/// Bit that distinguishes the lower from the upper case, in each octet of a word.
+/// Mask with the bit that distinguishes lower-case from upper-case ASCII letters (0x20), in each of 8 octets.
 pub const CASE_BITS: u64 = 0x2020_2020_2020_2020;
 
 impl HashKeys {
@@ -126,8 +126,8 @@ impl HashKeys {
         HashKeys { query, mix: random.draw() | 1, address: std::array::from_fn(|_| random.draw() | 1) }
     }
 
-    /// Returns a hash that ignores the case of letters: the sum of the products of each word's halves, as in UMAC
-    /// (RFC 4418).
+    /// Returns the hash of a query, ignoring the case of letters. As in UMAC (RFC 4418), it multiplies the two halves of
+    /// each 8-octet word and adds up the products.
     #[inline]
     pub fn hash_query(&self, key: &Key<'_>) -> u64 {
         let product = |(index, offset): (usize, usize)| {
@@ -163,38 +163,38 @@ pub mod entry {
     use super::{EXEMPTION_BITS, EXEMPTIONS, Key, LAST_WORD, MAX_QUERY};
     use crate::frame::{UDP_HEADER, fold, sum};
 
-    /// Version of the entry (64 bits): its epoch in the upper bits, and a serial number in the lower [`SERIAL_BITS`].
-    /// The stamp is 0 while a worker writes the entry. The program reads it before and after the rest, and so notices
-    /// a concurrent write, as with a sequence lock.
+    /// Offset of the entry's version (64 bits): the cache's epoch in the upper bits, a serial number in the lower
+    /// [`SERIAL_BITS`]. It is 0 while a worker writes the entry. The XDP program reads it before and after the rest, and so
+    /// notices a concurrent write, as with a sequence lock.
     pub const STAMP: usize = 0;
     pub const SERIAL_BITS: i32 = 20;
-    /// Rate limit: the [`ResponseRate`]'s interval in nanoseconds, and its capacity in microseconds (32 bits each).
+    /// Offset of the rate limit's interval between two responses (32 bits, ns). `CAPACITY` has its burst (32 bits, µs).
     pub const INTERVAL: usize = 8;
     pub const CAPACITY: usize = 12;
-    /// DNS header of the response. The ID comes from the query, so its place holds the [`CHECKSUM_CHANGE`].
+    /// Offset of the response's DNS header in a cache entry. The ID is not stored; its 2 octets hold `CHECKSUM_CHANGE`.
     pub const HEADER: usize = 16;
-    /// Number that turns the sum for the query's UDP checksum into that of the response (16 bits, RFC 1624). The
-    /// program only has to add the drawn addresses.
+    /// Offset of the difference between the UDP checksums of the response and the query (16 bits, RFC 1624). The XDP
+    /// program gets the response's checksum by adding this difference and the A records' addresses to that of the query.
     pub const CHECKSUM_CHANGE: usize = HEADER;
-    /// Length of the response in its UDP header, in the network's byte order (16 bits).
+    /// Offset in a cache entry of the value for the response's UDP length field (16 bits, network byte order).
     pub const UDP_LENGTH: usize = 28;
-    /// Length of the [`RECORDS`] (16 bits).
+    /// Offset in a cache entry of the field (16 bits) with the length of the response's records in octets.
     pub const RECORDS_LENGTH: usize = 30;
-    /// Offset of the records in the response (8 bits).
+    /// Offset of the field (8 bits) that says where the question ends and the records start in the response.
     pub const QUESTION_END: usize = 32;
-    /// Index of the counter in [`queue::COUNTERS`](super::queue::COUNTERS) that counts this response (8 bits).
+    /// Offset in a cache entry of the field (8 bits) that selects which of the `queue::COUNTERS` counts this response.
     pub const COUNTER: usize = 33;
-    /// Number of [`ADDRESSES`], and the number of A records that get one of them (8 bits each).
+    /// Offset of the number of addresses in a cache entry (8 bits). The next octet says how many of them a response gets.
     pub const ADDRESS_COUNT: usize = 34;
     pub const DRAWN_COUNT: usize = 35;
-    /// One bit for each octet of the key, set for the letters of the name (128 bits). The comparison with a query ignores
-    /// the case of exactly these octets. See [`letters`] for the order of the bits.
+    /// Offset in a cache entry of a bitmap (128 bits) that marks which octets of the query are letters of the name. Only
+    /// these octets are compared without regard to case. See [`letters`] for the order of the bits.
     const LETTERS: usize = 40;
-    /// Words of the [`Key`] with the letters in lower case, see [`word`].
+    /// Offset of the cached query's [`Key`], stored in lower case as words of 8 octets, see [`word`].
     const WORDS: usize = 56;
-    /// IPv4 addresses from which the program draws.
+    /// Offset of the IPv4 addresses from which the XDP program randomly picks those for a response's A records.
     pub const ADDRESSES: usize = WORDS + MAX_QUERY + 8;
-    /// All records of the response, with zeros for the addresses that are drawn.
+    /// Offset of the response's records. Addresses that the XDP program picks for each response are zeros here.
     pub const RECORDS: usize = ADDRESSES + 4 * MAX_SHARED_ADDRESSES;
     pub const MAX_RECORDS: usize = 256;
     /// Size of an entry. An odd number of cache lines spreads the entries over all sets of the CPU's caches.
@@ -209,13 +209,14 @@ pub mod entry {
         EXEMPTIONS + (8 << EXEMPTION_BITS) + SIZE * number
     }
 
-    /// Returns the offset of a word of the key. The last word comes first, because every key has it.
+    /// Returns the offset in a cache entry of the query's 8-octet word `index`. `LAST_WORD` is stored first, then the words
+    /// 0, 1, 2 and so on. A short query thus leaves no gap before its last word.
     pub const fn word(index: usize) -> usize {
         WORDS + 8 * ((index + 1) % (LAST_WORD + 1))
     }
 
-    /// Returns where [`LETTERS`] describes a word of the key, as `(offset, bit)`. If octet `n` of the word is a letter,
-    /// this bit is set in the octet at `offset + n`. The program thus gets the mask for a whole word with one shift.
+    /// Returns `(offset, bit)`: where a cache entry marks the letters in the query's 8-octet word `index`. If octet `n` of
+    /// that word is a letter, the entry's octet at `offset + n` has the bit number `bit` set.
     pub const fn letters(index: usize) -> (usize, usize) {
         (LETTERS + index / 8 * 8, index % 8)
     }
@@ -224,7 +225,7 @@ pub mod entry {
         epoch << SERIAL_BITS | (serial % (1 << SERIAL_BITS))
     }
 
-    /// Returns an entry without its stamp, or `None` if the response does not fit.
+    /// Serialises a cache entry for the query `key`, except for its version (`STAMP`). `None`: the response does not fit.
     pub fn encode(
         key: &Key<'_>,
         response: &SharedResponse,
@@ -285,18 +286,19 @@ pub mod entry {
 pub mod queue {
     use super::{ENTRIES, entry};
 
-    /// State of the linear congruential generator that draws addresses (64 bits).
+    /// Offset of the state (64 bits) of the linear congruential generator that shuffles the addresses of A records.
     pub const RANDOM: usize = 0;
-    /// Counters of sent responses (64 bits each). Each one belongs to one combination of the metric labels.
+    /// Offset of a receive queue's counters of sent responses (64 bits each), one per combination of metric labels.
     pub const COUNTERS: usize = 64;
     pub const COUNTER_COUNT: usize = 256;
-    /// Token buckets of client networks: the time at which each is full again (64 bits). Networks whose hashes have
-    /// the same upper bits share a bucket, which only sends more of their queries to the worker.
+    /// Offset of the token buckets that limit the response rate per client network. Each bucket is stored as the time at
+    /// which it is full again (64 bits). Networks with similar hashes share a bucket. That is harmless, because an empty
+    /// bucket only passes the query on to the worker thread.
     pub const BUCKETS: usize = COUNTERS + 8 * COUNTER_COUNT;
     pub const BUCKET_BITS: i32 = 14;
     pub const SIZE: usize = BUCKETS + (8 << BUCKET_BITS);
 
-    /// Returns the offset of a queue's area in the cache's memory.
+    /// Returns the offset in the cache's memory of the counters and other state of the receive queue `number`.
     pub const fn start(number: u32) -> usize {
         entry::start(ENTRIES) + SIZE * number as usize
     }

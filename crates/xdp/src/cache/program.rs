@@ -16,37 +16,38 @@ use crate::frame::{self, IP, IPV4_CHECKSUM, Layout, UDP_CHECKSUM, UDP_HEADER, UD
 use crate::program::{in_frame, load_frame, require_length};
 
 // Variables on the stack, with 64 bits each.
-/// Sum of both IP addresses, and of the whole pseudo-header.
+/// Stack slots for two partial checksums: of both IP addresses, and (next constant) of the whole UDP pseudo-header.
 const ADDRESS_SUM: Address = (R10, -8);
 const PSEUDO_HEADER_SUM: Address = (R10, -16);
-/// Sum of everything that the query's UDP checksum covers, except for the checksum itself.
+/// Stack slot for the partial checksum of everything that the query's UDP checksum covers, except for the checksum field.
 const QUERY_SUM: Address = (R10, -24);
-/// First and last word of the [`Key`](layout::Key). The others are read from the frame.
+/// Stack slot for the first 8 octets of the query, with its ID replaced by the listener's number and the query's length.
+/// `LAST` holds the last 8 octets. The cache lookup uses both as parts of the [`Key`](layout::Key).
 const FIRST: Address = (R10, -32);
 const LAST: Address = (R10, -40);
-/// Sum of the addresses that were drawn for the A records.
+/// Stack slot for the partial checksum of the addresses that were randomly picked for the A records.
 const DRAWN_SUM: Address = (R10, -48);
-/// Stamp of the entry before it was read.
+/// Stack slot for the cache entry's version before the entry is read. A later comparison detects a concurrent write.
 const STAMP: Address = (R10, -56);
 const UNUSED: Address = (R10, -64);
 
 /// Factor of Knuth's linear congruential generator for MMIX. Only the upper 32 bits of its state are used.
 const RANDOM_FACTOR: u64 = 6_364_136_223_846_793_005;
 
-/// Generator of the code for one IP version.
+/// Generator of the BPF code that answers from the cache, for one IP version.
 struct Generator<'a> {
     code: &'a mut Assembler,
     cache: &'a Cache,
     frame: &'a Layout,
-    /// Target for queries that a worker has to handle. The frame must be unchanged.
+    /// Jump target for queries that the cache cannot answer, which go to a worker thread. The frame must be unchanged.
     miss: Label,
-    /// Target for a frame that is changed already, but cannot become the response.
+    /// Jump target that drops a frame that is already modified, but cannot become the response.
     abort: Label,
 }
 
 impl Cache {
-    /// Appends code that sends the response or jumps to `miss`. It expects a UDP packet with valid lengths after
-    /// [`load_frame`], and the number of the listener in `R8`.
+    /// Appends BPF code that answers a query from the cache, or jumps to `miss` if it cannot. Earlier code must have run
+    /// [`load_frame`], checked the lengths of the UDP packet, and put the listener's number into `R8`.
     pub fn assemble(&self, code: &mut Assembler, frame: &Layout, miss: Label) {
         let abort = code.label();
         let mut generator = Generator { code, cache: self, frame, miss, abort };
@@ -63,8 +64,8 @@ impl Cache {
 }
 
 impl Generator<'_> {
-    /// Verifies the IPv4 checksum. Sets `R9` to the length of the query, and `R7` to the sum of the pseudo-header and
-    /// of the UDP header without its checksum.
+    /// Appends code that verifies the IPv4 header checksum and sets `R9` to the length of the DNS query. It sets `R7` to
+    /// the partial checksum of the UDP pseudo-header and of the UDP header without its checksum field.
     fn read_headers(&mut self) {
         let Generator { frame, miss, .. } = *self;
         let code = &mut *self.code;
@@ -81,7 +82,7 @@ impl Generator<'_> {
         add_words(code.add(R7, R5), R7, frame.udp..frame.udp + UDP_LENGTH);
     }
 
-    /// Adds the query to the sum, and sets `R8` to the hash of [`hash_query`](layout::HashKeys::hash_query).
+    /// Appends code that adds the query to the checksum in `R7`, and sets `R8` to its [hash](layout::HashKeys::hash_query).
     fn read_query(&mut self) {
         let (keys, message, miss) = (&self.cache.keys, self.frame.message(), self.miss);
         let code = &mut *self.code;
@@ -106,7 +107,7 @@ impl Generator<'_> {
         self.code.set_wide(R1, keys.mix).multiply(R8, R1).store(U64, QUERY_SUM, R7);
     }
 
-    /// Loads each word of the query except for the first and the last into `R1`, and appends the code of `body` for it.
+    /// Appends an unrolled loop over the query's 8-octet words, except the first and last. `body` gets each one in `R1`.
     fn for_each_middle_word(&mut self, body: impl Fn(&mut Assembler, usize)) {
         let end = self.code.label();
         for index in 1..LAST_WORD {
@@ -118,7 +119,7 @@ impl Generator<'_> {
         self.code.place(end);
     }
 
-    /// Accepts the same checksums as [`frame::parse`]. The worker counts the others.
+    /// Appends code that checks the UDP checksum like [`frame::parse`]. Bad frames go to the worker, which counts them.
     fn verify_udp_checksum(&mut self) {
         let code = &mut *self.code;
         let intact = code.label();
@@ -129,7 +130,7 @@ impl Generator<'_> {
         code.place(intact);
     }
 
-    /// Sets `R7` to the entry of this epoch that has the query's key.
+    /// Appends code that points `R7` to the valid cache entry for the query, or jumps to `miss` if there is none.
     fn find_entry(&mut self) {
         let (code, memory, miss) = (&mut *self.code, self.cache.memory.map(), self.miss);
         let found = code.label();
@@ -158,8 +159,9 @@ impl Generator<'_> {
         self.for_each_middle_word(compare_word);
     }
 
-    /// Sets `R8`. Leaves the query to the worker if the lease has ended, or if the client's network sends more queries
-    /// than the rate limit allows for a single name. The worker then decides which responses are limited.
+    /// Appends code that decides whether the cached response may be sent. The query goes to a worker thread instead if this
+    /// process has stopped renewing the cache's expiry time, or if the client's network exceeds the rate limit. Afterwards,
+    /// `R8` points to the state of the receive queue.
     fn apply_lease_and_limit(&mut self) {
         let Generator { cache, frame, miss, .. } = *self;
         let (code, memory) = (&mut *self.code, cache.memory.map());
@@ -189,8 +191,8 @@ impl Generator<'_> {
         code.place(allowed);
     }
 
-    /// Gives the frame the length of the response, and copies the records behind the question. Sets `R2` to the start
-    /// of the frame plus the question's end in the message, and `R3` to the end of the frame.
+    /// Appends code that resizes the frame for the response and copies the cached records behind the question. Afterwards,
+    /// `R2` is the frame's start plus the length of the DNS header and question, and `R3` is the frame's end.
     fn write_records(&mut self) {
         let (code, message, abort) = (&mut *self.code, self.frame.message() as i32, self.abort);
         code.load(U8, R9, in_entry(entry::QUESTION_END));
@@ -211,7 +213,8 @@ impl Generator<'_> {
         code.place(end);
     }
 
-    /// Draws the addresses of the A records with the Fisher-Yates shuffle, and sets [`DRAWN_SUM`].
+    /// Appends code that fills the A records with a random selection of the cache entry's addresses (Fisher-Yates shuffle).
+    /// It stores their partial checksum in [`DRAWN_SUM`].
     fn draw_addresses(&mut self) {
         let (code, message) = (&mut *self.code, self.frame.message());
         let end = code.label();
@@ -249,7 +252,7 @@ impl Generator<'_> {
         code.place(end).store(U64, (R8, queue::RANDOM as i32), R0);
     }
 
-    /// Writes the same headers as [`frame::write_reply`], and the header of the message except for its ID.
+    /// Appends code that writes the reply's packet headers like [`frame::write_reply`], and its DNS header except the ID.
     fn write_headers(&mut self) {
         let (code, frame) = (&mut *self.code, self.frame);
         load_frame(code, frame.message() + HEADER_LENGTH, self.abort);
@@ -299,8 +302,8 @@ fn in_entry(offset: usize) -> Address {
     (R7, offset as i32)
 }
 
-/// Sets `R1` to the [hash](layout::HashKeys::hash_address) of the first octets of the source address. Overwrites `R3`
-/// and `R4`.
+/// Appends code that sets `R1` to the [hash](layout::HashKeys::hash_address) of the first `octets` octets of the packet's
+/// source IP address. Overwrites `R3` and `R4`.
 fn hash_source(code: &mut Assembler, cache: &Cache, frame: &Layout, octets: usize) {
     code.set(R1, 0);
     for (offset, key) in (0..octets).step_by(4).zip(cache.keys.address) {
@@ -313,19 +316,19 @@ fn hash_source(code: &mut Assembler, cache: &Cache, frame: &Layout, octets: usiz
     }
 }
 
-/// Adds octets of the frame to a [sum](frame::sum). Overwrites `R4`.
+/// Appends code that adds the frame's octets at `offsets` to the partial [checksum](frame::sum) in `sum`. Overwrites `R4`.
 fn add_words(code: &mut Assembler, sum: Register, offsets: std::ops::Range<usize>) {
     for offset in offsets.step_by(4) {
         code.load(U32, R4, in_frame(offset)).add(sum, R4);
     }
 }
 
-/// Adds the word in `R1` to the sum in `R7`. Overwrites `R4`.
+/// Appends code that adds the 8 octets in `R1` to the partial checksum in `R7`. Overwrites `R4`.
 fn add_word(code: &mut Assembler) -> &mut Assembler {
     code.set_low_half(R4, R1).add(R7, R4).set(R4, R1).shift_right(R4, 32).add(R7, R4)
 }
 
-/// Does the same as [`frame::fold`]. Overwrites `R4`.
+/// Appends code that reduces the partial checksum in `sum` to 16 bits, like [`frame::fold`]. Overwrites `R4`.
 fn fold(code: &mut Assembler, sum: Register) -> &mut Assembler {
     (0..3).fold(code, |code, _| code.set(R4, sum).shift_right(R4, 16).and(sum, 0xffff).add(sum, R4))
 }

@@ -9,8 +9,8 @@ use crate::wire::{Question, rtype};
 const CHALLENGE_LABEL: &[u8] = b"_acme-challenge";
 
 impl<'a> ZoneSearch<'a, '_, '_> {
-    /// Returns the result for `_acme-challenge.NAME` if NAME exists. Returns `None` for all other names, and if the zone
-    /// file has records at the name.
+    /// Answers a query for `_acme-challenge.NAME` with a CNAME to a name below `domain`, which delegates ACME validation.
+    /// Returns `None` for other queries, if NAME does not exist, or if the zone file has records at the queried name.
     #[cold]
     pub(super) fn search_challenge(
         self,

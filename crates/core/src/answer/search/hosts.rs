@@ -14,8 +14,8 @@ use crate::wire::{Question, rtype};
 /// Maximum number of labels with an underscore before a host name, as in `_8443._https`.
 const MAX_ATTRIBUTE_LABELS: usize = 2;
 
-/// Names of a zone as one client sees them. All of them are suffixes of the queried name, so the methods identify a
-/// name by its number of labels.
+/// Lookup of names for one query, in a zone that serves the host names of Ingresses and routes. The methods take a label
+/// count that selects a suffix of the queried name: for `a.example.com`, 2 means `example.com`.
 #[derive(Clone, Copy)]
 pub(in crate::answer) struct HostTree<'a, 't, 'q> {
     pub table: &'a PinnedTable<'t>,
@@ -24,8 +24,8 @@ pub(in crate::answer) struct HostTree<'a, 't, 'q> {
     pub query: &'q Question,
 }
 
-/// Records of an existing name, or of the wildcard that matches it. A name that only exists because of names below it
-/// (an empty non-terminal) has none.
+/// Result of looking up a name that exists: its records from the zone file, and its data from Ingresses and routes. Both
+/// are `None` for an empty non-terminal, which exists only because there are names below it.
 #[derive(Clone, Copy)]
 pub(in crate::answer) struct HostNode<'a> {
     pub static_node: Option<&'a ZoneNode>,
@@ -34,7 +34,7 @@ pub(in crate::answer) struct HostNode<'a> {
 }
 
 impl<'a> HostTree<'a, '_, '_> {
-    /// Returns the data for a name, or `None` if it does not exist and no wildcard matches it.
+    /// Returns the records of the name formed by the query's last `labels` labels, or of a wildcard that matches it.
     pub fn find(self, labels: usize) -> Option<HostNode<'a>> {
         if let Some(node) = self.exact(labels) {
             return Some(node);
@@ -51,7 +51,7 @@ impl<'a> HostTree<'a, '_, '_> {
         (static_node.is_some() || entry.is_some()).then_some(HostNode { static_node, entry, is_wildcard: true })
     }
 
-    /// Returns the number of labels of the question without those in front that start with an underscore (RFC 8552).
+    /// Returns the number of labels of the queried name, not counting leading labels such as `_443` (RFC 8552).
     pub fn host_labels(self) -> usize {
         let is_attribute = |labels: &usize| first_label(self.query, *labels).starts_with(b"_");
         let below_apex = (self.zone.label_count() + 1..=self.query.label_count()).rev();
@@ -68,7 +68,7 @@ impl<'a> HostTree<'a, '_, '_> {
         exists.then_some(HostNode { static_node, entry, is_wildcard: false })
     }
 
-    /// Returns the entry with these labels before the apex, if it exists in the client's view.
+    /// Returns the table entry of a host name (`name` lacks the zone's suffix), if the client's view contains it.
     fn entry(self, name: &[u8]) -> Option<ServiceEntry<'a>> {
         let entry = self.table.service(self.table.hash_name(self.zone, name), self.zone, name)?;
         entry.is_visible_from(self.client_context.proximities()).then_some(entry)
@@ -76,7 +76,7 @@ impl<'a> HostTree<'a, '_, '_> {
 }
 
 impl<'a> ZoneSearch<'a, '_, '_> {
-    /// Searches the zone file and the host names.
+    /// Looks up the queried name in the records of the zone file and among the host names of Ingresses and routes.
     // Kept out of line, so that searches in other zones need fewer registers.
     #[inline(never)]
     pub(super) fn search_hosts(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> SearchResult<'a> {

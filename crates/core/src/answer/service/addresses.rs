@@ -8,8 +8,8 @@ use crate::wire::response::MessageSection;
 use crate::wire::{pointer_to, rtype};
 
 impl RrsetEncoder<'_, '_> {
-    /// Writes A or AAAA records. The address family is a constant parameter, so that the compiler knows the length of
-    /// each address and copies it with one instruction.
+    /// Writes the service's A (`V4`) or AAAA records. Returns false if the answer must be marked as truncated. `V4` is a
+    /// constant, so that the compiler knows the length of each address and copies it with one instruction.
     pub(super) fn write_addresses<const V4: bool>(self, source: AddressSource) -> bool {
         let RrsetEncoder { view, scratch, random, affinity, writer, owner, ttl, .. } = self;
         let mut count = view.rank_addresses(V4, source, scratch, random, affinity);
@@ -30,7 +30,7 @@ impl RrsetEncoder<'_, '_> {
         is_complete
     }
 
-    /// Writes a CNAME record with an alias of the candidate at this index.
+    /// Writes a CNAME record to a load balancer's host name. `candidate` is an index into `Scratch::candidates`.
     pub(super) fn write_alias(self, candidate: u16) -> bool {
         let RrsetEncoder { view, scratch, random, affinity, writer, owner, ttl, .. } = self;
         scratch.draw_address_order(random, affinity);

@@ -14,12 +14,12 @@ use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
 use crate::wire::{MessageWriter, pointer_to, rtype};
 
-/// Label that a client puts before a service's name to get the explanation, in wire form.
+/// Label `_explain` in wire form. Before a service's name, it asks for TXT records on how answers are chosen.
 pub const EXPLAIN_LABEL: &[u8] = b"\x08_explain";
-/// TTL of the records. Resolvers must not cache them.
+/// TTL of the TXT records for `_explain` queries. Resolvers must not cache them.
 const TTL: u32 = 0;
 
-/// Character-string (RFC 1035 section 3.3), which truncates longer text.
+/// Buffer for one character-string of a TXT record (RFC 1035 section 3.3). Text that does not fit is cut off.
 struct CharacterString {
     octets: [u8; 255],
     length: usize,
@@ -35,9 +35,9 @@ impl fmt::Write for CharacterString {
     }
 }
 
-/// Writes one record for each candidate in `scratch`, with the name at offset `owner` as owner. Returns
-/// false if there is no space; the caller then marks the message as
-/// [truncated](MessageWriter::set_truncated).
+/// Answers an `_explain` query: writes one TXT record per cluster in `scratch`, which says how answers use that cluster.
+/// `owner` is the offset of the records' owner name in the message. Returns false if there is no space; the caller then
+/// marks the message as [truncated](MessageWriter::set_truncated).
 #[must_use]
 pub fn write_explanation(
     view: &ServiceView<'_>,

@@ -11,11 +11,12 @@ use crate::wire::record::{MAX_ADDITIONAL_ADDRESSES, RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
 use crate::wire::{HEADER_LENGTH, pointer_to, rtype};
 
-/// Length of an SRV record before its target in octets.
+/// Length in octets of the part of an SRV record that precedes the target name.
 pub const SRV_HEADER: usize = RR_HEADER + 6;
 
 impl RrsetEncoder<'_, '_> {
-    /// Writes the SRV records and, unless an alias led to them, the addresses of their targets.
+    /// Writes the SRV records for `targets`, and returns whether they fit into the response. Also adds the targets'
+    /// addresses to the additional section, unless the query reached the service through a CNAME.
     pub(super) fn write_srv(self, mut targets: Targets<'_>) -> bool {
         let (view, apex, service_name) = (self.view, self.apex, self.view.entry.name());
         // The targets only differ in the labels before `S.N.Z`.
@@ -104,7 +105,7 @@ pub fn write_srv_header<'o>(record: &'o mut [u8], header: &[u8; RR_HEADER], numb
     target
 }
 
-/// Fills `target` with the whole name. Targets must not be compressed (RFC 2782).
+/// Writes the full name of an SRV target into the buffer `target`. Targets must not be compressed (RFC 2782).
 #[inline(always)]
 fn write_target(name: &TargetName<'_>, service_name: &[u8], apex: &[u8], target: &mut [u8]) {
     if let Some(alias) = name.alias {
@@ -115,7 +116,7 @@ fn write_target(name: &TargetName<'_>, service_name: &[u8], apex: &[u8], target:
     copy_short(apex, zone);
 }
 
-/// Writes the labels before `SERVICE.NAMESPACE.ZONE` and returns the rest of `out`.
+/// Writes the pod and cluster labels of an SRV target, which precede `SERVICE.NAMESPACE.ZONE`. Returns the rest of `out`.
 #[inline(always)]
 pub fn write_target_labels<'o>(name: &TargetName<'_>, out: &'o mut [u8]) -> &'o mut [u8] {
     let out = match name.host {
@@ -127,8 +128,8 @@ pub fn write_target_labels<'o>(name: &TargetName<'_>, out: &'o mut [u8]) -> &'o 
     rest
 }
 
-/// Writes an address record with this name as owner and returns the rest of `out`. `header` begins with a pointer to
-/// `SERVICE.NAMESPACE.ZONE`.
+/// Writes an A or AAAA record for the SRV target `name`, and returns the rest of `out`. The owner name consists of the
+/// target's pod and cluster labels and the compression pointer to `SERVICE.NAMESPACE.ZONE` at the start of `header`.
 #[inline(always)]
 pub fn write_target_address<'o>(
     name: &TargetName<'_>,

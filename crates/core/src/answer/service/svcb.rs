@@ -9,9 +9,9 @@ use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
 use crate::wire::{pointer_to, rtype};
 
-/// Maximum number of records in an answer. Clients try only the first few.
+/// Maximum number of SVCB or HTTPS records in an answer. Clients try only the first few.
 const MAX_RECORDS: u16 = 8;
-/// Maximum length of the data of a record in octets: priority, target, five parameters, and their values.
+/// Maximum length of an SVCB record's RDATA in octets: priority, target, five parameters, and their values.
 const MAX_DATA: usize = 2 + MAX_NAME_LENGTH + 5 * 4 + 6 + 2 + MAX_HINTS * (4 + 16);
 
 /// Keys of parameters (RFC 9460 section 14.3.2). A record has them in ascending order.
@@ -28,7 +28,7 @@ mod key {
 pub(super) enum RequestedBinding<'a> {
     /// HTTPS on this port: the service's own name for port 443, otherwise `_PORT._https`.
     Https(u16),
-    /// `_SCHEME`, for a scheme other than HTTPS.
+    /// Scheme other than HTTPS, which a query asks for with the label `_SCHEME` before the service's name.
     Scheme(&'a [u8]),
 }
 
@@ -41,7 +41,7 @@ impl RequestedBinding<'_> {
     }
 }
 
-/// Data of a record while it is written.
+/// Buffer in which the RDATA of one SVCB or HTTPS record is built.
 struct RecordData {
     octets: [u8; MAX_DATA],
     length: usize,

@@ -6,35 +6,35 @@ use std::sync::Arc;
 
 use crate::model::{FederatedKey, Moment};
 
-/// Maximum number of different hostnames of one cluster that are resolved.
+/// Maximum number of different load balancer hostnames per cluster that are resolved to addresses.
 pub const MAX_HOSTNAMES_PER_CLUSTER: usize = 5_000;
 
 type BalancerNameServices = BTreeMap<Arc<str>, BTreeSet<FederatedKey>>;
 
-/// Hostnames of one cluster with the services that have them, and their lookups.
+/// Load balancer hostnames of one cluster, with the services that use them and the state of their DNS lookups.
 #[derive(Default)]
 pub struct ClusterBalancerNames {
     resolved: BalancerNameServices,
     /// Hostnames beyond [`MAX_HOSTNAMES_PER_CLUSTER`]. They are resolved when others disappear.
     omitted: BalancerNameServices,
-    /// Times of the next lookups.
+    /// Time of the next DNS lookup of each load balancer hostname.
     pub due: BTreeSet<(Moment, Arc<str>)>,
     /// Number of running lookups.
     pub running: usize,
     /// Number of hostnames whose last lookup failed for at least one family.
     pub unresolved: usize,
-    /// [`MAX_HOSTNAMES_PER_CLUSTER`] was exceeded and this was logged.
+    /// True once it was logged that the cluster exceeds [`MAX_HOSTNAMES_PER_CLUSTER`].
     pub limit_logged: bool,
 }
 
 /// Effect of [`ClusterBalancerNames::add`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Added {
-    /// The cluster has this hostname now, and must be added to its users.
+    /// The hostname is new in this cluster. The caller must register the cluster as one of the hostname's users.
     New,
     /// Another service of the cluster has the same hostname.
     Known,
-    /// The limit is reached.
+    /// The hostname is not resolved, because the cluster has reached its limit of hostnames.
     Omitted,
 }
 
@@ -54,13 +54,13 @@ impl ClusterBalancerNames {
         added
     }
 
-    /// Removes the hostname of a service. Returns true if it was resolved, and no other service of the cluster has it.
+    /// Records that `service` no longer uses `hostname`. Returns true if it was the last user of a resolved hostname.
     pub fn remove(&mut self, hostname: &str, service: &FederatedKey) -> bool {
         remove_from(&mut self.omitted, hostname, service);
         remove_from(&mut self.resolved, hostname, service)
     }
 
-    /// Moves a hostname that was omitted to the resolved ones, if the limit allows this. Returns the hostname.
+    /// Moves one hostname that was over the cluster's limit to those that are resolved, if there is room, and returns it.
     pub fn include_omitted(&mut self) -> Option<Arc<str>> {
         if self.resolved.len() >= MAX_HOSTNAMES_PER_CLUSTER {
             return None;
@@ -70,7 +70,7 @@ impl ClusterBalancerNames {
         Some(hostname)
     }
 
-    /// Returns the services with a hostname, except if it is omitted.
+    /// Returns the services that use `hostname`; none if the hostname exceeds the cluster's limit and is not resolved.
     pub fn services(&self, hostname: &str) -> impl Iterator<Item = &FederatedKey> {
         self.resolved.get(hostname).into_iter().flatten()
     }
@@ -84,7 +84,7 @@ impl ClusterBalancerNames {
     }
 }
 
-/// Returns true if the list no longer contains the hostname because of this call.
+/// Removes `service` from the users of `hostname`. Returns true if it was the last one, which removes the hostname.
 fn remove_from(list: &mut BalancerNameServices, hostname: &str, service: &FederatedKey) -> bool {
     let Some(services) = list.get_mut(hostname) else { return false };
     services.remove(service);

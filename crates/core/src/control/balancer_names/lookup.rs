@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::Label;
 
-/// Running lookup.
+/// Running DNS lookup of a load balancer's hostname.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lookup {
     pub hostname: Arc<str>,
-    /// Cluster for whose share of the lookups this one counts.
+    /// Cluster to which this lookup is charged, so that concurrent lookups are shared fairly among clusters.
     pub(super) cluster: Label,
 }
 
-/// Addresses of one family.
+/// IPv4 or IPv6 addresses that the DNS lookup of a load balancer's hostname has returned.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ResolvedAddresses {
-    /// Sorted and without duplicates.
+    /// Addresses from the DNS answer, sorted and without duplicates.
     pub addresses: Vec<IpAddr>,
     /// Lowest TTL of the answer in seconds.
     pub ttl: u32,

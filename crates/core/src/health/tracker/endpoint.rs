@@ -11,7 +11,7 @@ use crate::location::is_special_purpose;
 use crate::model::Moment;
 use crate::model::votes::ProbedEndpoint;
 
-/// Probes of one endpoint.
+/// Addresses at which one endpoint (a load balancer's address or host name, with a port) is probed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProbeTargets {
     /// Probed addresses in order. A host name may resolve to several addresses, and to other ones in each cluster.
@@ -41,20 +41,20 @@ impl EndpointStatus {
     }
 }
 
-/// Counted votes on one endpoint.
+/// Summary of the clusters' Up and Down votes on the health of one endpoint (load balancer address and port).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReceivedVotes {
     pub tally: VoteTally,
-    /// Number of votes for Down without that of this instance's cluster.
+    /// Number of clusters that vote Down, not counting the cluster of this instance.
     pub others_down: usize,
     /// True if another cluster votes Up, and its heartbeat is not overdue.
     pub is_reached_by_others: bool,
 }
 
-/// Probe results and verdict of one endpoint.
+/// Health state of one load balancer endpoint: this instance's probe results, and the verdict from all votes.
 #[derive(Debug, Clone, Default)]
 pub struct TrackedEndpoint {
-    /// Position of the owning cluster in [`super::HealthTracker::clusters`].
+    /// Index in [`super::HealthTracker::clusters`] of the cluster whose load balancer this endpoint is.
     pub cluster: usize,
     pub targets: ProbeTargets,
     pub state: EndpointState,
@@ -62,25 +62,27 @@ pub struct TrackedEndpoint {
     pub deadline: Option<Moment>,
     /// True if the latest probe of every target failed.
     pub failing: bool,
-    /// True if a probe has succeeded since the start. A long isolation of this instance resets it for failing
-    /// endpoints.
+    /// True if a probe has succeeded since this process started. If this instance is cut off from the network for long, the
+    /// flag is reset for failing endpoints.
     pub was_reached: bool,
     /// True if the probes of this instance or of an earlier process have ever voted Up. This proves that no firewall
     /// blocks them.
     pub was_ever_reached: bool,
-    /// True if the verdict or the result of the own probes has been Up at any time.
+    /// True if the endpoint was ever found Up, either by the clusters' votes or by this instance's own probes.
     pub was_up: bool,
-    /// Time of the removal, if the endpoint is Down and the circuit breaker has counted that.
+    /// Time at which the endpoint was removed from answers, if it is Down and the circuit breaker counted the removal.
     pub removed_at: Option<Moment>,
-    /// Time since which the endpoint is Down, or would be without the circuit breaker.
+    /// Time since which the endpoint is Down, or would be if the circuit breaker did not block its removal from answers.
     pub lost_since: Option<Moment>,
-    /// True if the endpoint has been lost for [`LOSS_WINDOW`]. See [`TrackedEndpoint::reachability`].
+    /// True if the endpoint has been dead for [`LOSS_WINDOW`], so that its failing probes are expected. See
+    /// [`TrackedEndpoint::reachability`].
     pub is_known_loss: bool,
-    /// Contribution of this endpoint to the counts in [`super::HealthTracker::reachable`], which detect an isolation.
+    /// How this endpoint currently counts in the check whether this instance is cut off from the network; `None`: ignored.
     pub reachability: Option<Reachability>,
-    /// Published vote of this instance.
+    /// Vote on the endpoint's health that this instance publishes to the other instances.
     pub own_vote: Vote,
-    /// True if the endpoint is Down, and the own probes have failed since its removal.
+    /// True if the endpoint is Down and a probe of this instance has failed in that state. Without other voters, successful
+    /// probes after such a failure count as a recovery.
     pub has_failed_while_down: bool,
     /// Number of other clusters that voted Down at the last evaluation.
     pub others_down: usize,
@@ -114,11 +116,11 @@ impl TrackedEndpoint {
         }
     }
 
-    /// Returns the contribution of this endpoint to the detection of an isolation. Returns `None` if its failure is
-    /// expected, because it is known to be dead or may have no route.
+    /// Returns this endpoint's input to the check whether this instance is cut off from the network. Returns `None` if
+    /// failing probes are expected: the endpoint is known to be dead, or its addresses may have no route from here.
     ///
-    /// If the instance `decides_alone`, no other voter has confirmed the loss, which may be the first step of a network
-    /// failure. The endpoint then counts as never reached, so it is only ignored while others of its cluster work.
+    /// `decides_alone` is true if no other instances vote. An endpoint that seems dead may then be a sign of a local
+    /// network failure, so it stays in the check and counts as never reached.
     pub fn reachability(&self, probes: &HashMap<Probe, ProbeStatus>, decides_alone: bool) -> Option<Reachability> {
         let is_known_loss = self.is_known_loss && self.failing && !defect!(DeadEndpointsIsolate);
         let may_be_unrouted = |probe| probes.get(probe).is_some_and(|status| status.may_be_unrouted(probe));
@@ -129,7 +131,7 @@ impl TrackedEndpoint {
         (!is_confirmed_loss && !is_unrouted).then_some(reachability)
     }
 
-    /// Returns the time of the next evaluation if no votes change.
+    /// Returns when the endpoint's health must be evaluated again because a timer expires, even if no vote changes.
     pub fn next_deadline(&self, now: Moment) -> Option<Moment> {
         let known_loss = self.lost_since.filter(|_| self.failing).map(|since| since + LOSS_WINDOW);
         let inherited = self.inherited_votes.as_deref().map(|(_, until)| *until);
@@ -142,13 +144,13 @@ impl TrackedEndpoint {
 pub struct ProbeStatus {
     pub vote: Vote,
     pub failing: bool,
-    /// See [`ProbeState::is_rejected`](crate::health::ProbeState::is_rejected).
+    /// True if the last failed probe got a refusal or a wrong response, as opposed to no response.
     pub is_rejected: bool,
-    /// True after the first successful probe. Before that, failures of special-purpose addresses do not count,
-    /// because such an address may not be routed from here.
+    /// True once a probe of this target has succeeded. Until then, failures do not count if the address is a
+    /// special-purpose one (a private address, for example), because this instance may have no route to it.
     pub reached: bool,
-    /// Endpoints that are probed through this target. Boxed, because most sets have one element, and a node of a B-tree
-    /// has room for eleven.
+    /// Endpoints whose health depends on this probe target. Boxing saves memory: a B-tree node reserves space for eleven
+    /// elements, but most of these sets have only one.
     pub endpoints: BTreeSet<Box<ProbedEndpoint>>,
 }
 

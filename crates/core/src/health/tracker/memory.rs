@@ -9,13 +9,13 @@ use super::endpoint::ReceivedVotes;
 use crate::health::{Health, HealthVerdict, Vote};
 use crate::model::Label;
 
-/// State of the health checks that a new process continues with.
+/// State of the health checks that a process hands over to its successor.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealthMemory {
-    /// Endpoints by cluster and by [`to_text`](crate::model::votes::ProbedEndpoint::to_text).
+    /// Health state of each endpoint, by cluster name and then by the endpoint as text, such as `192.0.2.1:80`.
     pub(super) endpoints: BTreeMap<Label, BTreeMap<String, EndpointMemory>>,
-    /// Remaining time for which the circuit breaker stops removals.
+    /// Time for which the tripped circuit breaker still prevents the removal of failed endpoints from answers.
     pub(super) frozen_for: Option<Duration>,
 }
 
@@ -27,14 +27,14 @@ pub struct EndpointMemory {
     pub(super) verdict: HealthVerdict,
     pub(super) health: Health,
     pub(super) is_known_loss: bool,
-    /// Vote that followed from the probes of the earlier process alone.
+    /// Previous process's own vote on the endpoint, based only on its probes.
     pub(super) probed: Vote,
     pub(super) votes: Option<ReceivedVotes>,
 }
 
 impl HealthMemory {
-    /// Returns a memory that only says which endpoints of a cluster were reached, in the form of
-    /// [`to_text`](crate::model::votes::ProbedEndpoint::to_text). Unlike a verdict, this fact is still true after a long stop.
+    /// Returns a state that only records that probes have reached these `endpoints` (such as `192.0.2.1:80`) of a cluster
+    /// at some time. Unlike the decision whether they are up, this fact is still true after a long downtime.
     pub fn of_reached(cluster: Label, endpoints: Vec<String>) -> HealthMemory {
         let reached = EndpointMemory { was_ever_reached: !defect!(RestartForgetsReached), ..EndpointMemory::default() };
         let endpoints = endpoints.into_iter().map(|endpoint| (endpoint, reached)).collect();

@@ -10,26 +10,27 @@ use crate::model::votes::{EndpointVote, HeartbeatContent, ReportContent};
 
 /// Maximum time between two changes of a replica's heartbeat. After that, the replica's report is ignored.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of replicas that are stored per cluster. Objects of removed replicas may still exist.
+/// Maximum number of voting Signpost replicas tracked per cluster. Leases and votes of removed replicas may still exist.
 pub const MAX_KNOWN_REPLICAS: usize = 32;
-/// Time for which the Up votes of a lost replica still offset the Down votes of its cluster's other replicas.
-/// When a cluster's API server fails, its heartbeats expire one after the other, and the last replica must
-/// not decide alone.
+/// Time for which a replica's Up votes still count after its heartbeat or report has become unusable. When an API server
+/// fails, the heartbeats of that cluster's replicas expire one after the other. Without this delay, the Down vote of the
+/// last remaining replica would decide for the whole cluster.
 const UP_VOTE_RETENTION: Duration = HEARTBEAT_TIMEOUT;
-/// Maximum time for which a replica's previous votes stay valid while its heartbeat and report do not match.
+/// Maximum time for which a replica's previous votes still count while its heartbeat and its vote report do not match. They
+/// are separate Kubernetes objects, so their updates arrive at different times.
 const MISMATCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which objects from before a replica's restart (an earlier *incarnation*) are ignored, because an outdated
-/// API server may return them. After that, an incarnation whose heartbeat still changes is accepted again.
+/// Time after a replica's restart during which heartbeats and votes of its previous run (incarnation) are ignored. An API
+/// server that lags behind may still return these old objects.
 const REPLACED_INCARNATION_TIMEOUT: Duration = HEARTBEAT_TIMEOUT;
 /// Maximum number of earlier runs (incarnations) of one replica that are remembered.
 const MAX_REPLACED_INCARNATIONS: usize = 8;
-/// Maximum number of stored replicas without a heartbeat. A new replica writes its report first.
+/// Maximum number of tracked replicas with votes but no heartbeat Lease. A new replica writes its votes first.
 const MAX_SILENT_REPLICAS: usize = 8;
 
-/// Reason for which a replica's report does not count.
+/// Reason why the health votes of a Signpost replica are not counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum IgnoreReason {
-    /// Missing or malformed heartbeat, or one whose first change was not read yet.
+    /// The replica's heartbeat Lease is missing or malformed, or has not been seen to change yet.
     New,
     /// The heartbeat has not changed for [`HEARTBEAT_TIMEOUT`].
     Stale,
@@ -38,7 +39,7 @@ pub enum IgnoreReason {
     /// Heartbeat and report do not belong together, because they stem from different writes or runs of the replica. A
     /// malformed report also has this reason.
     Mismatch,
-    /// Enough other replicas of the cluster count already.
+    /// The cluster already has the maximum number of replicas whose votes are counted.
     Surplus,
     /// The votes exceed the [`ReportLimits`].
     Oversized,
@@ -67,7 +68,7 @@ impl IgnoreReason {
     }
 }
 
-/// Latest heartbeat and report of one replica.
+/// Latest heartbeat Lease and health votes that were read from one Signpost replica.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicaState {
     pub heartbeat: Option<HeartbeatContent>,
@@ -79,21 +80,21 @@ pub struct ReplicaState {
     /// Time of the last change that proves that the replica is running. The first heartbeat after a gap
     /// proves nothing, because it may have been written long ago.
     pub last_live_heartbeat: Option<Moment>,
-    /// Latest report by shard number.
+    /// Latest content of each ConfigMap (shard) with this replica's health votes, by shard number.
     pub shards: Vec<Option<ReportContent>>,
     /// Size of the votes in `shards`, in bytes.
     pub size: usize,
     /// True while the report does not count because of its size.
     is_oversized: bool,
-    /// Time of the last request for the report.
+    /// Time at which this instance last asked to read the replica's missing vote report again.
     pub requested_at: Option<Moment>,
-    /// Votes by shard number that are included in [`super::VoteCounter::votes`].
+    /// This replica's votes that are currently counted in [`super::VoteCounter::votes`], by ConfigMap (shard) number.
     pub counted_votes: Vec<Arc<[EndpointVote]>>,
     /// Start of the period in which the replica's heartbeat and report do not match.
     mismatch_since: Option<Moment>,
     /// Reason for which the report does not count; `None` if it counts.
     pub ignored: Option<IgnoreReason>,
-    /// End of [`UP_VOTE_RETENTION`] for a replica that no longer counts.
+    /// Time until which this replica's earlier Up votes still count, although its heartbeat or report is now unusable.
     up_votes_until: Option<Moment>,
 }
 
@@ -132,7 +133,7 @@ impl ReplicaState {
         }
     }
 
-    /// Stores a shard of the report unless it is outdated. `None`: the shard is malformed.
+    /// Stores the votes of the replica's ConfigMap number `shard`, unless they are outdated. `None`: it is malformed.
     pub fn apply_shard(&mut self, shard: usize, content: Option<ReportContent>, now: Moment) {
         if content.as_ref().is_some_and(|new| self.is_replaced(new.incarnation, now)) {
             return;
@@ -188,7 +189,7 @@ impl ReplicaState {
         Some(std::mem::replace(&mut self.counted_votes, next))
     }
 
-    /// Returns the time at which the counted votes change without new objects.
+    /// Returns the next time at which a timeout changes the counted votes, unless a heartbeat or report arrives.
     pub fn next_deadline(&self) -> Option<Moment> {
         match self.ignored {
             None => {
@@ -207,7 +208,7 @@ impl ReplicaState {
         self.last_live_heartbeat.is_some_and(|last| now - last < timeout)
     }
 
-    /// Reports whether another incarnation has replaced this one recently.
+    /// Reports whether `incarnation`, which identifies one run of the replica, was recently replaced by a restart.
     fn is_replaced(&self, incarnation: u64, now: Moment) -> bool {
         let is_recent = |at: Moment| now - at < REPLACED_INCARNATION_TIMEOUT;
         self.replaced.iter().any(|(replaced, at)| *replaced == incarnation && is_recent(*at))
@@ -225,19 +226,20 @@ impl ReplicaState {
         self.shards.iter().take(named).flatten().count() < named
     }
 
-    /// Reports whether the replica has no objects left.
+    /// Reports whether neither a heartbeat nor a part of a report is stored for the replica.
     pub fn is_empty(&self) -> bool {
         self.heartbeat.is_none() && self.shards.iter().all(Option::is_none)
     }
 
-    /// Returns the parts (shards) of the report that the heartbeat lists. An earlier run of the replica may have left
-    /// more.
+    /// Returns the replica's ConfigMaps (shards) with votes that its heartbeat Lease lists. An earlier run of the replica
+    /// may have left more.
     fn named_shards(&self) -> impl Iterator<Item = &ReportContent> {
         let shards = self.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.generations.len());
         self.shards.iter().take(shards).flatten()
     }
 
-    /// Reports whether each part (shard) of the report is stored in the version that the heartbeat lists.
+    /// Reports whether the stored votes are exactly the versions that the replica's heartbeat announces. They must also
+    /// have been written for the same set of voters as this instance uses; `electorate` is the hash of that set.
     fn is_consistent(&self, electorate: u64) -> bool {
         let Some(heartbeat) = &self.heartbeat else { return false };
         let is_current = |(n, generation): (usize, &u64)| {
@@ -251,7 +253,7 @@ impl ReplicaState {
         !heartbeat.generations.is_empty() && heartbeat.generations.iter().enumerate().all(is_current)
     }
 
-    /// Returns the reason to ignore the report, regardless of the cluster's other replicas.
+    /// Returns why this replica's votes must be ignored, if so. `electorate` is the hash of the configured voters.
     fn ignore_reason(&self, electorate: u64, now: Moment) -> Option<IgnoreReason> {
         let incarnation = self.heartbeat.as_ref().map(|heartbeat| heartbeat.incarnation);
         let has_other_voters =
@@ -273,10 +275,10 @@ impl ReplicaState {
     }
 }
 
-/// Makes room for a new replica, of which a heartbeat or only a report was read. Returns false if there is none.
+/// Reports whether a newly seen replica can be added to `replicas`, whose size is limited. `has_heartbeat` is true if the
+/// new replica's heartbeat Lease was read, and false if only its votes were.
 ///
-/// Only replicas that are not running are replaced. Reports alone replace nothing, so that any number of them
-/// does not displace a replica with a heartbeat.
+/// If `replicas` is full and `has_heartbeat` is true, a replica that has stopped running is removed to make room.
 pub fn make_room(replicas: &mut BTreeMap<Arc<str>, ReplicaState>, has_heartbeat: bool, now: Moment) -> bool {
     if !has_heartbeat {
         let silent = replicas.values().filter(|replica| replica.heartbeat.is_none()).count();
@@ -293,7 +295,7 @@ pub fn make_room(replicas: &mut BTreeMap<Arc<str>, ReplicaState>, has_heartbeat:
     old.is_some_and(|old| replicas.remove(&old).is_some())
 }
 
-/// Drops the votes of ignored replicas above the limit.
+/// Drops stored votes of ignored replicas until the votes of all ignored replicas need at most `limit` bytes.
 pub fn limit_waiting_reports(replicas: &mut BTreeMap<Arc<str>, ReplicaState>, limit: usize) {
     let mut free = limit;
     for replica in replicas.values_mut().filter(|replica| replica.ignored.is_some()) {

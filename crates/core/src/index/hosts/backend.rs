@@ -15,10 +15,10 @@ use crate::model::{
 use crate::settings::Namespaces;
 
 const HTTP_PORT: NonZeroU16 = NonZeroU16::new(80).expect("the port is not 0");
-/// Label that replaces `*` in the host name of a probe.
+/// Label that replaces `*` when a wildcard host name is sent as the HTTP host or TLS server name of a health probe.
 const PROBE_LABEL: &str = "signpost-probe";
 
-/// Builder for the backend of one host name in one cluster.
+/// Builder that combines one cluster's routes and Gateways for a host name into its addresses, ports and readiness.
 pub(super) struct BackendBuilder<'a> {
     pub host: &'a HostName,
     pub cluster: ClusterId,
@@ -31,7 +31,7 @@ pub(super) struct BackendBuilder<'a> {
 /// Way by which traffic for the host name enters the cluster: an Ingress, or a route with one of its parents.
 struct Attachment<'a> {
     route: &'a Route,
-    /// Gateway with the addresses; `None` for an Ingress.
+    /// Gateway whose addresses receive the traffic; `None` for an Ingress.
     gateway: Option<&'a Gateway>,
     ports: Vec<(NonZeroU16, ListenerProtocol)>,
     is_accepted: bool,
@@ -50,7 +50,8 @@ impl Attachment<'_> {
 }
 
 impl<'a> BackendBuilder<'a> {
-    /// Returns the backend, or `None` if no route is attached. `routes` are sorted by age, oldest first.
+    /// Returns the cluster's addresses, ports and readiness for the host name, or `None` if none of `routes` leads to a
+    /// Gateway, Ingress or Service. `routes` must be sorted oldest first.
     pub fn build(mut self, routes: &[&'a Route]) -> Option<ClusterBackend> {
         let attachments: Vec<Attachment<'a>> = routes.iter().flat_map(|route| self.attach(route)).collect();
         let of_gateways = (!attachments.is_empty()).then(|| self.gateway_backend(&attachments));
@@ -64,7 +65,7 @@ impl<'a> BackendBuilder<'a> {
         self.notes.push(Note { cluster: Some(self.cluster), subject: Some(route.key.to_string()), reason });
     }
 
-    /// Returns the attachments of a route, and reports why it lacks some.
+    /// Returns the entry points of a route's traffic: the Ingress itself, or the route's parent Gateways.
     fn attach(&mut self, route: &'a Route) -> Vec<Attachment<'a>> {
         if route.key.kind == RouteKind::Ingress {
             return vec![self.attach_ingress(route)];
@@ -134,7 +135,7 @@ impl<'a> BackendBuilder<'a> {
         (!is_ready).then(|| Reason::NoReadyEndpoint { route: route.key.to_string(), services: services.to_vec() })
     }
 
-    /// Returns the backend for routes behind Gateways and Ingresses.
+    /// Returns the cluster's addresses, ports and readiness for the host name, from the Gateways and Ingresses in `all`.
     fn gateway_backend(&mut self, all: &[Attachment<'a>]) -> ClusterBackend {
         // A route that only redirects to HTTPS is always ready. It must not hide that the application is not.
         let mut used: Vec<&Attachment<'a>> = all.iter().collect();
@@ -186,7 +187,8 @@ impl<'a> BackendBuilder<'a> {
         }
     }
 
-    /// Returns the probe of the oldest route that has one, or else that of a Gateway.
+    /// Returns the health probe for the host name, as configured by an annotation on the routes or Gateways in `used`.
+    /// Routes take precedence, the oldest first. A route's probe may only name one of the listener `ports`.
     fn gateway_probe(
         &mut self,
         used: &[&Attachment<'a>],
@@ -211,7 +213,7 @@ impl<'a> BackendBuilder<'a> {
         Some(self.with_host(probe))
     }
 
-    /// Returns the backend for the host name annotation of a Service.
+    /// Returns the cluster's addresses, ports and readiness for a host name that a Service claims by annotation.
     fn service_backend(&self, route: &Route) -> Option<ClusterBackend> {
         let services = route.rules.first()?.services.clone();
         let mut backend = self.objects.backend(self.cluster, services.first()?)?;
@@ -230,7 +232,7 @@ impl<'a> BackendBuilder<'a> {
         Some(backend)
     }
 
-    /// Sets the host name of requests and of TLS, unless the probe has one.
+    /// Returns the probe with this host name as its HTTP host and TLS server name, unless it already names a host.
     fn with_host(&self, mut probe: ProbeSpec) -> Arc<ProbeSpec> {
         if let ProbeMethod::Request(request) = &mut probe.method {
             request.host.get_or_insert_with(|| self.host.as_str().replacen('*', PROBE_LABEL, 1).into());
@@ -239,8 +241,8 @@ impl<'a> BackendBuilder<'a> {
     }
 }
 
-/// Returns the first condition that keeps a route from serving. `gateways` are the Gateway and the parent, which can
-/// be a ListenerSet.
+/// Returns the first status condition of the route, its Gateway or its listeners that prevents traffic. `gateways` are the
+/// Gateway and the route's direct parent, which can be a ListenerSet.
 fn status_problem(
     route: &Route,
     parent: &RouteParent,

@@ -10,10 +10,10 @@ use crate::model::{Gateway, GatewayKey, GatewayListener, HostName, Route, RouteP
 /// Gateways and ListenerSets of a cluster.
 pub(super) type Gateways = BTreeMap<GatewayKey, Gateway>;
 
-/// Returns the host names that a route claims, sorted and without duplicates.
+/// Returns the host names that a route claims (asks to have published), sorted and without duplicates.
 ///
-/// Names that no listener serves are included, so that their problems are reported. A name also keeps its owner while
-/// the Gateway is missing.
+/// Names that no Gateway listener serves are included, so that their problems are reported. This also lets the route keep
+/// the ownership of a name while its Gateway is missing.
 pub(super) fn claimed_names(route: &Route, gateways: &Gateways) -> Vec<HostName> {
     let own: Vec<&HostName> = route.rules.iter().flat_map(|rule| &rule.hosts).collect();
     let mut names: Vec<HostName> = Vec::new();
@@ -38,7 +38,7 @@ pub(super) fn claimed_names(route: &Route, gateways: &Gateways) -> Vec<HostName>
     names
 }
 
-/// Returns the listeners of a parent through which a route serves `host`.
+/// Returns the listeners of a route's parent (Gateway or ListenerSet) through which the route serves `host`.
 pub(super) fn serving_listeners<'a>(
     route: &Route,
     parent: &RouteParent,
@@ -58,7 +58,7 @@ fn intersection<'a>(host: &'a HostName, listener: &'a GatewayListener) -> Option
     listener.host.as_ref().map_or(Some(host), |name| name.intersection(host))
 }
 
-/// Returns the listeners that the parent reference selects and that allow the route.
+/// Returns the listeners of `gateway` that `route` attaches to: they match its `parentRefs` entry `parent` and allow it.
 fn attached_listeners<'a>(
     route: &Route,
     parent: &RouteParent,

@@ -10,13 +10,13 @@ use crate::model::{ClusterId, FederatedService, HostName, Label, Note, Reason, R
 use crate::names::Name;
 use crate::settings::{ClaimRule, Claimant, Config, Namespaces, Schema, check_claim};
 
-/// Maximum number of notes that are reported for one host name.
+/// Maximum number of notes (explanations of ignored routes or addresses) that are reported for one host name.
 const MAX_NOTES: usize = 20;
 
-/// Parts of the configuration that decide about claims.
+/// Configured rules that restrict which routes may publish a given host name.
 #[derive(Debug, Default)]
 pub(in crate::index) struct HostRules {
-    /// All zones, with their rules if they have the schema `hosts`.
+    /// All DNS zones. Each zone that serves host names of Ingresses and routes has rules that restrict who may use them.
     zones: Vec<(Name, Option<Vec<ClaimRule>>)>,
     clusters: Vec<ClusterRules>,
 }
@@ -44,7 +44,7 @@ impl HostRules {
         }
     }
 
-    /// Joins the routes that claim a host name in these clusters. Returns `None` if there are none.
+    /// Merges the routes for `host` from all `clusters` into one service to answer from; `None` if there are none.
     pub fn join(&self, host: &HostName, clusters: &[ClusterRef<'_>]) -> Option<FederatedService> {
         let mut claims: Vec<(ClusterId, Route)> = Vec::new();
         for (id, cluster) in clusters {
@@ -69,7 +69,7 @@ impl HostRules {
         Some(service)
     }
 
-    /// Removes the claims that do not count and adds them to `notes`. The others are sorted by age, oldest first.
+    /// Removes the routes that may not use `host`, and explains why in `notes`. Sorts the others, oldest first.
     fn retain_owners(&self, host: &HostName, claims: &mut Vec<(ClusterId, Route)>, notes: &mut Vec<Note>) {
         let mut retain = |claims: &mut Vec<(ClusterId, Route)>, check: &dyn Fn(ClusterId, &Route) -> Option<Reason>| {
             claims.retain(|(cluster, route)| {

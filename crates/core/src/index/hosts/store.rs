@@ -17,15 +17,15 @@ pub(super) struct RouteStore {
     routes: Vec<Option<StoredRoute>>,
     /// Ids of removed routes, which new routes reuse.
     unused: Vec<RouteId>,
-    /// Lists of parents that are in use. Most routes have the same few.
+    /// Distinct `parentRefs` lists of the stored routes. Routes share them, because most have one of a few lists.
     parents: HashSet<Arc<Vec<RouteParent>>>,
-    /// Hash of each [`Reference`] with the route that has it. The texts would need several times the memory.
+    /// Index from the hash of a [`Reference`], such as a host name, to the ids of its routes. Hashes save memory.
     references: BTreeSet<(u32, RouteId)>,
 }
 
 #[derive(Debug)]
 struct StoredRoute {
-    /// Route without its parents, encoded with postcard.
+    /// Route in the binary format of the crate `postcard`, without its `parentRefs`, which are in `parents`.
     encoded: Box<[u8]>,
     parents: Arc<Vec<RouteParent>>,
 }
@@ -33,7 +33,7 @@ struct StoredRoute {
 /// Position in [`RouteStore::routes`].
 pub(super) type RouteId = u32;
 
-/// Value by which routes can be found.
+/// Search key for routes: a route's own key, or a host name, Service or Gateway that the route refers to.
 #[derive(Hash)]
 pub(super) enum Reference<'a> {
     Key(&'a RouteKey),
@@ -86,18 +86,18 @@ impl RouteStore {
         self.unused.push(id);
     }
 
-    /// Replaces the host names by which a route is found.
+    /// Updates the search index so that the route is found under the host names `names` instead of `old_names`.
     pub fn rename(&mut self, id: RouteId, route: &Route, old_names: &[HostName], names: &[HostName]) {
         self.unlink(id, route, old_names);
         self.link(id, route, names);
     }
 
-    /// Frees unused space. Insertions leave the nodes of a tree about 60 % full, but a new tree has full nodes.
+    /// Rebuilds the B-tree `references` to save memory: insertions leave its nodes about 60 % full, a rebuild fills them.
     pub fn compact(&mut self) {
         self.references = paced(std::mem::take(&mut self.references)).collect();
     }
 
-    /// Returns the routes that are found by `reference`. Hashes can collide, so the result rarely contains other routes, too.
+    /// Returns the ids of the routes that have `reference`. In rare cases, a hash collision adds unrelated routes.
     pub fn ids(&self, reference: Reference<'_>) -> impl Iterator<Item = RouteId> + use<'_> {
         let hash = self.hash(reference);
         self.references.range((hash, 0)..=(hash, RouteId::MAX)).map(|(_, id)| *id)
@@ -153,7 +153,7 @@ fn references<'a>(route: &'a Route, names: &'a [HostName]) -> impl Iterator<Item
     names.iter().map(Reference::Host).chain(services).chain(gateways).chain([Reference::Key(&route.key)])
 }
 
-/// Decodes a route or its first fields.
+/// Decodes a stored route. `T` is the route's type, or the type of its first fields if only those are needed.
 fn decode<T: serde::de::DeserializeOwned>(encoded: &[u8]) -> T {
     postcard::from_bytes(encoded).expect("the store has encoded the route")
 }

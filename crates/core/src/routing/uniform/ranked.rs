@@ -6,8 +6,9 @@ use crate::location::Tier;
 use crate::routing::candidate::UNRESPONSIVE_PENALTY;
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 
-/// Candidate packed into one number, so that sorting the numbers sorts the candidates by preference. From the highest
-/// bits down, it has the band, the penalty within the band, the index in the entry, and the IPv4 address.
+/// IPv4 address of a service in one cluster, packed with sort criteria into one number. Lower numbers are preferred. From
+/// the highest bits down, it holds: overload and distance from the client, a flag for an unresponsive API server, the
+/// cluster's position in the service's entry, and the address.
 #[derive(Clone, Copy, Default)]
 pub struct RankedAddress(u64);
 
@@ -15,25 +16,26 @@ pub struct RankedAddress(u64);
 const UNRESPONSIVE: u64 = 1 << 48;
 
 impl RankedAddress {
-    /// Packs a candidate without a penalty. `address` has its octets in little-endian order.
+    /// Packs an IPv4 `address` (little-endian) with its cluster's distance (`tier`) and position in the service (`index`).
     #[inline(always)]
     pub(super) fn new(tier: Tier, index: usize, address: u32) -> RankedAddress {
         RankedAddress(u64::from(tier.number()) << 49 | (index as u64) << 32 | u64::from(address))
     }
 
-    /// Returns the band: the tier of the cluster, or a higher number if the cluster is overloaded.
+    /// Returns the band (preference group): the cluster's distance class, or a higher number if it is overloaded.
     #[inline(always)]
     pub(super) fn band(self) -> u64 {
         self.0 >> 49
     }
 
-    /// Returns band and penalty, which determine the order.
+    /// Returns the sort key; lower is better. It orders clusters by overload, then distance, then API server
+    /// responsiveness.
     #[inline(always)]
     pub(super) fn rank(self) -> u64 {
         self.0 >> 48
     }
 
-    /// Moves the address to the overloaded band of its tier.
+    /// Marks the cluster as overloaded, so that its address sorts behind those of all clusters that are not.
     #[inline(always)]
     pub(super) fn overloaded(self) -> RankedAddress {
         RankedAddress(self.0 | u64::from(Tier::COUNT) << 49)
@@ -43,13 +45,13 @@ impl RankedAddress {
         RankedAddress(self.0 | UNRESPONSIVE)
     }
 
-    /// Returns the same penalty as [`VisibleCandidate::penalty`](crate::routing::VisibleCandidate::penalty).
+    /// Returns the rank among equally near clusters, lowest first: 0, or more if the cluster's API server is unresponsive.
     #[inline]
     pub(super) fn penalty(self) -> u16 {
         if self.0 & UNRESPONSIVE == 0 { 0 } else { u16::from(UNRESPONSIVE_PENALTY) }
     }
 
-    /// Returns the candidate's index in the entry.
+    /// Returns the position of this address's cluster among the stored clusters of the service.
     #[inline(always)]
     pub(super) fn index(self) -> usize {
         (self.0 >> 32) as usize % MAX_UNIFORM_CANDIDATES
@@ -62,19 +64,19 @@ impl RankedAddress {
     }
 }
 
-/// Returns the number of addresses from index `from` on that are in the same band.
+/// Returns the number of addresses from index `from` on that are in one band (group of equally preferred clusters).
 #[inline(always)]
 pub(super) fn band_length(ranked: &[RankedAddress], from: usize) -> usize {
     equal_prefix_length(ranked, from, RankedAddress::band)
 }
 
-/// Returns the number of addresses from index `from` on that have the same rank.
+/// Returns the number of addresses from index `from` on that are equal in distance, overload and responsiveness.
 #[inline(always)]
 pub(super) fn group_length(ranked: &[RankedAddress], from: usize) -> usize {
     equal_prefix_length(ranked, from, RankedAddress::rank)
 }
 
-/// Returns the number of addresses from index `from` on with the same key. Equal keys are consecutive.
+/// Returns the length of the run of addresses that have the same `key` as `ranked[from]`, starting there.
 #[inline(always)]
 fn equal_prefix_length(ranked: &[RankedAddress], from: usize, key: impl Fn(RankedAddress) -> u64) -> usize {
     // Usually all keys are equal, or already the next one differs. The loop is written out, because iterator
@@ -91,10 +93,10 @@ fn equal_prefix_length(ranked: &[RankedAddress], from: usize, key: impl Fn(Ranke
     }
 }
 
-/// Sorts by rank. Addresses of one rank keep the order of the entry.
+/// Sorts the addresses by preference. Equally preferred ones keep the order in which the service stores their clusters.
 ///
-/// Up to three addresses are sorted without branches on their values, which would often be mispredicted if
-/// clients are in many places.
+/// Up to three addresses are sorted without branches on their values, which would often be mispredicted if clients are in
+/// many places.
 #[inline(always)]
 pub(super) fn sort(ranked: &mut [RankedAddress]) {
     let in_order = |a: RankedAddress, b: RankedAddress| (RankedAddress(a.0.min(b.0)), RankedAddress(a.0.max(b.0)));

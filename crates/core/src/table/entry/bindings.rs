@@ -3,10 +3,10 @@
 use super::u16_at;
 use crate::model::{Alpn, MAX_PORTS, ServiceBinding};
 
-/// Length of a binding without its scheme in octets.
+/// Octets that precede the URI scheme where the record table stores HTTPS or SVCB data: port (2), ALPN, scheme length.
 const BINDING_HEADER: usize = 4;
 
-/// [`ServiceBinding`] in an entry.
+/// [`ServiceBinding`] (the data of an HTTPS or SVCB record) as read from a service's encoded entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BindingEntry<'a> {
     pub scheme: &'a [u8],
@@ -24,7 +24,7 @@ pub(super) fn append_bindings(octets: &mut Vec<u8>, bindings: &[ServiceBinding])
     }
 }
 
-/// Returns the bindings at the start of `octets`, or none if `octets` is empty.
+/// Decodes the list of HTTPS and SVCB data at the start of `octets`, a part of an encoded service. It may be empty.
 pub(super) fn read_bindings(octets: &[u8]) -> impl Iterator<Item = BindingEntry<'_>> {
     let (count, mut rest) = octets.split_first().map_or((0, octets), |(count, rest)| (*count, rest));
     (0..count).map(move |_| {

@@ -7,36 +7,37 @@ use crate::load::Shedding;
 use crate::location::{Proximity, Tier};
 use crate::model::ClusterId;
 
-/// Decoder for the fields of one candidate.
+/// Decoder for the fixed-size fields of a candidate, which is usually one cluster that has the service.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CandidateEntry {
     pub(super) fields: [u8; CANDIDATE_OCTETS],
 }
 
-/// Flags of a candidate; hosts use [`STATIC`](flag::STATIC) and [`NAME_TOO_LONG`](flag::NAME_TOO_LONG).
+/// Bit flags of a candidate (one cluster that has the service). Encoded pods also use two of them: [`STATIC`](flag::STATIC)
+/// and [`NAME_TOO_LONG`](flag::NAME_TOO_LONG).
 pub(crate) mod flag {
     /// Flag of a candidate with an endpoint that is ready and serving.
     pub const READY: u8 = 1;
-    /// Flag of a candidate whose ingress addresses are for other clusters and external clients.
+    /// Flag of a candidate whose ingress (load balancer) addresses are served to other clusters and external clients.
     pub const EXPOSED: u8 = 1 << 1;
     /// Flag of a candidate whose Service is headless and has ready pods; [`HEADLESS`] is set too.
     pub const PODS: u8 = 1 << 2;
-    /// Flag of a name that the zone file replaces: the file has data at this name, or a zone cut or DNAME
-    /// above it. SRV answers do not include the addresses of such a name.
+    /// Flag of a cluster or pod whose DNS name is overridden by the zone file. The file has records at that name, or a zone
+    /// cut or DNAME above it. SRV answers then omit the addresses of that name.
     pub const STATIC: u8 = 1 << 3;
-    /// Flag of a name that exceeds the limits of DNS and therefore does not exist.
+    /// Flag of a cluster or pod that has no DNS name, because the name would exceed the length limits of DNS.
     pub const NAME_TOO_LONG: u8 = 1 << 4;
     /// Flag of a candidate whose Service has `clusterIP: None`.
     pub const HEADLESS: u8 = 1 << 5;
     /// Flag of a candidate whose service is overloaded in this cluster, see
     /// [`Shedding::overloaded`](crate::load::Shedding::overloaded).
     pub const OVERLOADED: u8 = 1 << 6;
-    /// Flag of a candidate that is a ServiceImport. Answers to clients inside its cluster contain only this
-    /// candidate. Other answers never contain it.
+    /// Flag of a candidate that stands for a cluster's ServiceImport (Multi-Cluster Services API). Clients inside that
+    /// cluster get only this candidate in their answers. All other clients never get it.
     pub const IMPORT: u8 = 1 << 7;
 }
 
-/// Flags of a candidate for clients that use its ingress addresses.
+/// Flags about the ingress (load balancer) addresses of a candidate, which is one cluster that has the service.
 pub(super) mod ingress_flag {
     /// Families whose addresses are all down: bit 0 is IPv4, bit 1 is IPv6.
     pub const DOWN: u8 = 0b11;
@@ -46,22 +47,23 @@ pub(super) mod ingress_flag {
     /// Flag of a candidate whose load balancers have host names, which are returned as CNAME records instead
     /// of addresses.
     pub const ALIASES: u8 = 1 << 4;
-    /// Flag of a candidate without clusterIPs, whose ingress addresses are also for the clients in its cluster.
+    /// Flag of a candidate that has no clusterIPs, so clients in its own cluster get its load balancer addresses too.
     pub const GATEWAY: u8 = 1 << 5;
-    /// Position of the bits for [`IngressHealth::suspect`](super::IngressHealth::suspect): IPv4, then IPv6.
+    /// Bit position of the two flags of `IngressHealth::suspect`, first IPv4 and then IPv6. A flag is set if the failing
+    /// addresses of that family are unreachable for all probes, and not just for some.
     pub const SUSPECT_SHIFT: u8 = 6;
 }
 
-/// State of a candidate that changes while its Service stays the same.
+/// Readiness and load shedding of a service in one cluster. They change while the Service object stays the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RuntimeState {
     pub ready: bool,
-    /// Shedding by the load that was published for this service.
+    /// Load shedding (moving answers to other clusters) caused by the reported load of this service in this cluster.
     pub shedding: Shedding,
 }
 
 impl RuntimeState {
-    /// Returns the bits for a compact entry, or 0 for a ready candidate without load.
+    /// Packs the state into the 16 bits that the compact layout stores. 0 means ready and not shedding load.
     pub(super) fn to_bits(self) -> u16 {
         self.shedding.to_bits() | if self.ready { 0 } else { UNREADY }
     }
@@ -74,13 +76,13 @@ impl RuntimeState {
 /// Health of a candidate's ingress addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct IngressHealth {
-    /// Families whose addresses are all down. If only some addresses of a family are down, the entry does not
-    /// contain them.
+    /// Address families whose addresses are all down. If only some addresses of a family are down, those are left out of
+    /// the encoded service instead.
     pub down: PerFamily,
-    /// Number of failing IPv4 and IPv6 addresses. They follow the other addresses of their family.
+    /// Numbers of IPv4 and IPv6 addresses that fail probes but are still served. They are stored last in their family.
     pub failing: [u8; 2],
-    /// Families whose failing addresses are [suspect](crate::health::Health::Suspect). Those of the other families are
-    /// [disputed](crate::health::Health::Disputed).
+    /// Address families whose `failing` addresses are [suspect](crate::health::Health::Suspect): all probes fail. If a
+    /// family's flag is false, they are [disputed](crate::health::Health::Disputed): only some probes fail.
     pub suspect: PerFamily,
 }
 
@@ -123,7 +125,7 @@ impl CandidateEntry {
         u16_at(&self.fields, 2)
     }
 
-    /// Reports whether the candidate exists for a view with this proximity to its cluster.
+    /// Reports whether a client's answers may contain this candidate. `proximity`: how near its cluster is to the client.
     #[inline]
     pub fn is_visible_from(self, proximity: Proximity) -> bool {
         proximity.tier == Tier::OWN_CLUSTER
@@ -131,13 +133,14 @@ impl CandidateEntry {
             || self.has(flag::EXPOSED)
     }
 
-    /// Reports whether the candidate is for internal or for external clients.
+    /// Reports whether the candidate is served to clients inside clusters (`internal` is true) or outside (false).
     #[inline]
     pub fn is_for(self, internal: bool) -> bool {
         self.fields[HEALTH_AT] & (if internal { ingress_flag::EXTERNAL_ONLY } else { ingress_flag::INTERNAL_ONLY }) == 0
     }
 
-    /// See [`ingress_flag::GATEWAY`].
+    /// Reports whether clients in the candidate's own cluster also get its ingress addresses, see
+    /// [`ingress_flag::GATEWAY`].
     #[inline]
     pub fn is_behind_gateway(self) -> bool {
         self.fields[HEALTH_AT] & ingress_flag::GATEWAY != 0
@@ -153,7 +156,7 @@ impl CandidateEntry {
         self.fields[4]
     }
 
-    /// Returns the shedding by the load that was published for this service in this cluster.
+    /// Returns the load shedding (moving answers to other clusters) that results from this candidate's reported load.
     #[inline]
     pub fn shedding(self) -> Shedding {
         Shedding { fraction: self.fields[5], overloaded: self.has(flag::OVERLOADED) }
@@ -163,7 +166,8 @@ impl CandidateEntry {
         RuntimeState { ready: self.has(flag::READY), shedding: self.shedding() }
     }
 
-    /// Reports whether any of the fields from [`HEALTH_AT`] on is set.
+    /// Reports whether the candidate's load balancer needs special handling, for example because addresses fail their
+    /// probes or it has host names. If not, all bytes from [`HEALTH_AT`] on are 0 and need no decoding.
     #[inline]
     pub fn has_ingress_details(self) -> bool {
         self.fields[HEALTH_AT..] != [0; 3]
@@ -176,26 +180,26 @@ impl CandidateEntry {
         IngressHealth { down: PerFamily::from_bits(flags), failing: [ipv4, ipv6], suspect }
     }
 
-    /// Returns the offset of the addresses.
+    /// Returns the offset of the candidate's addresses within the service's encoded entry.
     #[inline]
     pub fn addresses_at(self) -> u32 {
         u32_at(&self.fields, ADDRESSES_AT)
     }
 
-    /// Returns the offset after the [aliases](ServiceEntry::aliases), if there are any.
+    /// Returns the offset in the service's entry where the list of load balancer host names ends; `None` without a list.
     #[inline]
     pub fn aliases_at(self) -> Option<NonZero<u32>> {
         if self.fields[HEALTH_AT] & ingress_flag::ALIASES == 0 { None } else { NonZero::new(self.addresses_at()) }
     }
 
-    /// Returns the offset of the port list.
+    /// Returns the offset of the candidate's port list within the service's encoded entry.
     #[inline]
     pub fn ports_at(self) -> u32 {
         u32_at(&self.fields, PORTS_AT)
     }
 
-    /// Returns the number of ingress IPv4, clusterIP IPv4, ingress IPv6 and clusterIP IPv6 addresses, in
-    /// storage order.
+    /// Returns the candidate's address counts: `[ingress IPv4, clusterIP IPv4, ingress IPv6, clusterIP IPv6]`. The
+    /// addresses are stored in this order.
     #[inline]
     pub(super) fn counts(self) -> [u32; 4] {
         let f = self.fields;
@@ -222,7 +226,7 @@ impl CandidateEntry {
         }
     }
 
-    /// Returns the offset of the pods, which exist if [`flag::PODS`] is set.
+    /// Returns the offset of the candidate's pod list within the service's encoded entry. Valid if [`flag::PODS`] is set.
     pub fn pods_at(self) -> u32 {
         let [i4, c4, i6, c6] = self.counts();
         self.addresses_at() + 4 * (i4 + c4) + 16 * (i6 + c6)

@@ -17,12 +17,12 @@ use crate::model::{ClusterId, Label, Port, ServiceBinding};
 use crate::names::Name;
 use crate::table::map::{NameKey, append_head, name_end};
 
-/// Data from which a candidate (usually a cluster that has the service) is encoded.
+/// Input for encoding one candidate. A candidate is a set of addresses and ports that one cluster offers for a service.
 pub(in crate::table) struct CandidateParts<'a> {
     pub cluster: ClusterId,
     pub clients: ClientGroup,
     pub weight: u16,
-    /// Flags except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
+    /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
     pub flags: u8,
     pub shedding: Shedding,
     pub health: IngressHealth,
@@ -30,13 +30,13 @@ pub(in crate::table) struct CandidateParts<'a> {
     pub aliases: &'a [Name],
     pub ingress: &'a [IpAddr],
     pub cluster_ips: &'a [IpAddr],
-    /// True if clients in the cluster also get the ingress addresses.
+    /// True if the service is behind a gateway: clients in its own cluster then get the ingress addresses as well.
     pub is_behind_gateway: bool,
     pub ports: &'a [Port],
     pub bindings: &'a [ServiceBinding],
-    /// Hosts of a headless service's ready pods, ordered by label.
+    /// Ready pods of a headless service, grouped by hostname and sorted by it.
     pub hosts: &'a [HostParts<'a>],
-    /// Addresses of all hosts, sorted and without duplicates.
+    /// Addresses of all pods in `hosts`, sorted and without duplicates.
     pub pod_addresses: &'a [IpAddr],
 }
 
@@ -47,7 +47,7 @@ pub(in crate::table) struct HostParts<'a> {
     pub ports: Cow<'a, [Port]>,
 }
 
-/// Clients that a candidate is for.
+/// Clients to which a candidate (a cluster's addresses for a service) is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::table) enum ClientGroup {
     All,
@@ -57,10 +57,10 @@ pub(in crate::table) enum ClientGroup {
     Internal,
 }
 
-/// Maximum number of ingress addresses or clusterIPs of a family. The counter is one octet.
+/// Maximum number of ingress addresses or clusterIPs per service, cluster and family. Their count is stored in one octet.
 pub(in crate::table) const MAX_CANDIDATE_ADDRESSES: usize = 255;
 
-/// Maximum number of port lists that a new list is compared with.
+/// Maximum number of a service's already encoded port lists with which a new list is compared, to avoid duplicates.
 const MAX_COMPARED_PORT_LISTS: usize = 16;
 
 /// Encoder for the entries of services in the name map. It reuses its buffers.
@@ -69,15 +69,15 @@ pub(in crate::table) struct Encoder {
     octets: Vec<u8>,
     candidates: usize,
     next: usize,
-    /// Offset and length of the first port lists. Equal lists are stored once, and most are equal.
+    /// Offset and length of the port lists encoded so far for this service, up to a limit. An equal list reuses them.
     port_lists: Vec<(usize, usize)>,
     port_comparison: PortComparison,
-    /// Entry in the compact layout.
+    /// Buffer for the entry after its conversion to the shorter, compact layout.
     compact: Vec<u8>,
 }
 
 impl Encoder {
-    /// Starts an entry. `settings` is `None` if the zone's settings apply.
+    /// Starts encoding a service that has `candidates` clusters. If `settings` is `None`, the zone's settings apply.
     pub fn begin(&mut self, key: NameKey<'_>, candidates: usize, settings: Option<ServiceSettings>) {
         let count = u16::try_from(candidates).expect("validation limits clusters to 1,024");
         self.octets.clear();
@@ -95,8 +95,8 @@ impl Encoder {
         self.port_lists.clear();
     }
 
-    /// Appends a candidate. Imports come first, then all others ordered by cluster. Addresses beyond
-    /// [`MAX_CANDIDATE_ADDRESSES`] are omitted.
+    /// Appends a candidate (a cluster's addresses and ports). Callers must push ServiceImports first, then all others
+    /// ordered by cluster. Addresses beyond [`MAX_CANDIDATE_ADDRESSES`] are omitted.
     pub fn push(&mut self, parts: &CandidateParts<'_>) {
         debug_assert!(self.next < self.candidates);
         let ports = self.append_ports(parts.ports, parts.bindings);
@@ -188,7 +188,7 @@ impl Encoder {
         }
     }
 
-    /// Returns the offset of an equal port list, which is appended if there is none.
+    /// Encodes ports and their HTTPS/SVCB data, unless the service already has an equal list. Returns the list's offset.
     fn append_ports(&mut self, ports: &[Port], bindings: &[ServiceBinding]) -> u32 {
         let ports = &ports[..ports.len().min(usize::from(PORT_COUNT))];
         let at = self.octets.len();
@@ -218,7 +218,7 @@ impl Encoder {
         at as u32
     }
 
-    /// Finishes the entry and returns it. `shares_addresses`: several candidates have the same address.
+    /// Finishes the entry and returns it. `shares_addresses` is true if several clusters have the same address.
     pub fn end(&mut self, shares_addresses: bool) -> &[u8] {
         debug_assert_eq!(self.next, self.candidates);
         let entry = ServiceEntry(&self.octets);
@@ -241,7 +241,7 @@ impl Encoder {
         &self.octets
     }
 
-    /// Converts the entry to the compact layout.
+    /// Re-encodes the service in the shorter layout for clusters that all have the same weight and ports.
     fn write_compact(&mut self) -> &[u8] {
         let Encoder { octets, compact, .. } = self;
         let entry = ServiceEntry(octets);
@@ -262,7 +262,7 @@ impl Encoder {
 }
 
 impl ServiceEntry<'_> {
-    /// Writes this entry with new states to `octets`. `change` updates the state of each cluster's backend.
+    /// Copies this entry to `octets`, letting `change` update the readiness and load shedding of each cluster.
     pub(in crate::table) fn write_with_states(
         self,
         octets: &mut Vec<u8>,
@@ -296,7 +296,7 @@ impl ServiceEntry<'_> {
     }
 }
 
-/// Appends the states of a compact entry's candidates, in order. If all are 0, no state is stored.
+/// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load.
 fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = RuntimeState>) {
     let (at, mut any) = (octets.len(), 0);
     for state in states.map(RuntimeState::to_bits) {

@@ -13,7 +13,7 @@ pub(crate) struct PodList<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Host<'a> {
     pub(super) octets: &'a [u8],
-    /// Offset in the entry.
+    /// Position of this host's data within the service's encoded entry.
     pub offset: usize,
 }
 
@@ -24,14 +24,14 @@ impl<'a> PodList<'a> {
         AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
     }
 
-    /// Returns the offset of the hosts' offsets and the number of hosts.
+    /// Returns where the array with one offset per pod hostname starts in the encoded service, and the array's length.
     fn hosts_at(self) -> (usize, usize) {
         let addresses = self.addresses();
         let at = addresses.v6.offset + 16 * addresses.v6.count;
         (at as usize, offset_at(self.octets, self.offset + 8))
     }
 
-    /// Returns the hosts ordered by label.
+    /// Returns the hosts (pods grouped by hostname), sorted by hostname.
     pub fn hosts(self) -> impl Iterator<Item = Host<'a>> {
         let (at, count) = self.hosts_at();
         (0..count).map(move |n| Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * n) })
@@ -58,7 +58,7 @@ impl<'a> Host<'a> {
         &self.octets[self.offset + 1..][..usize::from(self.octets[self.offset])]
     }
 
-    /// Returns the offset after the label.
+    /// Returns the offset of the fields that follow the pod's hostname in the encoded entry.
     fn after_label(self) -> usize {
         self.offset + 1 + usize::from(self.octets[self.offset])
     }

@@ -5,20 +5,20 @@ use std::borrow::Borrow;
 use super::ports::{REPEATED_NUMBER, REPEATED_PORT};
 use crate::model::Port;
 
-/// Flags of the ports of one list. The buffers are reused for the next list.
+/// Finder of repeated ports in a port list. The buffers are reused for the next list.
 ///
-/// The ports are sorted instead of comparing each one with all others. A pod can be in 1,000 EndpointSlices with 100
-/// ports each, and this work delays the updates of all clusters.
+/// The ports are sorted instead of comparing each one with all others. A pod can be in 1,000 EndpointSlices with 100 ports
+/// each, and this work delays the updates of all clusters.
 #[derive(Default)]
 pub(super) struct PortComparison {
-    /// [`REPEATED_PORT`] and [`REPEATED_NUMBER`] of each port.
+    /// Result for each port: whether it duplicates another port ([`REPEATED_PORT`]) or its number ([`REPEATED_NUMBER`]).
     pub flags: Vec<u8>,
-    /// Indexes of the ports in sorted order.
+    /// Scratch buffer with the indexes of the compared ports, sorted so that duplicates are adjacent.
     order: Vec<u16>,
 }
 
 impl PortComparison {
-    /// Sets the flags for this list, which has at most 65,536 ports. Returns true if no two ports share name and
+    /// Marks the repeated ones among `ports` (at most 65,536) in `flags`. Returns true if no two ports share name and
     /// protocol.
     pub fn compare<P: Borrow<Port>>(&mut self, ports: &[P]) -> bool {
         let PortComparison { flags, order } = self;

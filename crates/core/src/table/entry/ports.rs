@@ -4,21 +4,21 @@ use super::bindings::{BindingEntry, read_bindings};
 use super::u16_at;
 use crate::model::Protocol;
 
-/// Length of a port without its name in octets.
+/// Octets that precede a port's name in the record table's encoding: flags (1), port number (2), length of the name (1).
 const PORT_HEADER: usize = 4;
 
 /// Flag of a port list: no two ports share name and protocol.
 pub(super) const DISTINCT_NAMES: u16 = 1 << 15;
-/// Flag of a port list: service bindings follow the ports.
+/// Flag of a port list: service bindings (the data of HTTPS and SVCB records) follow the ports.
 pub(super) const WITH_BINDINGS: u16 = 1 << 14;
-/// Bits of a port list's head for the number of ports.
+/// Mask for the number of ports in the first 16 bits of an encoded port list.
 pub(super) const PORT_COUNT: u16 = WITH_BINDINGS - 1;
-/// Flag of a port: an earlier port of the list has the same number.
+/// Flag of an encoded port: another port with the same number represents it in SRV answers that list all ports.
 pub(crate) const REPEATED_NUMBER: u8 = 1 << 6;
-/// Flag of a port: an earlier port of the list is equal.
+/// Flag of an encoded port: an earlier port of the list has the same name, protocol and number.
 pub(crate) const REPEATED_PORT: u8 = 1 << 7;
 
-/// Ports of a Service or a host.
+/// Decoder for the ports of a Service, or of a pod of a headless Service.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PortList<'a> {
     pub(super) octets: &'a [u8],
@@ -80,7 +80,7 @@ impl<'a> PortList<'a> {
         u16_at(self.octets, self.offset) & WITH_BINDINGS != 0
     }
 
-    /// Returns the service bindings of the ports.
+    /// Returns the service bindings (the data of HTTPS and SVCB records) of the ports.
     pub fn bindings(self) -> impl Iterator<Item = BindingEntry<'a>> {
         let end = || self.offset + 2 + self.into_iter().map(|port| PORT_HEADER + port.name.len()).sum::<usize>();
         read_bindings(if self.has_bindings() { &self.octets[end()..] } else { &[] })
@@ -91,7 +91,7 @@ impl<'a> PortList<'a> {
         u16_at(self.octets, self.offset) & DISTINCT_NAMES != 0
     }
 
-    /// Returns the offset in the entry.
+    /// Returns the position of this list within the service's encoded entry.
     pub fn offset(self) -> u32 {
         self.offset as u32
     }
@@ -102,23 +102,23 @@ impl PortEntry<'_> {
         Protocol::ALL[usize::from(self.flags & 3)]
     }
 
-    /// Reports whether `_port` is a valid label of at most 63 octets.
+    /// Reports whether the port has a name that, with a leading underscore, fits into a DNS label (63 octets).
     pub fn has_label(&self) -> bool {
         (1..63).contains(&self.name.len())
     }
 
-    /// Reports whether another port of the list has the same number, and is named or earlier. At the service's own
-    /// name, both are one SRV record.
+    /// Reports whether another port has the same number and takes precedence (named ports first, then list order). An SRV
+    /// answer for the service's own name has only one record for both.
     pub fn repeats_number(&self) -> bool {
         self.flags & REPEATED_NUMBER != 0
     }
 
-    /// Reports whether an equal port is earlier in the list.
+    /// Reports whether an earlier port of the list has the same name, protocol and number.
     pub fn repeats(&self) -> bool {
         self.flags & REPEATED_PORT != 0
     }
 
-    /// Reports whether both ports have the same name `_port._proto.SERVICE.NAMESPACE.ZONE`.
+    /// Reports whether both ports have the same name and protocol, and so the same SRV name `_port._proto.SERVICE...`.
     pub fn is_named_like(&self, other: &PortEntry<'_>) -> bool {
         self.name == other.name && self.flags & 3 == other.flags & 3
     }

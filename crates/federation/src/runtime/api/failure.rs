@@ -8,8 +8,8 @@ use crate::request::{Failure, FailureReason};
 
 /// Longest text in a [`Failure`], in bytes. Conditions and Events contain it, and Events allow 1024 bytes.
 const MAX_MESSAGE: usize = 800;
-/// Texts of the API server about node ports and health-check node ports.
-/// Source: pkg/registry/core/service in Kubernetes.
+/// Parts of API server error messages that identify a problem with a Service's node port or health-check node port. Source:
+/// pkg/registry/core/service in Kubernetes.
 const NODE_PORT_MESSAGES: [&str; 4] = [
     "provided port is already allocated",
     "provided port is not in the valid range",
@@ -25,13 +25,13 @@ pub enum Operation {
     Change,
 }
 
-/// Reports whether the API server answered that the object does not exist. A 404 from another server has another
-/// reason.
+/// Reports whether the API server answered that the object does not exist. A 404 from another server, such as a proxy, does
+/// not count: its `Status` has another `reason`.
 pub fn is_missing(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 404 && status.reason == reason::NOT_FOUND)
 }
 
-/// Returns the meaning of an error.
+/// Converts the error of a Kubernetes request into the `Failure` that the controller acts on.
 pub fn classify(error: &kube::Error, operation: Operation) -> Failure {
     match error {
         kube::Error::Api(status) => classify_status(status, operation),

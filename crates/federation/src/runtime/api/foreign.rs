@@ -12,18 +12,18 @@ use super::{ApiServer, MAX_PAGES, PAGE_SIZE, REQUEST_TIMEOUT, change_failure, re
 use crate::model::{FEDERATION_LABEL, Kind};
 use crate::request::{Failure, NamespaceContent};
 
-/// Maximum number of foreign objects that the result of a search names.
+/// Maximum number of foreign objects (created by neither the federation nor Kubernetes) that a search result lists.
 const MAX_NAMES: usize = 10;
 /// Maximum number of gaps (parts that could not be searched) that the result of a search names.
 const MAX_GAPS: usize = 3;
-/// Maximum number of characters that the description of a gap quotes from an API server's message.
+/// Maximum number of characters quoted from an API server's error to explain why part of a namespace was not searched.
 const MAX_MESSAGE: usize = 120;
-/// Requests of one search that are sent at the same time. A cluster can have hundreds of kinds.
+/// Maximum number of parallel requests while searching a namespace. A cluster can have hundreds of kinds.
 const PARALLEL_REQUESTS: usize = 8;
-/// Time limit of a search. It ends before [`REQUEST_TIMEOUT`], so that the result can name the kinds without a response.
+/// Time limit for searching a namespace. It is below [`REQUEST_TIMEOUT`], to leave time to report the unsearched kinds.
 const SEARCH_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_sub(Duration::from_secs(5));
-/// Attempts of a request that gets the status 429. API servers also answer so while they fill the cache of a kind, and
-/// permanently if its conversion webhook is broken.
+/// Maximum number of attempts for a request that is answered with 429 (Too Many Requests). A limit is needed because an API
+/// server returns 429 forever for a kind whose conversion webhook is broken.
 const MAX_ATTEMPTS: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// ConfigMaps that Kubernetes, OpenShift and Istio create in each namespace.
@@ -38,15 +38,15 @@ struct NamespacedKind {
     plural: String,
 }
 
-/// Reason why a part of the search has no result.
+/// Reason why a request failed during the search of a namespace for objects that the federation did not create.
 enum SearchError {
-    /// The API server works, but does not provide this part. The text says why.
+    /// The API server works, but a list of kinds or objects cannot be read from it. The text says why.
     Gap(String),
     /// The API server is unreachable, so the controller repeats the search.
     Failed(Failure),
 }
 
-/// Search in one namespace.
+/// Search of one namespace for objects that the federation did not create.
 struct Search<'s> {
     api: &'s ApiServer,
     namespace: &'s str,
@@ -54,7 +54,7 @@ struct Search<'s> {
 }
 
 impl ApiServer {
-    /// Searches all kinds that the API server's discovery lists.
+    /// Searches `namespace` for objects that the federation did not create, in all kinds that API discovery lists.
     pub(super) async fn find_foreign_objects(&self, namespace: &str) -> Result<NamespaceContent, Failure> {
         let search = Search { api: self, namespace, deadline: Instant::now() + SEARCH_TIMEOUT };
         let mut content = NamespaceContent::default();
@@ -71,7 +71,7 @@ impl ApiServer {
 }
 
 impl Search<'_> {
-    /// Returns each kind once, in the most preferred version that has it.
+    /// Returns the namespaced kinds of the API server, each in its most preferred version. Adds unreadable APIs to `gaps`.
     async fn discover(&self, gaps: &mut Vec<String>) -> Result<Vec<NamespacedKind>, Failure> {
         let groups = self.send(|| self.api.client.list_api_groups()).await.map(|list| list.groups);
         let groups = or_gap(groups, "discover the API groups", gaps)?;
@@ -103,7 +103,7 @@ impl Search<'_> {
         Ok(list?.resources)
     }
 
-    /// Returns foreign objects of one kind, such as "Role admin", from the first page that contains any.
+    /// Names objects of `kind` that the federation did not create, such as "Role admin". Stops at the first page with any.
     async fn find_foreign(&self, kind: &NamespacedKind, kinds: &[NamespacedKind]) -> Result<Vec<String>, SearchError> {
         let objects = resource(&kind.api_version, self.namespace, &kind.plural);
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
@@ -173,7 +173,7 @@ fn group_of(api_version: &str) -> &str {
     api_version.split_once('/').map_or("", |(group, _)| group)
 }
 
-/// Returns the results of the requests in their order.
+/// Runs the requests with limited concurrency, and returns their results in the order of `requests`.
 async fn in_parallel<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
     // `buffered` would start no further request while the first one hangs.
     let numbered = requests.into_iter().enumerate().map(|(number, request)| async move { (number, request.await) });
@@ -183,7 +183,8 @@ async fn in_parallel<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-/// Returns the items of `result`, or records in `gaps` that `action` was impossible.
+/// Unwraps the result of a list request. If only this list is unreadable, notes "cannot ACTION (reason)" in `gaps` and
+/// returns an empty list, so that the search continues.
 fn or_gap<T>(result: Result<Vec<T>, SearchError>, action: &str, gaps: &mut Vec<String>) -> Result<Vec<T>, Failure> {
     match result {
         Ok(items) => Ok(items),
@@ -195,7 +196,7 @@ fn or_gap<T>(result: Result<Vec<T>, SearchError>, action: &str, gaps: &mut Vec<S
     }
 }
 
-/// Replaces the texts after the first `limit` with `rest`.
+/// Truncates `texts` to `limit` entries and, if any were dropped, appends `rest` as a marker.
 fn shorten(texts: &mut Vec<String>, limit: usize, rest: &str) {
     if texts.len() > limit {
         texts.truncate(limit);
@@ -203,8 +204,8 @@ fn shorten(texts: &mut Vec<String>, limit: usize, rest: &str) {
     }
 }
 
-/// Reports whether a resource has objects that can be lost. Subresources and computed views, such as the pods of
-/// metrics.k8s.io, have none.
+/// Reports whether a resource has stored objects that the deletion of their namespace would destroy. Subresources and
+/// computed views, such as the pods of metrics.k8s.io, have none.
 fn is_deleted_with_namespace(resource: &APIResource) -> bool {
     let can_be_deleted = resource.verbs.iter().any(|verb| verb == "delete" || verb == "deletecollection");
     resource.namespaced && !resource.name.contains('/') && can_be_deleted
@@ -234,8 +235,8 @@ fn is_foreign(kind: &NamespacedKind, metadata: &Value, federation: &str, searche
     !(is_federated || is_generated || is_deleted || has_only_searched_owners(metadata, searched))
 }
 
-/// Reports whether the object has owners, all of which the search covers. Such an owner is found itself if it is
-/// foreign, and the garbage collector deletes the object if the owner is gone. Owners without a namespace are not covered.
+/// Reports whether the object has `ownerReferences`, and all of them refer to kinds in `searched`. The search of the
+/// namespace skips such an object, because it examines the owners instead.
 fn has_only_searched_owners(metadata: &Value, searched: &[NamespacedKind]) -> bool {
     let is_searched = |owner: &Value| {
         let [api_version, name] = ["apiVersion", "kind"].map(|field| owner[field].as_str().unwrap_or_default());
