@@ -329,6 +329,8 @@ async function testExplainForm(tab) {
     const { page } = tab;
     await page.select('#q-view', 'virginia');
     await tab.fill('#q-client', '');
+    // The choice survives a refresh of the status. The page requests the second status after it has shown the first.
+    for (let n = 0; n < 2; n++) await page.waitForResponse(response => response.url().includes('/status'));
     await page.click('#question .main');
     await tab.has('the internal view', '#explained dd', 'internal to virginia');
     await tab.has('the clusterIP', '#explained pre', 'IN A 10.1.0.1');

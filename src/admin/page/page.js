@@ -476,7 +476,8 @@ function showStatus() {
     if (hostZone) $('search').placeholder = serviceZone() ? 'host name or name.namespace' : 'part of a host name';
 
     options($('cluster'), [['', 'any'], ...clusters.map(cluster => [cluster.name, cluster.name])], urlState.cluster);
-    options($('q-view'), [['', 'outside'], ...clustersWithView().map(name => [name, `inside ${name}`])], urlState.view);
+    // The chosen view reaches the URL only when the form is submitted.
+    options($('q-view'), [['', 'outside'], ...clustersWithView().map(name => [name, `inside ${name}`])], $('q-view').value);
     drawMap();
 }
 
