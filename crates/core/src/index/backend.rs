@@ -132,7 +132,8 @@ mod tests {
 
     fn format_pods(slices: &[&str]) -> Vec<String> {
         let slices: Vec<_> = slices.iter().map(|text| slice(text)).collect();
-        let slices: Vec<StoredSlice<'_>> = slices.iter().map(|slice| StoredSlice::new(slice, usize::MAX)).collect();
+        let arena = bumpalo::Bump::new();
+        let slices: Vec<_> = slices.iter().map(|slice| StoredSlice::new(slice, usize::MAX, &arena)).collect();
         let format = |pod: Pod| {
             let ports: Vec<u16> = pod.ports.iter().map(|port| port.number.get()).collect();
             format!("{} {:?} {ports:?}", pod.hostname, pod.addresses)

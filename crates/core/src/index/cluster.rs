@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use bumpalo::Bump;
 use foldhash::quality::FixedState;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ use super::mcs_objects::McsObjects;
 use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
 use super::packed::{EntryKey, EntryTable, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
 use super::readiness_losses::{HoldChanges, ReadinessLosses, ReadinessMemory};
-use super::stored::{PackedList, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice};
+use super::stored::{PackedList, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena};
 use crate::model::{
     ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Service, ServiceExport,
     ServiceImport, ServiceKey,
@@ -211,7 +212,9 @@ impl ClusterObjects {
                 let mut keys = Vec::with_capacity(self.slice_count);
                 for entry in paced(self.entries.iter()) {
                     let namespace = entry.service_key().namespace;
-                    keys.extend(entry.read().slices.iter().map(|slice| ObjectKey::new(&namespace, &slice.name.into())));
+                    keys.extend(
+                        entry.read().slices.iter().map(|slice| ObjectKey::new(&namespace, &slice.object_name())),
+                    );
                 }
                 keys
             }
@@ -245,8 +248,8 @@ impl ClusterObjects {
         let service = Label::parse(service_of_slice_name(&key.name)?).ok()?;
         let entry = self.entries.read(&EntryKey::from_labels(&key.namespace, &service));
         // The slices are sorted, so the search can end at the first name that is not lower.
-        let found = entry.slices.iter().find(|slice| slice.name >= &*key.name)?;
-        (found.name == &*key.name).then_some(service)
+        let found = entry.slices.iter().find(|slice| slice.name >= key.name.as_bytes())?;
+        (found.name == key.name.as_bytes()).then_some(service)
     }
 
     /// Returns the rules that decide whether the service counts as ready without slices, ports or ready endpoints.
@@ -472,7 +475,8 @@ impl ClusterObjects {
         self.hosts.set_service_route(key, service.route.as_deref().filter(|_| self.policy.needs_hosts));
         let entry_key = EntryKey::new(key);
         let mut entry = self.entries.read(&entry_key);
-        let mut new = StoredService::new(service);
+        let arena = new_arena();
+        let mut new = StoredService::new(service, &arena);
         // A LoadBalancer that loses its ingress keeps the last one for a grace period.
         let lost = entry.service.as_ref().filter(|old| {
             [old.exposure, new.exposure] == [Exposure::LoadBalancer; 2] && old.has_ingress() && !new.has_ingress()
@@ -489,7 +493,7 @@ impl ClusterObjects {
         let may_wait = was_ready && !entry.lacks_slices();
         entry.service = Some(new);
         let lacks_slices = entry.lacks_slices();
-        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &arena));
         self.service_count += usize::from(is_new);
         self.update_slice_wait(key, lacks_slices, may_wait, pending.now);
         pending.mark_changed(key);
@@ -509,7 +513,7 @@ impl ClusterObjects {
         if entry.service.take().is_none() {
             return;
         }
-        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
         self.slice_waits.remove(key);
         self.lost_addresses.remove(key);
         self.hosts.set_service_route(key, None);
@@ -551,25 +555,26 @@ impl ClusterObjects {
     fn apply_slices(&mut self, slices: &[EndpointSlice], pending: &mut PendingUpdate) {
         let Some(first) = slices.first() else { return };
         let owner = ServiceKey { namespace: first.namespace.clone(), name: first.service.clone() };
-        let mut is_known = vec![false; slices.len()];
+        let arena = new_arena();
+        let is_known = arena.alloc_slice_fill_copy(slices.len(), false);
         let (mut count, mut room) = (0, self.max_endpoints);
         for stored in self.entries.read(&EntryKey::new(&owner)).slices.iter() {
             count += 1;
-            match slices.binary_search_by_key(&stored.name, |slice| &slice.name) {
+            match slices.binary_search_by_key(&stored.name, |slice| slice.name.as_bytes()) {
                 Ok(at) => is_known[at] = true,
                 Err(_) => room = room.saturating_sub(stored.endpoint_count),
             }
         }
         // New slices may have belonged to other services. The first list, with up to a million slices, needs no search.
         if pending.had_slices {
-            let new = slices.iter().zip(&is_known).filter(|(_, is_known)| !**is_known);
+            let new = slices.iter().zip(&*is_known).filter(|(_, is_known)| !**is_known);
             self.remove_slices(new.map(|(slice, _)| SliceKey::new(slice)), pending);
         }
-        let mut accepted = Vec::new();
+        let mut accepted = bumpalo::collections::Vec::with_capacity_in(slices.len(), &arena);
         for (slice, is_known) in paced(slices).zip(is_known) {
             let key = SliceKey::new(slice);
             self.slice_losses.mark_present(&key);
-            if !is_known {
+            if !*is_known {
                 if count >= MAX_SLICES {
                     self.record_cut(LimitExceeded::Slices(owner.clone()), pending);
                     continue;
@@ -584,10 +589,10 @@ impl ClusterObjects {
             if slice.endpoints.len() > room {
                 self.record_cut(LimitExceeded::Endpoints(owner.clone()), pending);
             }
-            accepted.push(StoredSlice::new(slice, room));
+            accepted.push(StoredSlice::new(slice, room, &arena));
             room = room.saturating_sub(slice.endpoints.len());
         }
-        self.edit_slices(&owner, accepted, &[], pending);
+        self.edit_slices(&owner, &accepted, &[], &arena, pending);
     }
 
     /// Records that a service has exceeded `limit`, so that some of its slices or endpoints are ignored.
@@ -618,7 +623,7 @@ impl ClusterObjects {
         }
         for (owner, mut names) in names {
             names.sort_unstable();
-            self.edit_slices(&owner, Vec::new(), &names, pending);
+            self.edit_slices(&owner, &[], &names, &new_arena(), pending);
             yield_if_due();
         }
     }
@@ -660,8 +665,8 @@ impl ClusterObjects {
         for entry in paced(self.entries.iter()) {
             let (namespace, _) = entry.labels();
             for slice in entry.read().slices.iter() {
-                if !listed.contains(&(namespace, slice.name.as_bytes())) {
-                    missing.push(SliceKey { namespace: Label::from_valid(namespace), name: slice.name.into() });
+                if !listed.contains(&(namespace, slice.name)) {
+                    missing.push(SliceKey { namespace: Label::from_valid(namespace), name: slice.object_name() });
                 }
             }
         }
@@ -676,19 +681,21 @@ impl ClusterObjects {
     fn edit_slices(
         &mut self,
         key: &ServiceKey,
-        added: Vec<StoredSlice<'_>>,
+        added: &[StoredSlice<'_>],
         removed: &[Arc<str>],
+        arena: &Bump,
         pending: &mut PendingUpdate,
     ) {
         let entry_key = EntryKey::new(key);
         let old = self.entries.read(&entry_key);
-        let mut slices = added;
-        slices
-            .extend(old.slices.iter().filter(|slice| removed.binary_search_by_key(&slice.name, |name| name).is_err()));
+        let is_kept =
+            |slice: &StoredSlice<'_>| removed.binary_search_by_key(&slice.name, |name| name.as_bytes()).is_err();
+        let slices = added.iter().cloned().chain(old.slices.iter().filter(is_kept));
+        let mut slices = bumpalo::collections::Vec::from_iter_in(slices, arena);
         // The sort is stable, so an added slice comes before its old version and replaces it.
         slices.sort_by_key(|slice| slice.name);
         slices.dedup_by_key(|slice| slice.name);
-        let slices = PackedList::new(slices);
+        let slices = PackedList::new(slices, arena);
         if slices == old.slices {
             return;
         }
@@ -700,7 +707,7 @@ impl ClusterObjects {
         }
         self.readiness_losses.record(key, old_state, new.endpoint_state(), pending.visible, pending.now);
         let lacks_slices = new.lacks_slices();
-        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &new));
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &new, arena));
         self.update_slice_wait(key, lacks_slices, may_wait, pending.now);
     }
 
@@ -729,7 +736,7 @@ impl ClusterObjects {
             let mut entry = self.entries.read(&entry_key);
             let service = entry.service.as_mut().expect("removing a Service ends its grace periods");
             (service.ingress, service.hostnames) = Default::default();
-            self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry));
+            self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
             pending.mark_changed(&key);
         }
         let HoldChanges { held, released } = self.readiness_losses.update(now);

@@ -10,11 +10,12 @@
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
 
+use bumpalo::Bump;
 use foldhash::quality::FixedState;
 use hashbrown::HashTable;
 use serde::Deserialize;
 
-use super::stored::StoredEntry;
+use super::stored::{StoredEntry, encode};
 use crate::memory::prefetch;
 use crate::model::{Label, ServiceKey};
 use crate::pacing::sort_paced;
@@ -121,18 +122,11 @@ impl EntryKey {
 #[derive(Debug)]
 pub(super) struct PackedEntry(Box<[u8]>);
 
-/// Size in bytes of the buffer in which an entry is encoded. Most entries are smaller.
-const USUAL_ENTRY_SIZE: usize = 256;
-
 impl PackedEntry {
     /// Encodes an entry; `None` if it has neither a Service nor slices.
-    pub fn new(key: &EntryKey, entry: &StoredEntry<'_>) -> Option<PackedEntry> {
-        if entry.service.is_none() && entry.slices.is_empty() {
-            return None;
-        }
-        let encoded = postcard::to_extend(&(key.bytes(), entry), Vec::with_capacity(USUAL_ENTRY_SIZE));
-        // A copy has the exact size. Shrinking the vector would leave gaps in the heap.
-        Some(PackedEntry(encoded.expect("stored types can be encoded").as_slice().into()))
+    pub fn new(key: &EntryKey, entry: &StoredEntry<'_>, arena: &Bump) -> Option<PackedEntry> {
+        let is_empty = entry.service.is_none() && entry.slices.is_empty();
+        (!is_empty).then(|| PackedEntry(encode::<(_, _)>([(key.bytes(), entry)], arena).into()))
     }
 
     /// Prefetches the bytes of the entry without waiting for them. Most entries fit into three cache lines.
@@ -160,6 +154,11 @@ impl PackedEntry {
     pub fn service_key(&self) -> ServiceKey {
         let (namespace, name) = self.labels();
         ServiceKey { namespace: Label::from_valid(namespace), name: Label::from_valid(name) }
+    }
+
+    #[inline(never)]
+    fn cmp_key(&self, other: &PackedEntry) -> Ordering {
+        self.key().cmp(other.key())
     }
 
     fn key(&self) -> &[u8] {
@@ -199,9 +198,10 @@ impl<'a> KeyedEntry<'a> {
     }
 
     /// Compares the service keys of two entries. Full keys are only read if the copied prefixes are equal and truncated.
+    #[inline]
     pub fn cmp_key(&self, other: &KeyedEntry<'_>) -> Ordering {
-        let rest = || if self.is_truncated { self.entry.key().cmp(other.entry.key()) } else { Ordering::Equal };
-        self.key_start.cmp(&other.key_start).then_with(rest)
+        let order = self.key_start.cmp(&other.key_start);
+        if order.is_eq() && self.is_truncated { self.entry.cmp_key(other.entry) } else { order }
     }
 
     pub fn service_key(&self) -> ServiceKey {

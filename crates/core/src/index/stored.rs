@@ -1,15 +1,17 @@
 //! Services and EndpointSlices as the index stores them, and the readiness that follows from them.
 //!
 //! These types are encoded with postcard. Their lists stay encoded until they are iterated, so reading a stored object
-//! allocates nothing.
+//! allocates nothing. New lists are encoded into an arena: a vector for each list would fragment the heap.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use bumpalo::Bump;
+use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::model::probe_spec::ProbeSpec;
@@ -111,30 +113,29 @@ pub(super) struct StoredService<'a> {
     pub sticky: bool,
     pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
-    /// Probe settings in text form; empty: the defaults.
-    #[serde(borrow)]
-    probe: Cow<'a, str>,
+    /// Probe settings in text form; `None`: the defaults.
+    probe: Option<&'a str>,
     pub bindings: PackedList<'a, ServiceBinding>,
 }
 
 impl<'a> StoredService<'a> {
-    pub fn new(service: &'a Service) -> StoredService<'a> {
+    pub fn new(service: &'a Service, arena: &'a Bump) -> StoredService<'a> {
         StoredService {
             exposure: service.exposure,
             cluster_addresses: match &service.cluster_address {
-                ClusterAddress::Virtual(addresses) => Some(PackedList::new(addresses)),
+                ClusterAddress::Virtual(addresses) => Some(PackedList::new(addresses, arena)),
                 ClusterAddress::Headless => None,
             },
-            ingress: PackedList::new(&service.ingress),
-            hostnames: PackedList::new(service.hostnames.iter().map(|name| &**name)),
-            ports: PackedList::new(service.ports.iter().map(StoredPort::new)),
+            ingress: PackedList::new(&service.ingress, arena),
+            hostnames: PackedList::new(service.hostnames.iter().map(|name| &**name), arena),
+            ports: PackedList::new(service.ports.iter().map(StoredPort::new), arena),
             has_selector: service.has_selector,
             exported: service.exported,
             sticky: service.sticky,
             ip_mode_proxy: service.ip_mode_proxy,
             overrides: service.overrides,
-            probe: service.probe.as_ref().map(ToString::to_string).unwrap_or_default().into(),
-            bindings: PackedList::new(&service.bindings),
+            probe: service.probe.as_ref().map(|probe| &*arena.alloc_str(&probe.to_string())),
+            bindings: PackedList::new(&service.bindings, arena),
         }
     }
 
@@ -172,9 +173,8 @@ impl<'a> StoredService<'a> {
 
     /// Returns the probe settings; `None`: the defaults.
     pub fn probe(&self) -> Option<Arc<ProbeSpec>> {
-        let text = Some(&self.probe).filter(|text| !text.is_empty())?;
         // The stored text has the number of its port, so parsing needs no port names.
-        ProbeSpec::parse_for_route(text).ok().map(Arc::new)
+        ProbeSpec::parse_for_route(self.probe?).ok().map(Arc::new)
     }
 
     /// Returns whether the Service is ready, and which of its ports have no ready endpoint. `slices` has the port list of
@@ -196,7 +196,8 @@ impl<'a> StoredService<'a> {
 /// [`EndpointSlice`] without its namespace and service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredSlice<'a> {
-    pub name: &'a str,
+    /// Object name. As bytes, it needs no check for UTF-8 when it is decoded.
+    pub name: &'a [u8],
     /// `Ready` if any endpoint is ready, else `Unready` or `NoEndpoint`. Readiness checks need not decode `endpoints`.
     state: EndpointState,
     pub endpoint_count: usize,
@@ -206,26 +207,30 @@ pub(super) struct StoredSlice<'a> {
 
 impl<'a> StoredSlice<'a> {
     /// Packs a slice with its first `max_endpoints` endpoints.
-    pub fn new(slice: &'a EndpointSlice, max_endpoints: usize) -> StoredSlice<'a> {
+    pub fn new(slice: &'a EndpointSlice, max_endpoints: usize, arena: &'a Bump) -> StoredSlice<'a> {
         let endpoints = &slice.endpoints[..slice.endpoints.len().min(max_endpoints)];
         let state = |endpoint: &Endpoint| match endpoint.ready && endpoint.serving {
             true => EndpointState::Ready,
             false => EndpointState::Unready,
         };
         StoredSlice {
-            name: &slice.name,
+            name: slice.name.as_bytes(),
             state: endpoints.iter().map(state).max().unwrap_or(EndpointState::NoEndpoint),
             endpoint_count: endpoints.len(),
-            endpoints: PackedList::new(endpoints),
-            ports: PackedList::new(slice.ports.iter().map(StoredPort::new)),
+            endpoints: PackedList::new(endpoints, arena),
+            ports: PackedList::new(slice.ports.iter().map(StoredPort::new), arena),
         }
+    }
+
+    pub fn object_name(&self) -> Arc<str> {
+        String::from_utf8_lossy(self.name).into()
     }
 
     /// Decodes the EndpointSlice object of the service `key`.
     pub fn to_slice(&self, key: &ServiceKey) -> EndpointSlice {
         EndpointSlice {
             namespace: key.namespace.clone(),
-            name: self.name.into(),
+            name: self.object_name(),
             service: key.name.clone(),
             endpoints: self.endpoints.iter().collect(),
             ports: self.ports.to_ports().collect(),
@@ -258,7 +263,7 @@ impl<'a> StoredPort<'a> {
 }
 
 impl<'a> PackedList<'a, StoredPort<'a>> {
-    pub fn to_ports(&'a self) -> impl Iterator<Item = Port> {
+    pub fn to_ports(&self) -> impl Iterator<Item = Port> {
         self.iter().map(|StoredPort { name, protocol, number }| Port {
             name: (!name.is_empty()).then(|| Label::from_valid(name)),
             protocol,
@@ -267,32 +272,26 @@ impl<'a> PackedList<'a, StoredPort<'a>> {
     }
 
     /// Returns the protocol and the name of each port. They link the ports of a slice to those of its Service.
-    fn names(&'a self) -> impl Iterator<Item = (Protocol, &'a [u8])> {
+    fn names(&self) -> impl Iterator<Item = (Protocol, &'a [u8])> {
         self.iter().map(|port| (port.protocol, port.name))
     }
 }
 
 /// List of encoded items. It borrows the bytes from which it was decoded, and can be skipped or compared as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PackedList<'a, T>(Cow<'a, [u8]>, PhantomData<T>);
-
-/// Bytes that are reserved for each item of a new list. Most addresses, ports and endpoints are smaller.
-const USUAL_ITEM_SIZE: usize = 24;
+pub(super) struct PackedList<'a, T>(&'a [u8], PhantomData<T>);
 
 impl<'a, T: Serialize + Deserialize<'a>> PackedList<'a, T> {
-    pub fn new(items: impl IntoIterator<Item: Borrow<T>>) -> Self {
-        let items = items.into_iter();
-        let bytes = Vec::with_capacity(items.size_hint().0 * USUAL_ITEM_SIZE);
-        let append = |bytes, item: &T| postcard::to_extend(item, bytes).expect("stored types can be encoded");
-        PackedList(items.fold(bytes, |bytes, item| append(bytes, item.borrow())).into(), PhantomData)
+    pub fn new(items: impl IntoIterator<Item: Borrow<T>>, arena: &'a Bump) -> Self {
+        PackedList(encode::<T>(items, arena), PhantomData)
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn iter(&'a self) -> impl Iterator<Item = T> {
-        let mut rest = &*self.0;
+    pub fn iter(&self) -> impl Iterator<Item = T> + use<'a, T> {
+        let mut rest = self.0;
         std::iter::from_fn(move || {
             if rest.is_empty() {
                 return None;
@@ -306,18 +305,59 @@ impl<'a, T: Serialize + Deserialize<'a>> PackedList<'a, T> {
 
 impl<T> Default for PackedList<'_, T> {
     fn default() -> Self {
-        PackedList(Cow::default(), PhantomData)
+        PackedList(&[], PhantomData)
     }
 }
 
 impl<T> Serialize for PackedList<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
+        serializer.serialize_bytes(self.0)
     }
 }
 
 impl<'de: 'a, 'a, T> Deserialize<'de> for PackedList<'a, T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(|bytes| PackedList(bytes.into(), PhantomData))
+        <&[u8]>::deserialize(deserializer).map(|bytes| PackedList(bytes, PhantomData))
+    }
+}
+
+/// Returns an arena for the encoding of one entry. Its size suffices for most entries, and glibc caches blocks of this size.
+pub(super) fn new_arena() -> Bump {
+    Bump::with_capacity(900)
+}
+
+/// Encodes the items one after the other.
+pub(super) fn encode<T: Serialize>(items: impl IntoIterator<Item: Borrow<T>>, arena: &Bump) -> &[u8] {
+    let items = items.into_iter();
+    let bytes = bumpalo::collections::Vec::with_capacity_in(items.size_hint().0.min(1) * 64, arena);
+    let mut serializer = postcard::Serializer { output: ArenaOutput(bytes) };
+    items.for_each(|item| item.borrow().serialize(&mut serializer).expect("stored types can be encoded"));
+    serializer.output.0.into_bump_slice()
+}
+
+/// Output of postcard in an arena. postcard's own output for such vectors copies one byte at a time.
+struct ArenaOutput<'a>(bumpalo::collections::Vec<'a, u8>);
+
+impl Flavor for ArenaOutput<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        match bytes {
+            // Most lengths and numbers have one byte, for which a call of `memcpy` would be slow.
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice_copy(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }

@@ -14,11 +14,12 @@ fn probe(text: &str) -> Option<Arc<ProbeSpec>> {
 
 /// Asserts that the objects of an entry are unchanged after encoding and decoding.
 fn assert_round_trip(service: Option<&Service>, slices: &[EndpointSlice]) {
+    let arena = &Bump::new();
     let stored = StoredEntry {
-        service: service.map(StoredService::new),
-        slices: PackedList::new(slices.iter().map(|slice| StoredSlice::new(slice, usize::MAX))),
+        service: service.map(|service| StoredService::new(service, arena)),
+        slices: PackedList::new(slices.iter().map(|slice| StoredSlice::new(slice, usize::MAX, arena)), arena),
     };
-    let entry = PackedEntry::new(&EntryKey::new(&key("a")), &stored).expect("the entry is not empty");
+    let entry = PackedEntry::new(&EntryKey::new(&key("a")), &stored, arena).expect("the entry is not empty");
     assert_eq!(entry.labels(), (&b"ns"[..], &b"a"[..]));
     assert_eq!(entry.has_service(), service.is_some());
     let read = entry.read();
@@ -55,7 +56,7 @@ fn an_entry_is_unchanged_after_packing() {
             assert_round_trip(None, &slices[..count]);
         }
     }
-    assert!(PackedEntry::new(&EntryKey::new(&key("a")), &StoredEntry::default()).is_none());
+    assert!(PackedEntry::new(&EntryKey::new(&key("a")), &StoredEntry::default(), &Bump::new()).is_none());
 }
 
 #[test]
@@ -85,10 +86,10 @@ fn packed_keys_sort_like_service_keys() {
     let longest = format!("{0}/{0}", "x".repeat(63));
     let keys: Vec<ServiceKey> =
         keys.into_iter().chain([&*longest]).chain(others.iter().map(String::as_str)).map(key).collect();
-    let service = service("a");
+    let (service, arena) = (service("a"), &Bump::new());
     let entry = |key: &ServiceKey| {
-        let decoded = StoredEntry { service: Some(StoredService::new(&service)), ..StoredEntry::default() };
-        PackedEntry::new(&EntryKey::new(key), &decoded).unwrap()
+        let decoded = StoredEntry { service: Some(StoredService::new(&service, arena)), ..StoredEntry::default() };
+        PackedEntry::new(&EntryKey::new(key), &decoded, arena).unwrap()
     };
     let entries: Vec<PackedEntry> = keys.iter().map(entry).collect();
     let mut sorted = keys.to_vec();
