@@ -1,11 +1,10 @@
 //! Services of `v1`.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use prost::Message;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use signpost_core::index::Object;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
@@ -48,9 +47,10 @@ impl RawKind for RawService {
 struct ServiceSpec {
     #[prost(message, repeated, tag = 1)]
     ports: Vec<ServicePort>,
-    #[prost(btree_map = "string, string", tag = 2)]
-    #[serde(deserialize_with = "raw::labels")]
-    selector: BTreeMap<String, String>,
+    /// One item for each label of the selector. Only their number matters.
+    #[prost(message, repeated, tag = 2)]
+    #[serde(deserialize_with = "count_labels")]
+    selector: Vec<()>,
     #[prost(string, tag = 3)]
     #[serde(rename = "clusterIP")]
     cluster_ip: String,
@@ -61,6 +61,10 @@ struct ServiceSpec {
     #[prost(string, repeated, tag = 18)]
     #[serde(rename = "clusterIPs")]
     cluster_ips: Vec<String>,
+}
+
+fn count_labels<'de, D: Deserializer<'de>>(selector: D) -> Result<Vec<()>, D::Error> {
+    raw::labels(selector).map(|labels| vec![(); labels.len()])
 }
 
 #[derive(Message, Deserialize)]
