@@ -143,10 +143,11 @@ enum Command {
     },
     /// Omit a cluster, or one of its services or host names, from the answers.
     ///
-    /// If no other cluster has a service, its addresses are still returned. The command writes a directive to
-    /// the cluster's API server or manifest directory, where all instances read it. It ends when the running
-    /// server has changed its answers. Shortly before the drain starts, and while it is gradual, answers have a
-    /// TTL of 5 s.
+    /// A service that no other cluster has stays in the answers. The drain is stored as a ConfigMap in the
+    /// cluster, where all instances read it. The command returns when the running server has changed its answers.
+    ///
+    /// --from schedules the drain, and --over moves the traffic away gradually. Shortly before a scheduled drain and
+    /// during a gradual one, answers have a TTL of 5 s.
     Drain {
         #[command(flatten)]
         target: DirectiveTarget,

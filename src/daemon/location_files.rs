@@ -104,7 +104,7 @@ fn place_files(config: &Config) -> impl Iterator<Item = &Path> {
     })
 }
 
-/// Returns all location files: first the place files, then the databases.
+/// Returns the files that map client addresses to locations: first the text files with CIDRs, then the GeoIP databases.
 fn files(config: &Config) -> Vec<&Path> {
     place_files(config).chain(config.location.databases.iter().map(|database| database.file.as_path())).collect()
 }

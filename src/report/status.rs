@@ -121,7 +121,7 @@ pub enum SyncState {
 pub struct VoterReplicas {
     pub counted: u64,
     pub ignored: u64,
-    /// Time since any of these instances last renewed its heartbeat Lease. `None`: no heartbeat was received.
+    /// Age of the newest heartbeat of the cluster's Signpost instances. `None`: no heartbeat was received.
     pub heartbeat_age_seconds: Option<f64>,
 }
 

@@ -135,7 +135,8 @@ impl<'a> SecretStore<'a> {
         }
     }
 
-    /// Warns if many Secrets were deleted at once and their clusters are still kept. Schedules a relist to confirm it.
+    /// Warns if many Secrets that register clusters were deleted at once. These clusters stay in use until a new list,
+    /// which this function schedules, confirms the deletions.
     fn report_held_deletions(&self, known: &KnownSecrets) {
         let Some((held, _)) = known.losses.held() else { return };
         self.deletions_held.notify_one();

@@ -102,7 +102,8 @@ pub struct Environment {
 }
 
 impl Control {
-    /// Creates the state for the configuration of `publisher`. Start-up actions are returned with the first event.
+    /// Creates the state machine, with the configuration that `publisher` holds. The first call of `handle` also returns
+    /// the actions that are due at the start.
     pub fn new(publisher: Publisher, environment: Environment) -> Control {
         let Environment { hash_seed, started, replica } = environment;
         let config = publisher.config().clone();

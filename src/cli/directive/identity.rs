@@ -29,7 +29,7 @@ pub struct ClusterAccess {
 }
 
 impl ClusterAccess {
-    /// Returns the credentials with which the directive is written.
+    /// Returns the kubeconfig and context with which the command writes to the API server of `cluster`.
     fn source(&self, cluster: &ClusterConfig) -> Result<ClusterSource, String> {
         let Some(file) = &self.kubeconfig else { return Ok(cluster.source.clone()) };
         let source = |context| ClusterSource::Kubeconfig { file: file.clone(), context };

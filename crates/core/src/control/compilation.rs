@@ -29,7 +29,8 @@ pub(super) struct Compilation {
     /// Clusters that count as synced as soon as the table entries of all services in `batch` are rebuilt.
     pub synced_by_batch: Vec<ClusterId>,
     pub backlog: Backlog,
-    /// Clusters that lost most of their services. The table hides those services until their entries are rebuilt.
+    /// Clusters in which most Services were deleted. Answers omit the deleted ones at once, while the record table is still
+    /// being updated.
     pub shrunken_clusters: BTreeSet<ClusterId>,
     /// Clusters whose snapshots on disk have become outdated since the last step of rebuilding table entries.
     pub dirty_clusters: BTreeSet<ClusterId>,

@@ -41,7 +41,7 @@ pub enum Defect {
     UnconfirmedRemovalKept,
     /// Q17: the same inputs lead to different verdicts.
     RandomVerdict,
-    /// The circuit breaker (limit on removals from answers) trips before half of a dead cluster's endpoints are removed.
+    /// Injected bug: when a cluster dies, the limit on simultaneous removals keeps most of its endpoints in the answers.
     PartialLossLimited,
     /// Failed probes of endpoints that are known to be dead make an instance believe that its own network is down.
     DeadEndpointsIsolate,
@@ -57,7 +57,7 @@ pub enum Defect {
     /// After a restart, endpoints that were already dead trip the circuit breaker, which stops removals from answers. The
     /// unit tests of `HealthTracker` detect this and all following defects.
     RestartOpensBreaker,
-    /// Endpoints removed from answers over ten minutes ago still count towards the circuit breaker's limit on removals.
+    /// Injected bug: the limit on removals from answers also counts endpoints that were removed over ten minutes ago.
     OldRemovalsCounted,
     /// Clusters that only vote and have no endpoints raise the number of cluster failures that the circuit breaker
     /// tolerates.

@@ -21,9 +21,9 @@ use super::{Quorum, ReportLimits, Vote, VoteTally};
 use crate::model::votes::{EndpointVote, Heartbeat, ProbedEndpoint, VoteReport};
 use crate::model::{Label, Moment};
 
-/// Time after a cluster's last heartbeat (written every 5 s) at which the next one is overdue: the cluster may be gone. Its
-/// Up votes then no longer keep an address that fails for others from moving to the end of answers. The cluster still
-/// counts in the majority vote that removes an address.
+/// Time after a cluster's last heartbeat (written every 5 s) at which the cluster may be gone. An address that fails for
+/// other clusters then moves to the end of answers, even if this cluster last voted Up. The cluster still counts in the
+/// majority vote that removes an address.
 const OVERDUE_AFTER: Duration = Duration::from_secs(7);
 /// Minimum time between two requests to read the missing vote report of one replica again.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(60);

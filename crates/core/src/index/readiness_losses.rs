@@ -141,7 +141,8 @@ impl ReadinessLosses {
         ReadinessMemory { recent, earlier, held }
     }
 
-    /// Adds the unready services that were saved before a restart. Returns those that still count as ready.
+    /// Restores the recent readiness losses that the previous process saved. Returns the services that stay in answers for a
+    /// grace period, because most services became unready at once.
     pub fn restore(&mut self, memory: ReadinessMemory, now: Moment) -> Vec<ServiceKey> {
         let ReadinessMemory { recent, earlier, held } = memory;
         for (lost, list) in [(&mut self.recent, recent), (&mut self.earlier, earlier), (&mut self.held, held)] {

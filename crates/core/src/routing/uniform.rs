@@ -169,10 +169,10 @@ impl<'a> UniformTargets<'a> {
     }
 }
 
-/// [Uniform](ServiceEntry::is_uniform) service whose candidates are all equally preferred, and whose answers
-/// do not depend on load. Only the random order of the addresses differs between answers.
+/// Addresses of a service whose clusters are all ready, equally weighted and equally near to the client, and shed no load
+/// (see [`ServiceEntry::is_uniform`]). An answer only has to shuffle them.
 ///
-/// External clients get such answers if their location does not matter.
+/// This is the usual case for external clients whose location is unknown.
 pub struct EqualCandidates<'a> {
     addresses: &'a [[u8; 8]],
     limits: &'a AnswerLimits,

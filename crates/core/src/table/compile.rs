@@ -35,7 +35,7 @@ impl RuntimeOverrides<'_> {
     };
 }
 
-/// Service compiled for one zone.
+/// Record table entry of a service in one zone, with the reasons why it omits addresses or names.
 pub(super) struct CompiledService<'a> {
     /// Encoded service as it is stored in the answer table; `entry.rs` describes the layout.
     pub entry: &'a [u8],

@@ -209,8 +209,8 @@ pub mod entry {
         EXEMPTIONS + (8 << EXEMPTION_BITS) + SIZE * number
     }
 
-    /// Returns the offset in a cache entry of the query's 8-octet word `index`. `LAST_WORD` is stored first, then the words
-    /// 0, 1, 2 and so on. A short query thus leaves no gap before its last word.
+    /// Returns the offset at which a cache entry stores 8 octets of its query. `index` counts such words from the start of
+    /// the query; the special index `LAST_WORD` means its last 8 octets. These come first, so that a short query is compact.
     pub const fn word(index: usize) -> usize {
         WORDS + 8 * ((index + 1) % (LAST_WORD + 1))
     }
