@@ -1,5 +1,5 @@
-# All targets work in a fresh clone. They need Rust (version in Cargo.toml), Go (version in
-# tests/testbed/go.mod) and the packages in tests/apt-packages.txt.
+# All targets work in a fresh clone. They need Rust (version in Cargo.toml), and the tests and `dist` also need Go (version
+# in tests/testbed/go.mod). `make test` installs everything else.
 
 CARGO ?= cargo
 
@@ -7,12 +7,12 @@ CARGO ?= cargo
 BUILDER ?= $(firstword $(notdir $(shell command -v docker podman buildah)))
 IMAGE ?= signpost:0.1.0
 
-.PHONY: help test lint testbed budget bench bench-peers bench-xdp static image
+.PHONY: help test lint packages testbed budget bench bench-peers bench-xdp static image
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-test: testbed ## run all tests, including those with Kubernetes API servers and resolvers
+test: packages testbed ## run all tests, including those with Kubernetes API servers and resolvers; uses sudo
 	CARGO='$(CARGO)' tests/run.sh
 
 lint: ## check the format and run clippy; warnings are errors
@@ -20,14 +20,17 @@ lint: ## check the format and run clippy; warnings are errors
 	$(CARGO) fmt --check --manifest-path tests/loom/Cargo.toml
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 
+packages: ## install the missing Debian packages of tests/apt-packages.txt; uses sudo
+	tests/install-packages.sh
+
 testbed: ## build the programs that the tests need, such as kube-apiserver, into target/testbed (15 minutes the first time)
 	tests/testbed/build.sh target/testbed
 
-budget: ## compare the CPU instructions per query with benches/instructions/budget.txt
-	$(CARGO) bench --locked --no-default-features --bench instructions
+budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
+	$(CARGO) bench --locked --package signpost --no-default-features --bench instructions
 
 bench: ## run short versions of all benchmarks in a few minutes; benchmarks without their tools are skipped
-	$(CARGO) bench --locked --no-fail-fast -- --quick
+	$(CARGO) bench --locked --package signpost --no-fail-fast -- --quick
 
 bench-peers: ## compare the CPU time per query with other name servers (10 minutes)
 	$(CARGO) bench --locked --bench peers

@@ -20,7 +20,7 @@ name: my-federation.my-domain.com
 api:
   # Either kubeconfig or `inCluster: true` is required.
   kubeconfig:
-    # Required. Path of the kubeconfig file.
+    # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
     file: example.kubeconfig
     # Name of a context in the file. Default: null, which means the file's current-context.
     context: null

@@ -3,11 +3,13 @@
 # Reference of all configuration keys. Keys with a default are shown with it. Required keys are marked, and
 # their values are examples.
 #
-# Paths are relative to the directory of this file. Durations are a whole number with a unit: 500ms, 10s, 5m,
-# 1h, 1d. `null` means the same as a missing key. Unknown keys are errors.
+# Paths are relative to the directory of this file, and ~/ is the home directory. Durations are whole numbers
+# with units: 500ms, 10s, 5m, 1h30m, 1d. TTLs are seconds or durations. `null` means the same as a missing key.
+# The sections health, directives and queryLog get their defaults if nothing follows their colon. Unknown keys
+# are errors.
 #
-# A reload (SIGHUP) applies changes of this file and of all files that it names. The comments name the few
-# keys whose changes need a restart.
+# `signpost reload` or SIGHUP applies changes of this file and of all files that it names. The comments name
+# the few keys whose changes need a restart.
 
 # DNS zones that this server is authoritative for: 1 to 256. A zone with the schema mcs counts twice.
 zones:
@@ -24,8 +26,9 @@ zones:
     #     `namespaces` of each cluster, whatever its `export` selects, unless that is none.
     #   static: only the records of the zone file.
     schema: federation
-    # Required. Zone file (RFC 1035 section 5) with the SOA and NS records and any other static records
-    # (docs/reference/zone-files.md).
+    # Zone file (RFC 1035 section 5) with the SOA and NS records and any other static records
+    # (docs/reference/zone-files.md). Required for the schema static. Default: null, which means that SOA and
+    # NS records are generated from `nameServers`.
     file: ../zones/my-federation.my-domain.com.zone
     # TTL of service records and of NODATA answers. Seconds, 5 to 86400. Default: 30.
     ttl: 30
@@ -105,6 +108,18 @@ zones:
         # cluster. Up to 100. Default: none.
         addresses: []
 
+  # Example of a zone without a file.
+  - name: fed.my-domain.com
+
+# Instances of Signpost: up to 13. Zones without a file get their SOA record, their NS records and the addresses
+# of the name servers from this list. Default: none, which means the name server `localhost`. That suffices for a
+# trial and for a cluster's DNS that forwards the zone, but not for a delegation.
+nameServers:
+  - # Required. Host name of the instance. The first one also appears in the SOA record.
+    name: ns1.fed.my-domain.com
+    # Public IPv4 and IPv6 addresses of the instance: up to 8. Required if the name is in a zone without a file.
+    addresses: [192.0.2.1]
+
 # Clusters of the federation: up to 1024 together with registered ones. At least one is required, unless all
 # zones have the schema static or `clusterSecrets` is set.
 clusters:
@@ -116,7 +131,7 @@ clusters:
     # manifests: directory with YAML files as `kubectl get -o yaml` prints them. Changes are detected. Up to
     # 10000 files of up to 64 MiB each are read.
     manifests: demo/cluster-1
-    # API server of the cluster: a kubeconfig file and one of its contexts (see cluster-2).
+    # API server of the cluster: the path of a kubeconfig, or a file and a context as for cluster-2.
     kubeconfig: null
     # true: API server of the cluster in which this process runs, with the service account of its pod.
     # Default: false.
@@ -167,12 +182,12 @@ clusters:
   # Example of a cluster that is read from its API server.
   - name: cluster-2
     kubeconfig:
-      # Required. Path of the kubeconfig file.
+      # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
       file: example.kubeconfig
       # Name of a context in the file. Default: null, which means the file's current-context.
       context: null
 
-# Listening addresses for queries over UDP and TCP: at least one, up to 512 in total.
+# Listening addresses for queries over UDP and TCP: 1 to 512 in total. Default: 127.0.0.1:8053.
 listeners:
   - # Required. IP addresses with a port from 1 to 65535. Addresses with brackets need quotes.
     addresses: ["127.0.0.1:8053", "[::1]:8053"]
@@ -315,7 +330,7 @@ limits:
 # annotation signpost.dev/probe selects another probe. An address that is down is omitted from answers while
 # the service has others. Without this section there are no probes, and only the readiness of the pods counts.
 health:
-  # Required. Instances that decide whether an address is down.
+  # Instances that decide whether an address is down. Default: local.
   #   local: each instance decides for itself.
   #   majority: more than half of the voters, and at least two. Voters are clusters (see clusters: voter).
   #     Each instance writes its results to its own cluster, and reads those of all other instances from
@@ -404,8 +419,8 @@ state:
 # Directives of operators, which `signpost drain`, `undrain`, `force-up`, `force-down` and `release` write to
 # the API server of each cluster. Directives in manifests are always read.
 directives:
-  # Required. Namespace of the ConfigMaps with the directives, the same in all clusters. Without this section,
-  # it is the namespace of `health` if its quorum is majority; else directives are not read from API servers.
+  # Namespace of the ConfigMaps with the directives, the same in all clusters. Default: that of `health` if its
+  # quorum is majority, else signpost. Without this section, API servers provide directives only with that quorum.
   namespace: signpost
 
 # Clusters that are registered at run time by Secrets with the label signpost.dev/cluster, which may have any
@@ -419,7 +434,7 @@ clusterSecrets:
   namespace: signpost-clusters
   # API server that holds the Secrets: either kubeconfig or `inCluster: true` is required.
   kubeconfig:
-    # Required. Path of the kubeconfig file.
+    # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
     file: example.kubeconfig
     # Name of a context in the file. Default: null, which means the file's current-context.
     context: null

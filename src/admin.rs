@@ -29,8 +29,10 @@ use crate::report::directives::{ClusterDirectives, DirectivesRequest};
 use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
 use crate::report::rate_limit::LimitReports;
+use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
 use crate::report::status::ServerStatus;
+use crate::source::status::SourceStatus;
 
 /// Readiness of this instance (`/readyz`).
 pub struct Readiness(Mutex<ReadinessState>);
@@ -71,7 +73,7 @@ impl Readiness {
 /// `Retry-After` in seconds for a zone dump that is refused because another dump is running. The running dump ends within
 /// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
-const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, \
+const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, /reloads, \
     /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
@@ -84,6 +86,9 @@ pub struct AdminState {
     pub rate_limit: Arc<LimitReports>,
     pub control_plane: Arc<ControlPlaneClient>,
     pub changes: Arc<ChangeLog>,
+    pub reloads: Arc<ReloadLog>,
+    /// Status of the connection to the API server whose Secrets register clusters.
+    pub cluster_secrets: Arc<SourceStatus>,
 }
 
 /// Starts the server on its own thread. Handlers that depend on other tasks run on the current runtime.
@@ -118,6 +123,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/metrics", get(show_metrics))
         .route("/livez", get(move || async move { liveness.response() }))
         .route("/readyz", get(show_readiness))
+        .route("/reloads", get(async |State(state): State<AdminState>| json(&*state.reloads.status())))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);
     hosts.protect(router, move || metrics.admin_refusals.increment(AdminRefusal::Host))
@@ -167,6 +173,9 @@ async fn show_status(State(state): State<AdminState>) -> Response {
     let (status, federation) = futures::future::join(status, federation).await;
     let mut status = ServerStatus { not_ready: state.readiness.reasons(), federation, ..status.unwrap_or_default() };
     status.problems.extend(state.rate_limit.problem(Instant::now()));
+    status.problems.extend(state.reloads.problems(&state.config.load().config));
+    let expiries = state.cluster_secrets.expiries();
+    status.problems.extend(expiries.iter().filter(|end| end.is_near).map(|end| format!("clusterSecrets: {end}")));
     json(&status)
 }
 
@@ -268,6 +277,8 @@ mod tests {
             reports: ReportSources::new(config, reader, inspector, Arc::new(|_, _| None)),
             control_plane: Arc::default(),
             changes: Arc::default(),
+            reloads: Arc::new(ReloadLog::new(&crate::config::ConfigOrigin::Options(String::new()))),
+            cluster_secrets: Arc::new(SourceStatus::new(Instant::now())),
         };
         let end = super::start(listener, state, limits, stop.clone()).unwrap();
         RunningAdmin { address, readiness, has_services, stop, end }

@@ -6,26 +6,32 @@ mod directive;
 mod dump;
 mod explain;
 mod federate;
+mod init;
 mod known_uids;
+mod reload;
 mod server;
 mod signals;
 mod status;
 
+use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
 use ipnet::IpNet;
-use signpost_core::settings::Config;
+use serde::Serialize;
+use server::ServerArgs;
 use tokio::runtime::Runtime;
 use tracing_subscriber::EnvFilter;
 
+use crate::config::{ConfigOrigin, DEFAULT_FILE, parse_path};
 use crate::daemon;
 use crate::report::dump::DumpRequest;
 use crate::report::explain::ExplainRequest;
+use crate::setup::Selection;
 
 /// Exit code for a failed command or a check that found problems.
 const EXIT_FAILURE: u8 = 1;
@@ -37,7 +43,9 @@ const EXIT_FAILURE: u8 = 1;
 #[derive(Debug, Parser)]
 #[command(name = "signpost", version, max_term_width = 100)]
 #[command(
-    after_help = "Try it without any cluster:\n  signpost serve --config config/demo.yaml\n  dig -p 8053 @127.0.0.1 my-service.my-namespace.my-federation.my-domain.com"
+    after_help = "Try it with two contexts of your kubeconfig, and a Service `cart` of type LoadBalancer in `shop`:\n  \
+        signpost serve --zone fed.example.com --context berlin --context oregon\n  \
+        dig -p 8053 @127.0.0.1 cart.shop.fed.example.com"
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -46,13 +54,23 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Create accounts in your clusters, and write a configuration for them.
+    ///
+    /// Shows its plan and asks before it changes anything. A second run completes an interrupted one, or adds the clusters
+    /// of further --context options. The accounts may only read, and their tokens do not expire.
+    Init(init::InitArgs),
     /// Serve DNS until SIGTERM or SIGINT.
     ///
+    /// With --zone or --hosts and --context, it needs no file: it reads the clusters with your kubeconfig, listens on
+    /// 127.0.0.1:8053, also returns private addresses, and lets every namespace use every host name.
+    ///
     /// SIGHUP reloads the configuration. SIGUSR2 starts a successor process that takes over all sockets.
+    #[command(mut_arg("config", |config| config.conflicts_with("Selection")))]
     Serve {
-        /// Configuration file. config/reference.yaml documents every key.
-        #[arg(long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
+        #[command(flatten)]
+        selection: Selection,
         #[command(flatten)]
         logging: LogArgs,
         /// Take over the sockets of the parent process.
@@ -78,6 +96,18 @@ enum Command {
     Check {
         #[command(flatten)]
         config: ConfigFile,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Make the running server read its configuration again, and report the result.
+    ///
+    /// After an error, the server keeps its previous configuration. Run the command on the server's machine, as root or as
+    /// the server's user.
+    Reload {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        output: Output,
     },
     /// Explain an answer: the view, the client location, and each candidate with its band and the reason.
     ///
@@ -86,10 +116,10 @@ enum Command {
     ///
     /// Bands are groups of equally near clusters. Band 1 is the nearest.
     Explain {
-        /// Domain name to query.
+        /// Domain name to query. The zone can be omitted, as in cart.shop.
         name: String,
         #[command(flatten)]
-        config: ConfigFile,
+        server: ServerArgs,
         /// Record type to query.
         #[arg(long = "type", short = 't', value_name = "TYPE", default_value = "A")]
         rtype: String,
@@ -98,9 +128,8 @@ enum Command {
         /// Read the configuration and the manifests instead of querying the running server.
         #[arg(long)]
         offline: bool,
-        /// Output format.
-        #[arg(long, value_enum, default_value_t = OutputFormat::Table)]
-        output: OutputFormat,
+        #[command(flatten)]
+        output: Output,
     },
     /// Check the environment of this instance, and suggest a fix for each problem.
     ///
@@ -113,14 +142,15 @@ enum Command {
         /// DNS server inside a cluster that must forward the zones to Signpost. Can be repeated.
         #[arg(long, value_name = "ADDRESS[:PORT]", value_parser = diagnose::parse_stub)]
         stub: Vec<SocketAddr>,
+        #[command(flatten)]
+        output: Output,
     },
     /// Show the status of the running server: clusters, health and directives.
     Status {
         #[command(flatten)]
-        config: ConfigFile,
-        /// Output format.
-        #[arg(long, value_enum, default_value_t = OutputFormat::Table)]
-        output: OutputFormat,
+        server: ServerArgs,
+        #[command(flatten)]
+        output: Output,
         /// Refresh every 2 s.
         #[arg(long)]
         watch: bool,
@@ -134,7 +164,9 @@ enum Command {
         /// Name of the zone.
         zone: String,
         #[command(flatten)]
-        config: ConfigFile,
+        server: ServerArgs,
+        #[command(flatten)]
+        output: Output,
         #[command(flatten)]
         client: ClientArgs,
         /// Read the configuration and the manifests instead of querying the running server.
@@ -191,6 +223,22 @@ enum Command {
         #[command(flatten)]
         options: DirectiveOptions,
     },
+    /// Write a kubeconfig for one of the service accounts in config/rbac.
+    ///
+    /// `signpost init` does this for the account that reads a cluster. Voters, the federation and registered clusters need
+    /// further kubeconfigs. Only the owner can read the file.
+    Kubeconfig(init::KubeconfigArgs),
+    /// Print the completions for a shell.
+    ///
+    /// For bash, add this line to ~/.bashrc: source <(signpost completions bash)
+    Completions { shell: clap_complete::Shell },
+    /// Write the manual pages of all commands into a directory, such as /usr/local/share/man/man1.
+    Man {
+        #[arg(value_parser = parse_path)]
+        directory: PathBuf,
+    },
+    /// Print the JSON Schema of the configuration file, with which editors complete, explain and check its keys.
+    Schema,
 }
 
 #[derive(Debug, Subcommand)]
@@ -202,17 +250,44 @@ enum FederateCommand {
         /// Configuration file.
         #[arg(long, short, value_name = "FILE")]
         config: PathBuf,
-        /// Output format.
-        #[arg(long, value_enum, default_value_t = OutputFormat::Table)]
-        output: OutputFormat,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
 #[derive(Debug, clap::Args)]
 struct ConfigFile {
-    /// Configuration file.
-    #[arg(id = "config", long, short, value_name = "FILE", env = "SIGNPOST_CONFIG")]
-    path: PathBuf,
+    /// Configuration file; config/reference.yaml documents every key. Default: signpost.yaml in the current directory.
+    #[arg(id = "config", long, short, value_name = "FILE", env = "SIGNPOST_CONFIG", value_parser = parse_path)]
+    path: Option<PathBuf>,
+}
+
+impl ConfigFile {
+    /// Returns the path in the option, or else that of the default file if it exists.
+    fn path(&self) -> Result<PathBuf, String> {
+        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
+        self.path.clone().or_else(default).ok_or_else(|| {
+            format!(
+                "this directory has no {DEFAULT_FILE}: name a file with --config, or create one with `signpost init`"
+            )
+        })
+    }
+}
+
+#[derive(Debug, clap::Args)]
+struct Output {
+    /// Output format.
+    #[arg(id = "output", long, short, value_name = "FORMAT", value_enum, default_value_t = OutputFormat::Table)]
+    format: OutputFormat,
+}
+
+impl Output {
+    fn text(&self, report: &(impl Display + Serialize)) -> Result<String, String> {
+        match self.format {
+            OutputFormat::Table => Ok(report.to_string()),
+            OutputFormat::Json => to_json(report),
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -251,72 +326,84 @@ enum LogFormat {
 }
 
 pub fn main() -> ExitCode {
-    match Arguments::parse().command {
-        Command::Serve { config, logging, take_over } => {
-            run_logged(&logging, || daemon::serve(config, take_over).map_err(|error| error.to_string()))
+    run(Arguments::parse().command).unwrap_or_else(|error| fail(&error))
+}
+
+fn run(command: Command) -> Result<ExitCode, String> {
+    let text = match command {
+        Command::Init(arguments) => init::run(&arguments),
+        Command::Serve { config, selection, logging, take_over } => {
+            let origin = if selection.is_empty() { ConfigOrigin::File(config.path()?) } else { selection.trial()? };
+            return run_logged(&logging, || daemon::serve(origin, take_over));
         }
         Command::Federate { command: Some(FederateCommand::Plan { config, output }), .. } => {
             // Refused Secrets are only logged.
-            let start = start_logging(LogFormat::Text, "warn").and_then(|()| handle_signals());
-            print_result(start.and_then(|()| federate::plan(&config, output)))
+            start_logging(LogFormat::Text, "warn")?;
+            handle_signals(None).and_then(|()| federate::plan(&config, output.format))
         }
         Command::Federate { config, logging, command: None } => {
             let config = config.expect("clap requires --config without a subcommand");
-            run_logged(&logging, || crate::federate::run(&config).map_err(|error| error.to_string()))
+            return run_logged(&logging, || crate::federate::run(&config));
         }
-        Command::Diagnose { config, stub } => match handle_signals() {
-            Ok(()) => diagnose::run(&config.path, &stub),
-            Err(error) => fail(&error),
-        },
-        Command::Status { config, output, watch } => status::run(&config.path, output, watch),
-        Command::Dump { zone, config, client: ClientArgs { client, cluster, subnet }, offline } => {
-            let request = DumpRequest { zone, cluster, client, subnet };
-            print_result(dump::run(&config.path, &request, offline))
+        Command::Check { config, output } => {
+            let report = check::CheckReport::new(&config.path()?);
+            let code = print_result(output.text(&report));
+            return Ok(if report.valid { code } else { ExitCode::from(EXIT_FAILURE) });
         }
-        Command::Explain { name, config, rtype, client: ClientArgs { client, cluster, subnet }, offline, output } => {
-            let request = ExplainRequest { name, rtype, client, cluster, subnet };
-            let text = explain::run(&config.path, request, offline).and_then(|explanation| match output {
-                OutputFormat::Table => Ok(explanation.to_string()),
-                OutputFormat::Json => {
-                    serde_json::to_string_pretty(&explanation).map(|text| text + "\n").map_err(|e| e.to_string())
-                }
-            });
-            print_result(text)
+        Command::Reload { server, output } => output.text(&reload::run(&server.server()?)?),
+        Command::Diagnose { config, stub, output } => {
+            handle_signals(None)?;
+            return Ok(diagnose::run(&config.path()?, &stub, output.format));
+        }
+        Command::Status { server, output, watch } => return Ok(status::run(&server.server()?, output.format, watch)),
+        Command::Dump { zone, server, client: ClientArgs { client, cluster, subnet }, offline, output } => {
+            let zone_file = dump::run(&server, &DumpRequest { zone, cluster, client, subnet }, offline)?;
+            match output.format {
+                OutputFormat::Table => Ok(zone_file),
+                OutputFormat::Json => to_json(&dump::to_json(&zone_file)),
+            }
+        }
+        Command::Explain { name, server, rtype, client: ClientArgs { client, cluster, subnet }, offline, output } => {
+            output.text(&explain::run(&server, ExplainRequest { name, rtype, client, cluster, subnet }, offline)?)
         }
         Command::Drain { target, options, over } => run_directive(target, DirectiveCommand::Drain { options, over }),
         Command::Undrain { target, release } => run_directive(target, DirectiveCommand::Delete { release }),
         Command::Release { target, options } => run_directive(target, DirectiveCommand::Release(options)),
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
         Command::ForceDown { target, options } => run_directive(target, DirectiveCommand::ForceDown(options)),
-        Command::Check { config } => match check::check(&config.path, &mut std::io::stdout().lock()) {
-            Ok(check::CheckResult::Valid) => ExitCode::SUCCESS,
-            Ok(check::CheckResult::HasProblems) => ExitCode::from(EXIT_FAILURE),
-            // The reader closed the pipe, as in `signpost check | head`.
-            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-            Err(error) => fail(&format!("cannot write: {error}")),
-        },
-    }
+        Command::Kubeconfig(arguments) => init::write_kubeconfig(&arguments),
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), "signpost", &mut script);
+            Ok(String::from_utf8_lossy(&script).into_owned())
+        }
+        Command::Man { directory } => std::fs::create_dir_all(&directory)
+            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &directory))
+            .map(|()| String::new())
+            .map_err(|error| format!("{}: cannot be written: {error}", directory.display())),
+        Command::Schema => Ok(include_str!("../config/schema.json").to_owned()),
+    };
+    Ok(print_result(text))
 }
 
 /// Starts the log and runs a command that writes to it.
-fn run_logged(logging: &LogArgs, command: impl FnOnce() -> Result<(), String>) -> ExitCode {
-    match start_logging(logging.log_format, &logging.log).and_then(|()| command()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error),
-    }
+fn run_logged<E: Display>(logging: &LogArgs, command: impl FnOnce() -> Result<(), E>) -> Result<ExitCode, String> {
+    start_logging(logging.log_format, &logging.log)?;
+    command().map(|()| ExitCode::SUCCESS).map_err(|error| error.to_string())
 }
 
-fn run_directive(target: DirectiveTarget, command: DirectiveCommand) -> ExitCode {
-    print_result(handle_signals().and_then(|()| directive::run(target, command)).map(|text| text + "\n"))
+fn run_directive(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
+    handle_signals(None).and_then(|()| directive::run(target, command))
 }
 
-/// Makes termination signals also kill running credential plugins. Commands that may start a plugin call this first.
-fn handle_signals() -> Result<(), String> {
-    signals::kill_plugins_on_signals().map_err(|error| format!("cannot receive signals: {error}"))
+/// Makes termination signals also kill running credential plugins, and print `advice`. Commands that may start a plugin call
+/// this first.
+fn handle_signals(advice: Option<&'static str>) -> Result<(), String> {
+    signals::kill_plugins_on_signals(advice).map_err(|error| format!("cannot receive signals: {error}"))
 }
 
-fn load(path: &Path) -> Result<Config, String> {
-    crate::config::load(path).map_err(|errors| errors.to_string())
+fn to_json(report: &impl Serialize) -> Result<String, String> {
+    serde_json::to_string_pretty(report).map(|text| text + "\n").map_err(|error| error.to_string())
 }
 
 /// Creates a runtime on which a command waits for its requests.
@@ -372,6 +459,13 @@ mod tests {
     }
 
     #[test]
+    fn the_options_are_consistent() {
+        Arguments::command().debug_assert();
+        let error = parse("signpost serve --config a.yaml --zone a.example --context a").unwrap_err();
+        assert!(error.contains("cannot be used with"), "{error}");
+    }
+
+    #[test]
     fn federate_runs_or_plans() {
         let run = parse("signpost federate --config f.yaml --log debug").unwrap();
         let Command::Federate { config: Some(config), logging, command: None } = run else { panic!("{run:?}") };
@@ -381,7 +475,7 @@ mod tests {
         else {
             panic!("{plan:?}")
         };
-        assert!(config.to_str() == Some("f.yaml") && matches!(output, OutputFormat::Json));
+        assert!(config.to_str() == Some("f.yaml") && matches!(output.format, OutputFormat::Json));
         for (line, expected) in [
             ("signpost federate", "--config <FILE>"),
             ("signpost federate plan", "--config <FILE>"),

@@ -24,7 +24,6 @@ mod vote_writer;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -56,13 +55,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
-use crate::config::{ActiveConfig, ConfigErrors};
+use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::{self, BindError, BoundListener, Resources};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
+use crate::report::reloads::ReloadLog;
 use crate::report::{InspectorClient, ReportSources, describe_view};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::secrets::Registrations;
@@ -113,7 +113,7 @@ pub enum DaemonError {
 
 /// Runs the server until SIGTERM or SIGINT, or until a successor has taken over (SIGUSR2). With `take_over`,
 /// this process is the successor of another one.
-pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
+pub fn serve(origin: ConfigOrigin, take_over: bool) -> Result<(), DaemonError> {
     memory::coalesce_freed_memory();
     crate::pacing::enable();
     open_files::raise_limit();
@@ -124,7 +124,7 @@ pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
         // Installed first, so that no SIGTERM during the start is lost.
         let mut signals = Signals::new().map_err(DaemonError::Signals)?;
         let mut daemon = tokio::select! {
-            daemon = Daemon::start(path, program, predecessor) => daemon?,
+            daemon = Daemon::start(origin, program, predecessor) => daemon?,
             () = signals.shutdown.recv() => return Ok(()),
         };
         let result = daemon.run(&mut signals).await;
@@ -142,7 +142,7 @@ pub fn serve(path: PathBuf, take_over: bool) -> Result<(), DaemonError> {
 
 /// Running server with all its tasks.
 struct Daemon {
-    path: PathBuf,
+    origin: ConfigOrigin,
     started: Instant,
     config: Arc<Config>,
     resources: Resources,
@@ -191,7 +191,7 @@ struct Daemon {
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
     async fn start(
-        path: PathBuf,
+        origin: ConfigOrigin,
         program: Option<Program>,
         predecessor: Option<(Predecessor, InheritedSockets)>,
     ) -> Result<Daemon, DaemonError> {
@@ -201,7 +201,8 @@ impl Daemon {
         let registrations = Arc::new(Registrations::new(started));
         let discovered = Arc::<DiscoveredPlaces>::default();
         let offer = predecessor.as_ref().and_then(|predecessor| predecessor.state.as_ref()).map(|state| &state.offer);
-        let loaded = LoadedConfig::load_with(&path, |config| {
+        let reloads = Arc::new(ReloadLog::new(&origin));
+        let loaded = LoadedConfig::load_with(&origin, |config| {
             restore_registrations(config, &registrations);
             if let Some(offer) = offer {
                 offer.add_discovered(config, &discovered, &registrations);
@@ -244,6 +245,8 @@ impl Daemon {
             readiness: Readiness::new(),
             control_plane: Arc::default(),
             changes: driver_status.changes.clone(),
+            reloads,
+            cluster_secrets: registrations.status.clone(),
         };
         let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
         let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
@@ -255,7 +258,7 @@ impl Daemon {
         snapshot_task.start(&config);
         let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
         let mut daemon = Daemon {
-            path,
+            origin,
             started,
             sync_deadline: Some(Instant::now() + config.limits.sync_wait),
             config,

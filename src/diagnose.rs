@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use signpost_core::health::{Voters, WitnessAdvice, WitnessBenefit};
 use signpost_core::index::{ObjectKind, Requirement};
+use signpost_core::model::count_of;
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, QuorumConfig};
 use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject, ErrorReason, Timing};
 use tokio::time::Instant;
@@ -21,7 +22,8 @@ const MAX_LEASES: u32 = 50;
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 /// Outcome of a connectivity or permission check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 pub enum FindingLevel {
     Passed,
     Warned,
@@ -65,6 +67,10 @@ pub async fn diagnose_cluster(
             return findings;
         }
     };
+    findings.extend(api.expiries().await.iter().map(|expiry| match expiry.is_near {
+        true => Finding::warned(expiry.to_string()),
+        false => Finding::passed(expiry.to_string()),
+    }));
     match api.server_time().await {
         Ok(date) => {
             findings.push(Finding::passed("its API server answers"));
@@ -145,7 +151,7 @@ pub fn diagnose_voters(config: &Config) -> Option<Finding> {
         have_services: config.clusters.iter().filter(has_services).any(|cluster| cluster.vote_namespace.is_some()),
         allow_single_voter: majority.allow_single_voter,
     };
-    let count = format!("{} voting cluster{}", voters.count, if voters.count == 1 { "" } else { "s" });
+    let count = count_of(voters.count, "voting cluster");
     let Some(WitnessAdvice { witnesses, benefit }) = voters.advice() else {
         return Some(Finding::passed(format!("{count} can remove an address that is down, even while one is missing")));
     };

@@ -18,6 +18,7 @@
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
 //! | [`daemon`] | starts, reloads and stops the server, and drives the state machine of the core |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
+//! | [`setup`] | creates the accounts and files for a first configuration (`signpost init`) |
 //! | [`cli`] | implements the commands |
 //!
 //! # Invariants
@@ -40,5 +41,6 @@ pub mod net;
 pub mod pacing;
 pub mod query_log;
 pub mod report;
+pub mod setup;
 pub mod snapshot;
 pub mod source;

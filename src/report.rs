@@ -11,6 +11,7 @@ pub mod explain;
 mod message;
 pub mod notes;
 pub mod rate_limit;
+pub mod reloads;
 pub mod services;
 pub mod status;
 

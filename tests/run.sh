@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs all tests. `make test` builds the test bed before it calls this script.
+# Runs all tests. `make test` installs the packages and builds the test bed before it calls this script.
 #
 # Most tests wait for servers and timers, so three groups of them run at the same time. A fourth group only computes.
 # It has the lowest priority, so that it does not delay tests with deadlines. The output of the groups in the
@@ -9,12 +9,27 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cargo=${CARGO:-cargo}
 status=0
 
+loom=(test --locked --manifest-path tests/loom/Cargo.toml --target-dir target/loom)
+
 "$cargo" test --locked --workspace --no-run || exit
 
+if ((EUID != 0)); then
+    "$cargo" "${loom[@]}" --no-run || exit
+    echo "The tests create network namespaces and load BPF programs, so they now run as root with sudo."
+    variables=("PATH=$PATH" "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}")
+    # With other values of these variables, cargo would build everything again.
+    for name in $(compgen -e | grep -E '^(CARGO|RUST|CI$)' | grep -v TOKEN); do variables+=("$name=${!name}"); done
+    exec sudo --set-home env "${variables[@]}" OWNER="$(id -u):$(id -g)" tests/run.sh
+fi
+# Debian installs some programs in directories that are only in the PATH of root.
+export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+
 # All calls select the same packages. Otherwise, the features of the dependencies could differ, and cargo would
-# build them again.
+# build them again. Tests that need other programs are ignored by default. Of the ignored ones, only long runs
+# (manual_*) and the helper processes of other tests (helper_*) are skipped here.
 run() {
-    "$cargo" test --locked --workspace --no-fail-fast "$@" || status=$?
+    [[ " $* " == *" -- "* ]] || set -- "$@" --
+    "$cargo" test --locked --workspace --no-fail-fast "$@" --include-ignored --skip manual_ --skip helper_ || status=$?
 }
 
 voting_and_deployment() {
@@ -29,13 +44,13 @@ other_cluster_tests() {
 simulations() {
     # Cargo itself keeps its priority, because it locks the build directory for a moment.
     run --config 'target."cfg(unix)".runner = "nice -n 19"' --lib -- simulator:: simulation::
-    nice -n 19 "$cargo" test --locked --manifest-path tests/loom/Cargo.toml --target-dir target/loom || status=$?
+    nice -n 19 "$cargo" "${loom[@]}" || status=$?
 }
 
 remaining_tests() {
     local file name
     run --lib --bins -- --skip simulator:: --skip simulation::
-    run --doc
+    "$cargo" test --locked --workspace --doc || status=$?
     run --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
         --test-threads $(($(nproc) + 1))
     # The browser and the mutated queries need much CPU time, and other tests of the daemon measure delays.
@@ -53,8 +68,17 @@ remaining_tests() {
 }
 
 logs=$(mktemp -d)
+touch "$logs/.start"
 pids=()
-trap 'kill -- "${pids[@]/#/-}" 2>/dev/null; rm -r "$logs"' EXIT
+clean_up() {
+    kill -- "${pids[@]/#/-}" 2>/dev/null
+    # Some tests build or install into these directories, which belong to the user who has called sudo.
+    if [[ -n ${OWNER-} ]]; then
+        find target/ tests/page "$CARGO_HOME" -user root -cnewer "$logs/.start" -exec chown --no-dereference "$OWNER" {} +
+    fi
+    rm -r "$logs"
+}
+trap clean_up EXIT
 # Job control gives each group its own process group, which the trap kills if this script is interrupted.
 set -m
 for group in voting_and_deployment other_cluster_tests simulations; do
@@ -67,11 +91,28 @@ for group in voting_and_deployment other_cluster_tests simulations; do
 done
 set +m
 
-remaining_tests
+remaining_tests > >(tee "$logs/.remaining") 2>&1
 echo "group remaining_tests: finished after $SECONDS s"
 for pid in "${pids[@]}"; do
     wait "$pid" || status=$?
 done
 pids=()
 cat "$logs"/*
+
+printf '\nsummary:\n'
+grep -ahE '^ +(Running|Doc-tests) |^test result: |^test .* FAILED$|^error: |^group ' "$logs/.remaining" "$logs"/*
+# Prints the last 40 lines of each failed test without backtraces.
+awk '
+    function print_lines() {
+        for (n = (count > 40 ? count - 40 : 0); n < count; n++) print lines[n]
+        count = 0
+        inside = 0
+    }
+    /^---- .* stdout ----$/ { if (inside) print_lines(); inside = 1; trace = 0; print "" ; print; next }
+    inside && /^failures:$/ { print_lines(); next }
+    /^stack backtrace:$/ { trace = 1 }
+    /^$/ || /^thread / { trace = 0 }
+    inside && !trace && !/^note: / { lines[count++] = substr($0, 1, 400) }
+    END { if (inside) print_lines() }
+' "$logs/.remaining" "$logs"/*
 exit "$status"

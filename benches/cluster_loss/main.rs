@@ -252,7 +252,7 @@ struct TestDaemon {
 impl TestDaemon {
     fn start(federation: LargeFederation) -> Result<TestDaemon, Box<dyn Error>> {
         let clusters = (0..federation.clusters).map(|i| {
-            let source = ClusterSource::Kubeconfig { file: "kubeconfig".into(), context: None };
+            let source = ClusterSource::Kubeconfig { file: Some("kubeconfig".into()), context: None };
             let cluster = test_support::cluster(&format!("cluster-{i}"), &format!("region-{i}"));
             signpost_core::settings::ClusterConfig { source, ..cluster }
         });

@@ -239,8 +239,9 @@ for context in "${contexts[@]}"; do
     if [[ -z $(member get clusterrole signpost-federate --ignore-not-found -o name) ]]; then with_account+=("$context"); fi
     member apply -k "$root/config/rbac" >/dev/null
     member apply -k "$root/config/rbac/federation" >/dev/null
-    wait_for "a token of $context" "$root/config/make-kubeconfig.sh" "$context" "$work/members/$name" signpost-federate
-    wait_for "a token of $context" "$root/config/make-kubeconfig.sh" "$context" "$work/readers/$name" signpost
+    wait_for "a token of $context" "$signpost" kubeconfig --context "$context" --duration 1d --account signpost-federate \
+        "$work/members/$name"
+    wait_for "a token of $context" "$signpost" kubeconfig --context "$context" --duration 1d "$work/readers/$name"
     echo "- {name: $name, kubeconfig: {file: members/$name}}" >>"$work/federate.yaml"
     echo "- {name: $name, kubeconfig: {file: readers/$name}}" >>"$work/serve.yaml"
 done

@@ -26,6 +26,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has had no contact with {{ $labels.cluster }} for {{ $value | humanizeDuration }}. Its answers may be old."
           runbook: docs/operations.md#signpostclusterunresponsive
+      - alert: SignpostCredentialExpiring
+        expr: signpost_credential_expiry_timestamp_seconds and signpost_credential_expiring == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.credential }} of {{ $labels.instance }} for {{ $labels.cluster }} expires at {{ $value | humanizeTimestamp }}."
+          runbook: docs/operations.md#signpostcredentialexpiring
       - alert: SignpostClusterMissing
         expr: signpost_cluster_synced == 0
         for: 5m

@@ -12,6 +12,10 @@ tests:
         values: '1x9 60+60x20'
       - series: 'signpost_cluster_contact_age_seconds{instance="a",cluster="tokyo"}'
         values: '20x30'
+      - series: 'signpost_credential_expiry_timestamp_seconds{instance="a",cluster="berlin",credential="token"}'
+        values: '86400x30'
+      - series: 'signpost_credential_expiring{instance="a",cluster="berlin",credential="token"}'
+        values: '0x9 1x20'
       - series: 'signpost_cluster_synced{instance="a",cluster="tokyo"}'
         values: '0x30'
       - series: 'signpost_cluster_from_snapshot{instance="a",cluster="berlin"}'
@@ -38,6 +42,14 @@ tests:
       - series: 'up{instance="a",job="signpost"}'
         values: '1x9 0x5 1x20'
     alert_rule_test:
+      - {eval_time: 9m, alertname: SignpostCredentialExpiring, exp_alerts: []}
+      - eval_time: 15m
+        alertname: SignpostCredentialExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, cluster: berlin, credential: token}
+            exp_annotations:
+              summary: The token of a for berlin expires at 1970-01-02 00:00:00 +0000 UTC.
+              runbook: docs/operations.md#signpostcredentialexpiring
       - {eval_time: 9m, alertname: SignpostServerFailures, exp_alerts: []}
       - eval_time: 25m
         alertname: SignpostServerFailures

@@ -10,7 +10,8 @@
 # namespace signpost, so do not store others there. The configuration of Signpost is a Secret, which they can neither
 # read nor write. Kubernetes itself restores kube-root-ca.crt.
 #
-# config/make-kubeconfig.sh creates tokens.
+# `signpost init` creates these objects too, and `signpost kubeconfig` creates further tokens. Each directory of config/deploy
+# has a copy of config/rbac/rbac.yaml, so that it works on its own.
 apiVersion: v1
 kind: Namespace
 metadata:

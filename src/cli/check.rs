@@ -1,135 +1,231 @@
 //! `signpost check`: validates the configuration and its files, without a query to any API server.
 
-use std::io::{self, Write};
-use std::path::Path;
+use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use signpost_core::model::{Category, ClusterAddress, ClusterBackend, Exposure, FederatedService, HostName};
-use signpost_core::names::{Name, service_name};
-use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
+use serde::Serialize;
+use signpost_core::model::{
+    Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, count_of,
+};
+use signpost_core::names::service_name;
+use signpost_core::settings::{Config, Schema, ZoneConfig};
 use signpost_core::table::{IngressAddresses, is_exported_to};
 use signpost_core::zonefile::{self, ZoneData};
 
-use super::diagnose::count_of;
-use crate::daemon;
-use crate::daemon::{LoadedConfig, Offline};
+use crate::daemon::{self, LoadedConfig, Offline};
 use crate::report::explain::CandidateOrigin;
 use crate::report::notes;
 use crate::source;
 use crate::source::dispatch::{self, PreparedSource, SourceContents};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CheckResult {
-    Valid,
-    HasProblems,
+/// Findings about a configuration, and the names that it would serve.
+#[derive(Default, Serialize)]
+pub struct CheckReport {
+    file: PathBuf,
+    pub valid: bool,
+    /// Errors that make the configuration invalid.
+    problems: Vec<String>,
+    warnings: Vec<String>,
+    /// Sentences about the clusters whose Services the check does not know.
+    notes: Vec<String>,
+    /// Zones with services or host names; empty if a zone file is invalid.
+    zones: Vec<ZoneReport>,
 }
 
-/// Prints all problems. If all zone files are valid, also prints the services that would be served.
-pub fn check(path: &Path, out: &mut impl Write) -> io::Result<CheckResult> {
-    let config = match crate::config::load(path) {
-        Ok(config) => Arc::new(config),
-        Err(errors) => {
-            for line in errors.to_string().lines() {
-                writeln!(out, "problem: {line}")?;
-            }
-            return Ok(CheckResult::HasProblems);
+#[derive(Serialize)]
+struct ZoneReport {
+    name: String,
+    /// Kind of the zone's names: `service` or `host name`.
+    kind: &'static str,
+    /// True if all clusters are read from manifests, so that `names` is complete.
+    complete: bool,
+    names: Vec<NameReport>,
+}
+
+#[derive(Serialize)]
+struct NameReport {
+    name: String,
+    clusters: Vec<ClusterReport>,
+}
+
+/// Part that one cluster has in a name.
+#[derive(Serialize)]
+struct ClusterReport {
+    cluster: String,
+    /// Addresses and readiness in one sentence.
+    state: String,
+    /// Routes and gateways from which a host name comes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<String>,
+}
+
+impl CheckReport {
+    /// Checks the configuration file at `path` and all files that it names.
+    pub fn new(path: &Path) -> CheckReport {
+        let mut report = CheckReport { file: path.to_owned(), ..CheckReport::default() };
+        match crate::config::load(path) {
+            Ok(config) => report.check(&Arc::new(config)),
+            Err(errors) => report.problems.extend(errors.to_string().lines().map(str::to_owned)),
         }
-    };
-    let config = &config;
-    let mut problems = 0;
-    let (zones, invalid_zones) = load_zones(config, &mut problems, out)?;
-    for listener in &config.exposed_listeners {
-        writeln!(out, "warning: {listener}")?;
+        CheckReport { valid: report.problems.is_empty(), ..report }
     }
-    for warning in config.location_warnings() {
-        writeln!(out, "warning: {warning}")?;
-    }
-    let (geo_map, location_files) = daemon::read_location_files(config);
-    for problem in &location_files.errors {
-        let (severity, count) = if problem.is_warning() { ("warning", 0) } else { ("problem", 1) };
-        writeln!(out, "{severity}: {problem}")?;
-        problems += count;
-    }
-    let contents = read_sources(config, &mut problems, out)?;
-    // An invalid zone file could hide or add names in all zones, so the list would be wrong.
-    if invalid_zones.is_empty() {
+
+    fn check(&mut self, config: &Arc<Config>) {
+        let zones = self.load_zones(config);
+        self.warnings.extend(config.listener_warnings());
+        self.warnings.extend(config.location_warnings().iter().map(ToString::to_string));
+        let (geo_map, location_files) = daemon::read_location_files(config);
+        location_files.errors.iter().for_each(|error| self.add(error.is_warning(), error));
+        let contents = self.read_sources(config);
+        // An invalid zone file could hide or add names in all zones, so the list would be wrong.
+        if zones.len() < config.zones.len() {
+            return;
+        }
         let loaded = LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files };
         let offline = Offline::new(loaded, contents);
         let (control, inspector) = (&offline.control, offline.inspector());
         for (service, note) in control.notes().select(Category::is_omission) {
-            writeln!(out, "warning: {}", notes::sentence(&inspector, service, note))?;
+            self.warnings.push(notes::sentence(&inspector, service, note));
         }
-        print_services(config, &control.services(), out)?;
+        let (services, zones) = (control.services(), config.zones.iter().filter(|zone| zone.schema.has_services()));
+        self.zones = zones.map(|zone| ZoneReport::new(config, zone, &services)).collect();
     }
-    Ok(if problems == 0 { CheckResult::Valid } else { CheckResult::HasProblems })
+
+    fn add(&mut self, is_warning: bool, finding: impl ToString) {
+        if is_warning { &mut self.warnings } else { &mut self.problems }.push(finding.to_string());
+    }
+
+    /// Loads all zone files and records their problems. Returns the valid zones.
+    fn load_zones(&mut self, config: &Config) -> Vec<ZoneData> {
+        let (mut zones, mut invalid) = (Vec::new(), Vec::new());
+        for zone in &config.zones {
+            match crate::config::zone_data(config, zone) {
+                Ok(data) => zones.push(data),
+                Err(problem) => {
+                    self.problems.push(problem.to_string());
+                    invalid.push(zone.name.clone());
+                }
+            }
+        }
+        self.problems.extend(zonefile::check_delegations(&zones, &invalid).iter().map(ToString::to_string));
+        self.warnings.extend(zones.iter().flat_map(|zone| &zone.warnings).map(ToString::to_string));
+        zones
+    }
+
+    /// Reads manifests and credentials, and records their problems. Returns the objects of each cluster, if they are known.
+    fn read_sources(&mut self, config: &Config) -> Vec<Option<SourceContents>> {
+        let all: Vec<_> = config.clusters.iter().map(|cluster| dispatch::read_once(cluster, &config.limits)).collect();
+        for (cluster, contents) in config.clusters.iter().zip(&all) {
+            let name = &cluster.name;
+            let Some(contents) = contents else {
+                self.add_unread(check_credentials(PreparedSource::new(cluster)), &format!("{name}: services"));
+                continue;
+            };
+            for problem in &contents.problems {
+                self.add(problem.is_harmless, format_args!("{name}: {}", problem.message));
+            }
+            if contents.more_problems > 0 {
+                self.problems.push(format!("{name}: {}", count_of(contents.more_problems, "more problem")));
+            }
+        }
+        if let Some(secrets) = &config.cluster_secrets {
+            self.add_unread(
+                check_credentials(source::secrets::prepare(secrets)),
+                "clusterSecrets: registered clusters",
+            );
+        }
+        all
+    }
+
+    /// Records the problem with the credentials of an API server, or else that the objects `subject` are unknown.
+    fn add_unread(&mut self, credentials: Result<(), String>, subject: &str) {
+        match credentials {
+            Ok(()) => self.notes.push(format!("{subject} unknown, API servers are not queried")),
+            Err(problem) => self.problems.push(problem),
+        }
+    }
 }
 
-/// Reads manifests and credentials, and prints their problems. Returns the objects of each cluster, if they are known.
-fn read_sources(
-    config: &Config,
-    problems: &mut usize,
-    out: &mut impl Write,
-) -> io::Result<Vec<Option<SourceContents>>> {
-    let mut all = Vec::new();
-    for cluster in &config.clusters {
-        match dispatch::read_once(cluster, &config.limits) {
-            Some(contents) => {
-                for problem in &contents.problems {
-                    let (severity, count) = if problem.is_harmless { ("warning", 0) } else { ("problem", 1) };
-                    writeln!(out, "{severity}: {}: {}", cluster.name, problem.message)?;
-                    *problems += count;
-                }
-                if contents.more_problems > 0 {
-                    writeln!(out, "problem: {}: {} more problems", cluster.name, contents.more_problems)?;
-                    *problems += 1;
-                }
-                all.push(Some(contents));
-            }
-            None => {
-                all.push(None);
-                match check_credentials(PreparedSource::new(cluster)) {
-                    Ok(()) => writeln!(out, "{}: services unknown, API servers are not queried", cluster.name)?,
-                    Err(problem) => {
-                        writeln!(out, "problem: {problem}")?;
-                        *problems += 1;
-                    }
-                }
-            }
+impl fmt::Display for CheckReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (prefix, lines) in [("problem: ", &self.problems), ("warning: ", &self.warnings), ("", &self.notes)] {
+            lines.iter().try_for_each(|line| writeln!(f, "{prefix}{line}"))?;
+        }
+        self.zones.iter().try_for_each(|zone| zone.fmt(f))?;
+        match self.problems.len() {
+            0 => writeln!(f, "{} is valid", self.file.display()),
+            count => writeln!(f, "{} has {}", self.file.display(), count_of(count, "problem")),
         }
     }
-    if let Some(secrets) = &config.cluster_secrets {
-        match check_credentials(source::secrets::prepare(secrets)) {
-            Ok(()) => writeln!(out, "clusterSecrets: registered clusters unknown, API servers are not queried")?,
-            Err(problem) => {
-                writeln!(out, "problem: {problem}")?;
-                *problems += 1;
-            }
-        }
-    }
-    Ok(all)
 }
 
-/// Loads all zone files and prints their problems. Returns the valid zones and the names of the others.
-fn load_zones(config: &Config, problems: &mut usize, out: &mut impl Write) -> io::Result<(Vec<ZoneData>, Vec<Name>)> {
-    let (mut zones, mut invalid) = (Vec::new(), Vec::new());
-    for zone in &config.zones {
-        match crate::config::load_zone(&zone.file, &zone.name) {
-            Ok(data) => zones.push(data),
-            Err(problem) => {
-                writeln!(out, "problem: {problem}")?;
-                *problems += 1;
-                invalid.push(zone.name.clone());
-            }
+impl ZoneReport {
+    fn new(config: &Config, zone: &ZoneConfig, services: &[FederatedService]) -> ZoneReport {
+        let is_mcs = zone.schema == Schema::Mcs;
+        let report = |service: &FederatedService| {
+            let name = match &service.key {
+                FederatedKey::Service(key) if zone.schema != Schema::Hosts => {
+                    let apex = if is_mcs { zone.name.child(b"svc").ok()? } else { zone.name.clone() };
+                    service_name(&key.name, &key.namespace, &apex).ok()?.to_string()
+                }
+                FederatedKey::Host(host) if zone.schema == Schema::Hosts && config.zone_of(host)?.name == zone.name => {
+                    format!("{host}.")
+                }
+                FederatedKey::Service(_) | FederatedKey::Host(_) => return None,
+            };
+            let imports = service.imports.iter().filter(|(_, import)| is_mcs && !import.addresses.is_empty());
+            let imports = imports.map(|(cluster, import)| ClusterReport {
+                cluster: config.cluster(*cluster).name.to_string(),
+                state: format!("ServiceImport {}, only for clients in the cluster", list(&import.addresses)),
+                origin: None,
+            });
+            let is_in_zone =
+                |backend: &&ClusterBackend| zone.schema == Schema::Hosts || is_exported_to(backend, zone.schema);
+            let backends =
+                service.backends.iter().filter(is_in_zone).map(|backend| ClusterReport::new(config, backend));
+            let clusters: Vec<ClusterReport> = imports.chain(backends).collect();
+            (!clusters.is_empty() || is_mcs && !service.imports.is_empty()).then_some(NameReport { name, clusters })
+        };
+        let has_api_server = config.clusters.iter().any(|cluster| cluster.source.is_api_server());
+        ZoneReport {
+            name: zone.name.to_string(),
+            kind: if zone.schema == Schema::Hosts { "host name" } else { "service" },
+            complete: !has_api_server && config.cluster_secrets.is_none(),
+            names: services.iter().filter_map(report).collect(),
         }
     }
-    for problem in zonefile::check_delegations(&zones, &invalid) {
-        writeln!(out, "problem: {problem}")?;
-        *problems += 1;
+}
+
+impl fmt::Display for ZoneReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ZoneReport { name, kind, complete, names } = self;
+        match (names.len(), complete) {
+            (0, true) => writeln!(f, "zone {name} serves no {kind}s"),
+            (0, false) => writeln!(f, "zone {name}: {kind}s unknown"),
+            (count, true) => writeln!(f, "zone {name} serves {}:", count_of(count, kind)),
+            (count, false) => writeln!(f, "zone {name} serves {} from manifests:", count_of(count, kind)),
+        }?;
+        for NameReport { name, clusters } in names {
+            writeln!(f, "  {name}")?;
+            for ClusterReport { cluster, state, origin } in clusters {
+                writeln!(f, "    {cluster}: {state}")?;
+                origin.iter().try_for_each(|origin| writeln!(f, "      {origin}"))?;
+            }
+        }
+        Ok(())
     }
-    for warning in zones.iter().flat_map(|zone| &zone.warnings) {
-        writeln!(out, "warning: {warning}")?;
+}
+
+impl ClusterReport {
+    fn new(config: &Config, backend: &ClusterBackend) -> ClusterReport {
+        let cluster = config.cluster(backend.cluster);
+        ClusterReport {
+            cluster: cluster.name.to_string(),
+            state: describe_backend(backend, &IngressAddresses::new(backend, cluster)),
+            origin: backend.origin.as_deref().map(|origin| CandidateOrigin::from(origin).to_string()),
+        }
     }
-    Ok((zones, invalid))
 }
 
 /// Reads the credentials for an API server without connecting to it.
@@ -140,86 +236,11 @@ fn check_credentials<T>(loading: impl Future<Output = Result<T, signpost_kube::A
     loaded.map(drop).map_err(|problem| problem.to_string())
 }
 
-/// Prints each service or host name of each zone, with one line for each cluster that has it. Only clusters read from
-/// manifests are included, because the check does not connect to API servers.
-fn print_services(config: &Config, services: &[FederatedService], out: &mut impl Write) -> io::Result<()> {
-    for zone in &config.zones {
-        match zone.schema {
-            Schema::Federation | Schema::Mcs => print_service_zone(config, zone, services, out)?,
-            Schema::Hosts => print_host_zone(config, zone, services, out)?,
-            Schema::Static => {}
-        }
-    }
-    Ok(())
-}
-
-/// Prints a zone's heading with the number of its entries. `noun` says what `count` counts: services or host names.
-fn print_heading(config: &Config, zone: &ZoneConfig, count: usize, noun: &str, out: &mut impl Write) -> io::Result<()> {
-    let is_read = |cluster: &ClusterConfig| !cluster.source.is_api_server();
-    let is_complete = config.clusters.iter().all(is_read) && config.cluster_secrets.is_none();
-    match count {
-        0 if is_complete => writeln!(out, "zone {} serves no {noun}s", zone.name),
-        0 => writeln!(out, "zone {}: {noun}s unknown", zone.name),
-        _ if is_complete => writeln!(out, "zone {} serves {}:", zone.name, count_of(count, noun)),
-        _ => writeln!(out, "zone {} serves {} from manifests:", zone.name, count_of(count, noun)),
-    }
-}
-
-fn print_service_zone(
-    config: &Config,
-    zone: &ZoneConfig,
-    services: &[FederatedService],
-    out: &mut impl Write,
-) -> io::Result<()> {
-    let is_mcs = zone.schema == Schema::Mcs;
-    let apex = if is_mcs { zone.name.child(b"svc") } else { Ok(zone.name.clone()) };
-    let is_in_zone = |backend: &&ClusterBackend| is_exported_to(backend, zone.schema);
-    let services = services.iter().filter(|service| {
-        service.backends.iter().any(|backend| is_in_zone(&backend)) || is_mcs && !service.imports.is_empty()
-    });
-    let services: Vec<_> = services.filter_map(|service| Some((service.key.as_service()?, service))).collect();
-    print_heading(config, zone, services.len(), "service", out)?;
-    for (key, service) in services {
-        let Some(Ok(name)) = apex.as_ref().ok().map(|apex| service_name(&key.name, &key.namespace, apex)) else {
-            continue;
-        };
-        writeln!(out, "  {name}")?;
-        for (cluster, import) in service.imports.iter().filter(|(_, import)| is_mcs && !import.addresses.is_empty()) {
-            let addresses = import.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-            let cluster = &config.cluster(*cluster).name;
-            writeln!(out, "    {cluster}: ServiceImport {addresses}, only for clients in the cluster")?;
-        }
-        service.backends.iter().filter(is_in_zone).try_for_each(|backend| print_backend(config, backend, out))?;
-    }
-    Ok(())
-}
-
-fn print_host_zone(
-    config: &Config,
-    zone: &ZoneConfig,
-    services: &[FederatedService],
-    out: &mut impl Write,
-) -> io::Result<()> {
-    let is_in_zone = |host: &&HostName| config.zone_of(host).is_some_and(|other| other.name == zone.name);
-    let served = services.iter().filter(|service| !service.backends.is_empty());
-    let hosts: Vec<_> =
-        served.filter_map(|service| Some((service.key.as_host().filter(is_in_zone)?, service))).collect();
-    print_heading(config, zone, hosts.len(), "host name", out)?;
-    for (host, service) in hosts {
-        writeln!(out, "  {host}.")?;
-        service.backends.iter().try_for_each(|backend| print_backend(config, backend, out))?;
-    }
-    Ok(())
-}
-
-fn print_backend(config: &Config, backend: &ClusterBackend, out: &mut impl Write) -> io::Result<()> {
-    let cluster = config.cluster(backend.cluster);
-    writeln!(out, "    {}: {}", cluster.name, describe_backend(backend, &IngressAddresses::new(backend, cluster)))?;
-    backend.origin.as_deref().map_or(Ok(()), |origin| writeln!(out, "      {}", CandidateOrigin::from(origin)))
+fn list(addresses: &[std::net::IpAddr]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
 fn describe_backend(backend: &ClusterBackend, ingress: &IngressAddresses) -> String {
-    let list = |addresses: &[std::net::IpAddr]| addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     let external = match (backend.exposure, &ingress.external[..]) {
         (Exposure::ClusterOnly, _) => "only for clients in the cluster".to_owned(),
         (Exposure::LoadBalancer, []) if backend.hostnames.is_empty() => "no external address yet".to_owned(),

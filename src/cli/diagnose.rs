@@ -13,16 +13,18 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use ipnet::IpNet;
+use serde_json::json;
 use signpost_core::index::ObjectKind;
-use signpost_core::model::{Label, View, ViewRule};
+use signpost_core::model::{Label, View, ViewRule, count_of};
 use signpost_core::settings::{ClusterConfig, Config, Schema};
 use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
 use signpost_core::zonefile::ZoneData;
 
 use super::known_uids::KnownUids;
 use super::server::Server;
-use super::{EXIT_FAILURE, runtime};
+use super::{EXIT_FAILURE, OutputFormat, print_result, runtime, to_json};
 use crate::atomic_file::{self, FileReplacement};
+use crate::config::config_option;
 use crate::daemon::LoadedConfig;
 use crate::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::report::directives::ClusterDirectives;
@@ -34,30 +36,48 @@ use crate::source::secrets::{LABEL, SecretError, list_once as list_secrets};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const DNS_PORT: u16 = 53;
 
-/// Printer that shows each finding immediately, because some checks take seconds. It counts the findings by
-/// level.
+/// Printer of findings. As text, it shows each finding immediately, because some checks take seconds.
 struct FindingPrinter {
-    counts: [usize; 3],
+    output: OutputFormat,
+    /// Findings so far, each with its subject.
+    findings: Vec<(String, Finding)>,
 }
 
 impl FindingPrinter {
     fn print(&mut self, subject: &str, finding: &Finding) {
-        let (index, level) = match finding.level {
-            FindingLevel::Passed => (0, "passed"),
-            FindingLevel::Warned => (1, "WARNED"),
-            FindingLevel::Failed => (2, "FAILED"),
+        let level = match finding.level {
+            FindingLevel::Passed => "passed",
+            FindingLevel::Warned => "WARNED",
+            FindingLevel::Failed => "FAILED",
         };
-        self.counts[index] += 1;
-        // The reader may have closed the pipe. The exit code still counts.
-        let _ = writeln!(io::stdout(), "{level}  {subject}: {}", finding.text);
+        if let OutputFormat::Table = self.output {
+            // The reader may have closed the pipe. The exit code still counts.
+            let _ = writeln!(io::stdout(), "{level}  {subject}: {}", finding.text);
+        }
+        self.findings.push((subject.to_owned(), finding.clone()));
+    }
+
+    /// Prints the numbers of findings, and in JSON also the findings themselves.
+    fn finish(self) -> ExitCode {
+        let count = |level| self.findings.iter().filter(|(_, finding)| finding.level == level).count();
+        let [passed, warned, failed] = [FindingLevel::Passed, FindingLevel::Warned, FindingLevel::Failed].map(count);
+        let entry = |(subject, finding): &(_, Finding)| json!({"level": finding.level, "subject": subject, "text": finding.text});
+        let findings: Vec<_> = self.findings.iter().map(entry).collect();
+        let code = print_result(match self.output {
+            OutputFormat::Table => Ok(format!("{passed} passed, {warned} warned, {failed} failed\n")),
+            OutputFormat::Json => {
+                to_json(&json!({"passed": passed, "warned": warned, "failed": failed, "findings": findings}))
+            }
+        });
+        if failed == 0 { code } else { ExitCode::from(EXIT_FAILURE) }
     }
 }
 
 pub use stub::parse_address as parse_stub;
 
 /// Runs all checks. `stubs` are DNS servers inside clusters that must forward the zones to Signpost.
-pub fn run(path: &Path, stubs: &[SocketAddr]) -> ExitCode {
-    let mut printer = FindingPrinter { counts: [0; 3] };
+pub fn run(path: &Path, stubs: &[SocketAddr], output: OutputFormat) -> ExitCode {
+    let mut printer = FindingPrinter { output, findings: Vec::new() };
     match LoadedConfig::load(path) {
         Err(error) => {
             // Each line is one problem, and begins with its file.
@@ -80,9 +100,7 @@ pub fn run(path: &Path, stubs: &[SocketAddr]) -> ExitCode {
             }
         }
     }
-    let [passed, warned, failed] = printer.counts;
-    let _ = writeln!(io::stdout(), "{passed} passed, {warned} warned, {failed} failed");
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) }
+    printer.finish()
 }
 
 fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
@@ -91,8 +109,8 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         printer.print("zone file", &Finding::warned(warning.to_string()));
     }
-    for listener in &config.exposed_listeners {
-        printer.print("listener", &Finding::warned(listener.to_string()));
+    for warning in config.listener_warnings() {
+        printer.print("listener", &Finding::warned(warning));
     }
     for (interface, finding) in xdp::check_interfaces(&config.listeners) {
         printer.print(&format!("XDP on {interface}"), &finding);
@@ -103,7 +121,7 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     let mut warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
     check_clusters(config, printer);
     diagnose_voters(config).iter().for_each(|finding| printer.print("voters", finding));
-    let server = Server { config, alternative: None };
+    let server = Server::of(config);
     match server.json::<ServerStatus>("/status", ()) {
         Ok(status) => {
             // Only the server knows the regions that clusters have from their nodes.
@@ -148,7 +166,7 @@ fn check_state_directory(config: &Config) -> Finding {
 
 fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
     // The response has the UIDs of all clusters, whichever one is requested.
-    let of_server = Server { config, alternative: None }.json("/directives", [("cluster", "")]);
+    let of_server = Server::of(config).json("/directives", [("cluster", "")]);
     let of_server: ClusterDirectives = of_server.unwrap_or_default();
     let known = KnownUids::collect(config, config.clusters.iter().map(|cluster| &cluster.name), of_server.uids);
     let mut owners = BTreeMap::new();
@@ -183,7 +201,8 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnc
             let text = format!("{} in {}", count_of(read.of_kind(ObjectKind::Service).len(), "Service"), read.origin);
             let mut findings = vec![Finding::passed(text)];
             if count > 0 {
-                let text = format!("{} in the manifests: run `signpost check`", count_of(count, "problem"));
+                let (problems, option) = (count_of(count, "problem"), config_option(&config.path));
+                let text = format!("{problems} in the manifests: run `signpost check{option}`");
                 findings.push(Finding::warned(text));
             }
             findings
@@ -193,11 +212,6 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnc
             Err(error) => vec![Finding::failed(error)],
         },
     }
-}
-
-/// Returns the number with its noun, which is plural unless the number is 1.
-pub(super) fn count_of(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Checks the Secrets that register clusters, and adds their clusters to `config` for the following checks.

@@ -20,8 +20,9 @@ use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
 use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
-use super::ConfigFile;
 use super::known_uids::KnownUids;
+use super::{ConfigFile, Output, OutputFormat, to_json};
+use crate::config::{config_option, shell_word};
 use crate::report::directives::DirectiveStatus;
 use crate::report::directives::{ClusterDirectives, NamedDirective};
 use crate::source::directive::{self, DirectiveData};
@@ -42,11 +43,13 @@ pub struct DirectiveTarget {
     /// The identity of the cluster is still verified.
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, Args)]
 pub struct DirectiveOptions {
-    /// Start: a time such as 2026-01-31T18:00:00Z, or a duration from now such as 30m or 1d. Default: now.
+    /// Start: a time such as 2026-01-31T18:00:00Z, or a duration from now such as 30m or 1h30m. Default: now.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
     /// End, in the same format. Default: no end, or 10m for `release`.
@@ -77,26 +80,37 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 5m".to_owned())
 }
 
-/// Writes or deletes a directive (operator's override, such as a drain). Returns one line of output for the user.
+/// Writes or deletes a directive (operator's override, such as a drain). Returns the output for the user.
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
-    let config = super::load(&target.config.path)?;
-    let (cluster, service) = find(&config, &target.target, target.access.kubeconfig.is_some())?;
+    let config = crate::config::load(&target.config.path()?).map_err(|errors| errors.to_string())?;
+    let (cluster, service) = find(&config, &target.target, target.access.is_given())?;
     let name = object_name(&command, service.as_ref());
     let data = data(&command, service.as_ref(), Timestamp::now())?;
     let confirmation = Confirmation { config: &config, cluster: &cluster, service: service.as_ref() };
     let state = execute(&target, &confirmation, &name, data.as_ref());
-    let (state, target) = (state.map_err(|error| format!("{}: {error}", target.target))?, target.target);
-    let Some(data) = data else { return Ok(format!("{target}: directive deleted ({state})")) };
-    let mut text = format!("{target}: {} from {}", data["action"], data["from"]);
+    let state = state.map_err(|error| format!("{}: {error}", target.target))?;
+    let undo = data.is_some().then(|| undo_command(&target, &command, &config));
+    if let OutputFormat::Json = target.output.format {
+        return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
+    }
+    let Some((data, undo)) = data.zip(undo) else {
+        return Ok(format!("{}: directive deleted ({state})\n", target.target));
+    };
+    let mut text = format!("{}: {} from {}", target.target, data["action"], data["from"]);
     for key in ["over", "until"] {
         if let Some(value) = data.get(key) {
             text += &format!(" {key} {value}");
         }
     }
-    let option = if matches!(command, DirectiveCommand::Release(_)) { " --release" } else { "" };
-    // A shell would expand the asterisk of a wildcard.
-    let target = if target.contains('*') { format!("'{target}'") } else { target };
-    Ok(text + &format!(" ({state}); to undo: signpost undrain {target}{option}"))
+    Ok(text + &format!(" ({state}); to undo: {undo}\n"))
+}
+
+/// Returns the command that deletes the directive again. It repeats all options that it needs, so that it can be pasted.
+fn undo_command(target: &DirectiveTarget, command: &DirectiveCommand, config: &Config) -> String {
+    let release = if matches!(command, DirectiveCommand::Release(_)) { " --release" } else { "" };
+    let no_wait = if target.no_wait { " --no-wait" } else { "" };
+    let (config, access) = (config_option(&config.path), target.access.options());
+    format!("signpost undrain {}{release}{config}{access}{no_wait}", shell_word(&target.target))
 }
 
 /// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
@@ -192,7 +206,7 @@ fn revocation(status: &DirectiveStatus) -> DirectiveData {
 }
 
 /// Parses `target` (`CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`) into the cluster's settings and a service.
-/// With `has_kubeconfig` (the option `--kubeconfig`), an unknown cluster may be one that a Secret registers.
+/// With `has_kubeconfig` (the option `--kubeconfig` or `--context`), an unknown cluster may be one that a Secret registers.
 fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
     let (name, service) = match target.split_once('/') {
         None => (target, None),
@@ -210,7 +224,11 @@ fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterC
     };
     let cluster = found.or_else(registered).ok_or_else(|| {
         let known: Vec<String> = config.clusters.iter().map(|cluster| cluster.name.to_string()).collect();
-        let hint = if config.cluster_secrets.is_some() { "; a registered cluster needs --kubeconfig" } else { "" };
+        let hint = if config.cluster_secrets.is_some() {
+            "; a registered cluster needs --kubeconfig or --context"
+        } else {
+            ""
+        };
         let known = nearest_names(name, &known);
         format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display())
     })?;
@@ -360,7 +378,7 @@ mod tests {
             (drain(None, Some("2026-01-31T17:00:00Z"), None), "--until 2026-01-31T17:00:00Z: is in the past"),
             (drain(None, Some("tomorrow"), None), "--until tomorrow: is neither a time"),
             (drain(Some("5"), None, None), "--from 5: is neither a time"),
-            (drain(None, Some("9999999999999h"), None), "is out of range"),
+            (drain(None, Some("999999999h"), None), "is out of range"),
         ] {
             assert!(text(&command).unwrap_err().contains(error), "{command:?}");
         }

@@ -2,19 +2,30 @@
 
 use std::path::Path;
 
-use super::load;
-use super::server::Server;
+use serde_json::{Value, json};
+
+use super::server::ServerArgs;
 use crate::daemon::Offline;
 use crate::report::dump::{Dump, DumpRequest, END};
 
 /// Runs `signpost dump`: returns a zone as zone file text, from the running server or, if `offline`, from the files.
-pub fn run(path: &Path, dump: &DumpRequest, offline: bool) -> Result<String, String> {
+pub fn run(server: &ServerArgs, dump: &DumpRequest, offline: bool) -> Result<String, String> {
     if offline {
-        return dump_files(path, dump);
+        return dump_files(&server.config.path()?, dump);
     }
-    let text = Server { config: &load(path)?, alternative: Some("--offline") }.text("/dump", dump)?;
+    let text = server.server()?.or_suggest("--offline").text("/dump", dump)?;
     let last = text.lines().next_back().unwrap_or_default();
     if last.starts_with(END) { Ok(text) } else { Err("the zone is incomplete: the server took too long".to_owned()) }
+}
+
+/// Converts the result of [`run`], which has one record or comment per line, into a list of records and one of comments.
+pub fn to_json(zone_file: &str) -> Value {
+    let record = |line: &str| {
+        let [name, ttl, _class, rtype, data] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else { return None };
+        Some(json!({"name": name, "ttl": ttl.parse::<u32>().ok()?, "type": rtype, "data": data}))
+    };
+    let records: Vec<Value> = zone_file.lines().filter(|line| !line.starts_with(';')).filter_map(record).collect();
+    json!({"records": records, "comments": zone_file.lines().filter_map(|line| line.strip_prefix("; ")).collect::<Vec<_>>()})
 }
 
 fn dump_files(path: &Path, request: &DumpRequest) -> Result<String, String> {

@@ -2,17 +2,16 @@
 
 use std::path::Path;
 
-use super::load;
-use super::server::Server;
+use super::server::ServerArgs;
 use crate::daemon::{Offline, location_lookup};
 use crate::report::explain::{ExplainRequest, Explanation, TableAnswer, random_seed};
 
-/// Explains the answer to `query` by asking the server, or from the files if `offline`. `path` is the configuration file.
-pub fn run(path: &Path, query: ExplainRequest, offline: bool) -> Result<Explanation, String> {
+/// Explains the answer to `query` by asking the server, or from the files if `offline`.
+pub fn run(server: &ServerArgs, query: ExplainRequest, offline: bool) -> Result<Explanation, String> {
     if offline {
-        return explain_files(path, query);
+        return explain_files(&server.config.path()?, query);
     }
-    Server { config: &load(path)?, alternative: Some("--offline") }.json("/explain", query)
+    server.server()?.or_suggest("--offline").json("/explain", query)
 }
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use signpost_federation::controller::PlannedChange;
 
-use super::OutputFormat;
+use super::{OutputFormat, to_json};
 use crate::federate;
 use crate::report::columns;
 
@@ -17,9 +17,7 @@ pub fn plan(path: &Path, output: OutputFormat) -> Result<String, String> {
             let unreadable = plan.unreadable.iter().map(|member| format!("{}: {}\n", member.cluster, member.error));
             Ok(ChangeTable(&plan.changes).to_string() + &unreadable.collect::<String>())
         }
-        OutputFormat::Json => {
-            serde_json::to_string_pretty(&plan).map(|text| text + "\n").map_err(|error| error.to_string())
-        }
+        OutputFormat::Json => to_json(&plan),
     }
 }
 

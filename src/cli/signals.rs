@@ -10,8 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use signpost_kube::kill_plugins;
 
 /// Kills the credential plugins when SIGINT, SIGTERM or SIGHUP ends the program. A plugin has its own process group, so
-/// Ctrl-C in a terminal does not reach it.
-pub fn kill_plugins_on_signals() -> io::Result<()> {
+/// Ctrl-C in a terminal does not reach it. `advice` is then printed as an error, if there is any.
+pub fn kill_plugins_on_signals(advice: Option<&'static str>) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let [mut interrupt, mut terminate, mut hangup] = {
@@ -28,6 +28,7 @@ pub fn kill_plugins_on_signals() -> io::Result<()> {
             }
         });
         kill_plugins();
+        advice.into_iter().for_each(|advice| eprintln!("\nsignpost: {advice}"));
         // Shells report a program that a signal has ended in the same way.
         std::process::exit(128 + kind.as_raw_value())
     };

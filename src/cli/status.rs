@@ -1,23 +1,17 @@
 //! `signpost status`: shows the status of the running server.
 
 use std::io::{IsTerminal, Write};
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use super::server::Server;
-use super::{OutputFormat, load, print_result};
+use super::{OutputFormat, print_result};
 use crate::report::status::ServerStatus;
 
 /// Time between two refreshes with `--watch`.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-pub fn run(path: &Path, output: OutputFormat, watch: bool) -> ExitCode {
-    let config = match load(path) {
-        Ok(config) => config,
-        Err(error) => return print_result(Err(error)),
-    };
-    let server = Server { config: &config, alternative: None };
+pub fn run(server: &Server, output: OutputFormat, watch: bool) -> ExitCode {
     loop {
         let status = match output {
             OutputFormat::Json => server.text("/status", ()),

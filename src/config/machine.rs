@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use signpost_core::model::{CookieSecret, CookieSecrets};
@@ -66,5 +66,9 @@ impl Machine for ThisMachine {
 
     fn cores(&self) -> usize {
         std::thread::available_parallelism().map_or(1, |cores| cores.get())
+    }
+
+    fn home(&self) -> Option<PathBuf> {
+        std::env::home_dir()
     }
 }

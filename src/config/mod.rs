@@ -15,19 +15,23 @@ mod yaml;
 mod zone_file;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use signpost_core::settings::Config;
-use signpost_core::settings::document::{ConfigProblem, Document, Key, Position};
+use signpost_core::model::count_of;
+use signpost_core::settings::document::{ConfigProblem, Document, Key, Node, Position};
 pub use signpost_core::settings::values::is_topology;
+use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
 use signpost_core::zonefile::ZoneData;
 
 pub use self::federate::{FederateConfig, MemberConfig};
 use self::machine::ThisMachine;
-pub use self::zone_file::load_zone;
+pub use self::zone_file::{load_zone, zone_data};
 
+/// Configuration file that commands use if no option names another one.
+pub const DEFAULT_FILE: &str = "signpost.yaml";
 /// Maximum number of problems that an error lists. Further problems are only counted.
 const MAX_SHOWN: usize = 100;
 
@@ -47,14 +51,68 @@ impl ActiveConfig {
     }
 }
 
+/// Place from which `signpost serve` takes its configuration, at the start and at each reload.
+#[derive(Debug, Clone)]
+pub enum ConfigOrigin {
+    File(PathBuf),
+    /// Text in the format of the file, made from options such as `--zone`.
+    Options(String),
+}
+
+impl ConfigOrigin {
+    pub fn load(&self) -> Result<Config, ConfigErrors> {
+        match self {
+            ConfigOrigin::File(path) => load(path),
+            ConfigOrigin::Options(text) => {
+                read_with(Path::new("options"), yaml::parse(text), Config::read).map_err(|mut errors| {
+                    // The user never sees the text.
+                    errors.problems.iter_mut().for_each(|problem| problem.position = None);
+                    errors
+                })
+            }
+        }
+    }
+}
+
+/// Returns the admin address in the file at `path`; `None` if it is off. The other keys are not checked, so that a command
+/// reaches the server although the file has an error, or names credentials that the user may not read.
+pub fn admin_address(path: &Path) -> Result<Option<SocketAddr>, ConfigErrors> {
+    load_with(path, |at| {
+        at.entries();
+        Listeners::default().read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT).0
+    })
+}
+
+/// Returns ` --config PATH` for a command that a message suggests, or nothing if the command finds the file by itself.
+pub fn config_option(path: &Path) -> String {
+    let is_found = std::env::var_os("SIGNPOST_CONFIG").unwrap_or(DEFAULT_FILE.into()) == path;
+    if is_found { String::new() } else { format!(" --config {}", shell_word(path.display())) }
+}
+
+/// Parses the path in an option. Shells leave `~/` unexpanded after `=` and in variables.
+pub fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    let in_home = text.strip_prefix("~/").and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+    Ok(in_home.unwrap_or_else(|| text.into()))
+}
+
+/// Quotes a text if a shell would otherwise split or expand it.
+pub fn shell_word(text: impl fmt::Display) -> String {
+    let text = text.to_string();
+    shlex::try_quote(&text).map_or_else(|_| text.clone(), Into::into)
+}
+
 /// Reads and checks the file at `path`. It also checks that the files it refers to exist.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     load_with(path, Config::read)
 }
 
 fn load_with<T>(path: &Path, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {
+    read_with(path, yaml::read(path), read)
+}
+
+fn read_with<T>(path: &Path, root: Result<Node, ConfigProblem>, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {
     let failed = |problems| ConfigErrors { path: path.to_owned(), problems };
-    let root = yaml::read(path).map_err(|problem| failed(vec![problem]))?;
+    let root = root.map_err(|problem| failed(vec![problem]))?;
     Document::new(path, &ThisMachine).read(&root, read).map_err(failed)
 }
 
@@ -81,7 +139,7 @@ impl fmt::Display for ConfigErrors {
         }
         match self.problems.len().saturating_sub(MAX_SHOWN) {
             0 => Ok(()),
-            more => write!(f, "\n{path}: and {more} more problems"),
+            more => write!(f, "\n{path}: and {}", count_of(more, "more problem")),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use serde_json::{Map, Value as Json, json};
-use signpost_core::settings::document::{Form, Node, Value};
+use signpost_core::settings::document::{Form, Value};
 use signpost_testkit::repository;
 
 use super::*;
@@ -15,9 +15,17 @@ use super::*;
 /// Other ways to write the keys that `reference.yaml` shows in one way only.
 const OTHER_FORMS: &str = "
 zones: [{name: a, schema: hosts, file: a, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
-clusters: [{name: a, namespaces: [a], globalIngressCidrs: [a]}]
+clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
+clusterSecrets: {kubeconfig: a}
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}}]
 limits: {udpWorkers: 1}
+";
+
+/// The same for `federate-reference.yaml`.
+const OTHER_FORMS_OF_FEDERATION: &str = "
+api: {kubeconfig: a}
+clusters: [{name: a, kubeconfig: a}]
+clusterSecrets: {kubeconfig: a}
 ";
 
 /// Keys of a kind of configuration file. Their paths have no indices: `zones[].name`.
@@ -34,7 +42,7 @@ impl Keys {
     }
 
     fn of_federation() -> Keys {
-        Keys::new("federate-reference.yaml", "", FederateConfig::read)
+        Keys::new("federate-reference.yaml", OTHER_FORMS_OF_FEDERATION, FederateConfig::read)
     }
 
     fn new<T>(reference: &str, other_forms: &str, read: fn(&Key<'_>) -> T) -> Keys {
@@ -75,7 +83,7 @@ impl Keys {
                     self.add_comments(value, &path, lines);
                 }
             }
-            Value::Null | Value::Scalar(..) => {}
+            Value::Null { .. } | Value::Scalar(..) => {}
         }
     }
 

@@ -95,7 +95,7 @@ fn to_node(yaml: Spanned<Yaml>, source: &str) -> Node {
     let span = yaml.defined.span();
     let written = || source.get(span.byte_offset()? as usize..)?.get(..span.byte_len()? as usize);
     let value = match yaml.value {
-        Yaml::Null => Value::Null,
+        Yaml::Null => Value::Null { is_blank: !matches!(written(), Some("null" | "Null" | "NULL" | "~")) },
         Yaml::Text(text) => Value::Scalar(text, None),
         Yaml::Literal(number) => Value::Scalar(written().unwrap_or_default().to_owned(), number),
         Yaml::List(items) => Value::List(items.into_iter().map(|item| to_node(item, source)).collect()),

@@ -5,7 +5,16 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use signpost_core::names::Name;
+use signpost_core::settings::{Config, ZoneConfig};
 use signpost_core::zonefile::{self, ZoneData, ZoneFileError, ZoneFileFault};
+
+/// Returns the static records of a zone: those of its zone file, or else generated ones. This blocks the thread.
+pub fn zone_data(config: &Config, zone: &ZoneConfig) -> Result<ZoneData, ZoneFileError> {
+    match &zone.file {
+        Some(file) => load_zone(file, &zone.name),
+        None => zonefile::parse(&config.generated_zone_file(&zone.name), &zone.name, Path::new("nameServers")),
+    }
+}
 
 /// Reads and checks the zone file of the zone `apex`, with the files that it includes. This blocks the thread.
 pub fn load_zone(path: &Path, apex: &Name) -> Result<ZoneData, ZoneFileError> {

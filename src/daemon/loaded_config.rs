@@ -9,6 +9,7 @@ use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
 use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};
+use crate::config::{ConfigOrigin, zone_data};
 use crate::source::access::digest_kubeconfigs;
 
 /// Configuration with the content of all files that it names.
@@ -23,19 +24,22 @@ pub struct LoadedConfig {
 
 impl LoadedConfig {
     pub fn load(path: &Path) -> Result<LoadedConfig, DaemonError> {
-        LoadedConfig::load_with(path, |_| {})
+        LoadedConfig::load_with(&ConfigOrigin::File(path.to_owned()), |_| {})
     }
 
     /// Loads the configuration. `complete` adds what the file does not contain: discovered locations and
     /// registered clusters.
-    pub(super) fn load_with(path: &Path, complete: impl FnOnce(&mut Config)) -> Result<LoadedConfig, DaemonError> {
-        let mut config = crate::config::load(path).map_err(DaemonError::Config)?;
+    pub(super) fn load_with(
+        origin: &ConfigOrigin,
+        complete: impl FnOnce(&mut Config),
+    ) -> Result<LoadedConfig, DaemonError> {
+        let mut config = origin.load().map_err(DaemonError::Config)?;
         complete(&mut config);
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
         let sources = sources.chain(config.cluster_secrets.iter().map(|secrets| &secrets.source));
         config.kubeconfig_digests = digest_kubeconfigs(sources);
         let zones: Result<Vec<ZoneData>, ZoneFileError> =
-            config.zones.iter().map(|zone| crate::config::load_zone(&zone.file, &zone.name)).collect();
+            config.zones.iter().map(|zone| zone_data(&config, zone)).collect();
         let zones = zones.map_err(DaemonError::ZoneFile)?;
         if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
             return Err(DaemonError::Delegation(problem.to_string()));
@@ -48,8 +52,8 @@ impl LoadedConfig {
         for warning in self.zones.iter().flat_map(|zone| &zone.warnings) {
             warn!("{warning}");
         }
-        for listener in &self.config.exposed_listeners {
-            warn!("{listener}");
+        for warning in self.config.listener_warnings() {
+            warn!("{warning}");
         }
         for warning in self.config.location_warnings() {
             warn!("{warning}");

@@ -14,6 +14,7 @@ use signpost_core::location::{
     parse_place_file, read_database, sample_records,
 };
 use signpost_core::model::Region;
+use signpost_core::model::count_of;
 use signpost_core::settings::{Config, Database, PlaceList};
 use signpost_core::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
@@ -61,7 +62,7 @@ pub enum LocationFileError {
     NoLocations { path: PathBuf, sample: RecordSample },
     #[error("{}:{}: {}; the line is ignored", path.display(), line.line, line.fault)]
     Line { path: PathBuf, line: PlaceFileError },
-    #[error("{}: {more} more lines are ignored", path.display())]
+    #[error("{}: {} ignored", path.display(), count_of(*more, "more line"))]
     MoreLines { path: PathBuf, more: usize },
     #[error(
         "location: {0} prefixes are ignored, because clients would need more than 65535 different orderings of the clusters"

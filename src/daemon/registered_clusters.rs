@@ -108,6 +108,7 @@ pub fn write_registration_metrics(registrations: &Registrations, scrape: &mut Sc
         scrape.gauge("signpost_cluster_secrets_rejected", help, &[("reason", reason)], count);
     }
     let status = &registrations.status;
+    status.write_expiry_metrics("clusterSecrets", scrape);
     if let Some(at) = status.last_contact() {
         let help = "Seconds since the last event or bookmark of the watch on cluster Secrets.";
         scrape.gauge("signpost_cluster_secrets_contact_age_seconds", help, &[], status.now() - at);

@@ -48,11 +48,14 @@ impl Daemon {
         match prepared {
             Ok(prepared) => {
                 prepared.loaded.log_warnings();
+                let postponed = keys_for_next_start(&self.config, &prepared.loaded.config);
                 self.apply(prepared).await?;
+                self.admin_state.reloads.finish(Ok(postponed));
                 self.admin_state.metrics.config_reloads.increment(ReloadResult::Applied);
                 info!("configuration reloaded");
             }
             Err(error) => {
+                self.admin_state.reloads.finish(Err(error.to_string()));
                 self.admin_state.metrics.config_reloads.increment(ReloadResult::Rejected);
                 // Unquoted, because configuration errors can have several lines.
                 error!(%error, "configuration not reloaded, keeping the previous one");
@@ -101,8 +104,9 @@ impl Daemon {
 
     /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
     pub(super) async fn prepare_reload(&self) -> Result<PreparedReload, DaemonError> {
+        self.admin_state.reloads.begin();
         let complete = |config: &mut Config| add_discovered(config, &self.discovered, &self.registrations);
-        let mut loaded = LoadedConfig::load_with(&self.path, complete)?;
+        let mut loaded = LoadedConfig::load_with(&self.origin, complete)?;
         // The previous content of an unusable file is better than none.
         if let Some(error) = loaded.location_files.take_unusable_file() {
             return Err(DaemonError::LocationFile(error));

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use signpost_admin::compute;
 use signpost_core::answer::{ServiceName, ServiceRecordType, has_service_name};
 use signpost_core::model::{
-    FederatedKey, FederatedService, HTTPS_PORT, HTTPS_SCHEME, HostName, Label, ServiceBinding, ServiceKey,
+    FederatedKey, FederatedService, HTTPS_PORT, HTTPS_SCHEME, HostName, Label, ServiceBinding, ServiceKey, count_of,
 };
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
@@ -202,7 +202,7 @@ impl Dump {
     pub fn end(mut self) -> String {
         let mut out = String::new();
         self.end_namespace(&mut out);
-        let _ = writeln!(out, "{END}{} names", self.names);
+        let _ = writeln!(out, "{END}{}", count_of(self.names, "name"));
         out
     }
 

@@ -19,6 +19,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
 use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, ServiceKey, View, ViewRule};
+use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
 
@@ -154,10 +155,42 @@ pub struct TableAnswer {
     origin: ClientOrigin,
 }
 
+/// Appends the first zone with services to a name such as `cart.shop`. Returns `None` if the name ends with a dot, or is
+/// in a zone already.
+fn complete_name(config: &Config, name: &str) -> Option<String> {
+    let parsed = Name::parse(&name.to_ascii_lowercase()).ok().filter(|_| !name.ends_with('.'))?;
+    if config.zones.iter().any(|zone| parsed.is_at_or_below(&zone.name)) {
+        return None;
+    }
+    let first = |(schema, infix)| Some((infix, config.zones.iter().find(|zone| zone.schema == schema)?));
+    let (infix, zone) =
+        [(Schema::Federation, ""), (Schema::Mcs, "svc."), (Schema::Hosts, "")].into_iter().find_map(first)?;
+    Some(format!("{name}.{infix}{}", zone.name).trim_end_matches('.').to_owned())
+}
+
 impl TableAnswer {
     /// Computes the answer. `seed` determines the random choices, such as the order of equal addresses. `locate` may read
     /// files.
     pub fn new(
+        config: Arc<Config>,
+        reader: TableReader,
+        request: ExplainRequest,
+        seed: u64,
+        locate: &LocationLookup,
+    ) -> Result<TableAnswer, ExplainError> {
+        // `cart.shop` also explains why the Service is missing. `www.example.org` stays as it is.
+        let is_short = request.name.split('.').count() <= 2;
+        let completed = complete_name(&config, &request.name).and_then(|name| {
+            let request = ExplainRequest { name, ..request.clone() };
+            TableAnswer::for_absolute_name(config.clone(), reader.clone(), request, seed, locate).ok()
+        });
+        match completed.filter(|answer| is_short || answer.service.is_some()) {
+            Some(answer) => Ok(answer),
+            None => TableAnswer::for_absolute_name(config, reader, request, seed, locate),
+        }
+    }
+
+    fn for_absolute_name(
         config: Arc<Config>,
         reader: TableReader,
         request: ExplainRequest,

@@ -11,8 +11,9 @@ use signpost_core::health::{EndpointStatus, HealthTracker, KeptReason, StatusCou
 use signpost_core::index::ObjectKind;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::votes::ProbedEndpoint;
-use signpost_core::model::{ClusterId, Label, Reason};
+use signpost_core::model::{ClusterId, Label, Reason, count_of};
 use signpost_core::settings::{Listener, Schema, ZoneConfig};
+use signpost_kube::Expiry;
 
 pub use self::control_plane::ControlPlaneStatus;
 use super::directives::DirectiveStatus;
@@ -199,7 +200,8 @@ impl fmt::Display for ServerStatus {
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let zones = self.zones.iter().map(|zone| format!("{} ({})", zone.name, zone.schema));
         let hosts = if self.zones.iter().any(|zone| zone.schema == "hosts") { "hosts, " } else { "" };
-        writeln!(f, "zones      {}; {} names of {hosts}services and namespaces", list(zones.collect()), self.names)?;
+        let names = count_of(self.names, "name");
+        writeln!(f, "zones      {}; {names} of {hosts}services and namespaces", list(zones.collect()))?;
         let listeners = self.listeners.iter().map(|listener| format!("{} {}", listener.address, listener.view));
         writeln!(f, "listeners  {}", list(listeners.collect()))?;
         if let Some(health) = &self.health {
@@ -250,6 +252,10 @@ impl ClusterStatus {
         let missing = state.source(id).missing_kinds(cluster).into_iter();
         let (not_installed, missing): (Vec<_>, _) =
             missing.partition(|reason| matches!(reason, Reason::NoGatewayApi { .. }));
+        // Every cluster has a certificate authority, which usually lasts ten years.
+        let is_shown = |expiry: &&Expiry| expiry.is_near || expiry.credential != "certificate_authority";
+        let (expiring, lasting): (Vec<_>, Vec<_>) =
+            state.source(id).expiries().iter().filter(is_shown).cloned().partition(|expiry| expiry.is_near);
         ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, state.control.index().is_synced(id)) {
@@ -276,8 +282,9 @@ impl ClusterStatus {
                 .into_iter()
                 .chain(notes::cluster_problems(state, id, missing))
                 .chain(claim_problem)
+                .chain(strings(expiring))
                 .collect(),
-            notes: strings(not_installed).into_iter().chain(note).collect(),
+            notes: strings(not_installed).into_iter().chain(note).chain(strings(lasting)).collect(),
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
                 counted: voter.counted as u64,
                 ignored: voter.ignored.iter().sum::<usize>() as u64,
@@ -403,7 +410,9 @@ pub(super) fn describe_kept(reason: KeptReason) -> String {
         }
         KeptReason::CircuitBreaker => "too many addresses failed at once (circuit breaker)".to_owned(),
         KeptReason::Isolation => "probes fail in too many clusters at once".to_owned(),
-        KeptReason::TooFewVotes { down, needed } => format!("only {down} of the {needed} required votes are for down"),
+        KeptReason::TooFewVotes { down, needed } => {
+            format!("it has only {down} of the {needed} votes that a removal needs")
+        }
     };
     format!("behind all working addresses; not removed, because {because}")
 }

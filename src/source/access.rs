@@ -5,10 +5,12 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use kube::config::Kubeconfig;
+use serde_json::Value;
 use signpost_core::model::Label;
 use signpost_core::settings::{ClusterConfig, ClusterSource, KubeconfigDigests};
-use signpost_kube::{Access, AccessError, ApiClient, ApiError, Timing};
+use signpost_kube::{Access, AccessError, ApiClient, ApiError, Timing, read_kubeconfig};
 
 /// Returns the location of the credentials of `source`. `name` identifies the API server in messages.
 pub fn locate(name: &str, source: &ClusterSource) -> Result<Access, AccessError> {
@@ -46,7 +48,7 @@ impl KubeContext {
     /// lacks this context.
     pub fn read(source: &ClusterSource) -> Option<KubeContext> {
         let ClusterSource::Kubeconfig { file, context } = source else { return None };
-        let kubeconfig = Kubeconfig::read_from(file).ok()?;
+        let kubeconfig = read_kubeconfig(file.as_deref()).ok()?;
         let name = context.clone().or(kubeconfig.current_context)?;
         let cluster = kubeconfig.contexts.into_iter().find(|named| named.name == name)?.context?.cluster;
         Some(KubeContext { name, cluster })
@@ -63,6 +65,19 @@ impl KubeContext {
     }
 }
 
+/// Returns the entry of the kubeconfig's list `clusters` that `source` selects: address, proxy and certificate authority of
+/// the API server. The result refers to no file, and contains no credentials of a user.
+pub fn server_entry(source: &ClusterSource) -> Option<Value> {
+    let (ClusterSource::Kubeconfig { file, .. }, context) = (source, KubeContext::read(source)?) else { return None };
+    let clusters = read_kubeconfig(file.as_deref()).ok()?.clusters;
+    let mut server = clusters.into_iter().find(|named| named.name == context.cluster)?.cluster?;
+    if let Some(file) = server.certificate_authority.take().filter(|_| server.certificate_authority_data.is_none()) {
+        server.certificate_authority_data = Some(BASE64_STANDARD.encode(fs::read(file).ok()?));
+    }
+    server.extensions = None;
+    serde_json::to_value(server).ok()
+}
+
 /// Reports whether `text` is `name`, with or without a prefix such as `kind-` or `admin@`.
 fn ends_with_name(text: &str, name: &str) -> bool {
     text.strip_suffix(name).is_some_and(|prefix| !prefix.ends_with(char::is_alphanumeric))
@@ -72,11 +87,11 @@ fn ends_with_name(text: &str, name: &str) -> bool {
 /// reload compares the digests, and restarts everything that uses changed credentials.
 pub fn digest_kubeconfigs<'s>(sources: impl IntoIterator<Item = &'s ClusterSource>) -> KubeconfigDigests {
     // A thousand clusters may share one large file.
-    let mut files: HashMap<&Path, Option<Kubeconfig>> = HashMap::new();
+    let mut files: HashMap<Option<&Path>, Option<Kubeconfig>> = HashMap::new();
     let mut digests = KubeconfigDigests::new();
     for source in sources {
         let ClusterSource::Kubeconfig { file, context } = source else { continue };
-        let kubeconfig = files.entry(file).or_insert_with(|| Kubeconfig::read_from(file).ok());
+        let kubeconfig = files.entry(file.as_deref()).or_insert_with(|| read_kubeconfig(file.as_deref()).ok());
         let digest = kubeconfig.as_ref().and_then(|kubeconfig| digest_context(kubeconfig, context.as_deref()));
         digests.extend(digest.map(|digest| (source.clone(), digest)));
     }
@@ -136,7 +151,7 @@ users:
 - {name: b, user: {exec: {command: c, env: [{name: N, value: V}, {name: M, value: V}]}}}
 ";
         let source = |context: Option<&str>| ClusterSource::Kubeconfig {
-            file: file.clone(),
+            file: Some(file.clone()),
             context: context.map(str::to_owned),
         };
         let sources = [source(None), source(Some("y")), source(Some("z")), ClusterSource::InCluster];

@@ -60,6 +60,14 @@ impl Converted {
     }
 }
 
+/// Decodes and converts an object from an API server.
+pub fn from_encoded(kind: ObjectKind, object: &EncodedObject, cluster: &ClusterConfig) -> Converted {
+    match object {
+        EncodedObject::Json(raw) => from_json(kind, JsonObject::Text(raw), cluster),
+        EncodedObject::Protobuf(raw) => from_protobuf(kind, raw, cluster),
+    }
+}
+
 /// Decodes and converts an object of any kind.
 pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig) -> Converted {
     let mut conversion = Conversion { kind, cluster, json: Some(json), omitted: Vec::new() };

@@ -12,6 +12,7 @@ use signpost_kube::{
 };
 
 use self::cluster::ClusterContext;
+pub use self::nodes::fetch_place;
 use self::store::KindStore;
 use super::reflector::Reflector;
 use super::{Feed, access, convert};
@@ -65,7 +66,8 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
             connection.request_lists();
         }
     };
-    tokio::join!(join_all(reflectors), forward_requests, nodes::follow_place(cluster));
+    let expiries = cluster.feed.status.follow_expiries(&connection.api);
+    tokio::join!(join_all(reflectors), forward_requests, nodes::follow_place(cluster), expiries);
 }
 
 /// Returns the API collection (list endpoint) of a kind in all namespaces, in the preferred version of its API group.

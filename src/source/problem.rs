@@ -70,12 +70,10 @@ impl Fault {
         "is not a whole number from 0 to 100, a percentage of the cluster's weight; annotation ignored",
     );
     pub const INVALID_TTL: Fault =
-        fault(Annotation, "is not a whole number of seconds from 5 to 86400; annotation ignored");
+        fault(Annotation, "is not a time from 5 seconds to 24 hours, such as 60 or 1m; annotation ignored");
     pub const INVALID_LOAD_ANNOTATION: Fault = fault(Annotation, "is not a number from 0 to 1; annotation ignored");
     pub const INVALID_ADDRESS_LIST: Fault =
         fault(Annotation, "is not a comma-separated list of IP addresses that clients can reach; annotation ignored");
-    pub const INVALID_TTL_DURATION: Fault =
-        fault(Annotation, "is not a time from 5 seconds to 24 hours, such as 60 or 1m; annotation ignored");
     pub const INVALID_TARGET_LIST: Fault = fault(
         Annotation,
         "is not a comma-separated list of host names, or IP addresses that clients can reach; annotation ignored",

@@ -71,7 +71,9 @@ pub async fn run(
     let scopes = [(Some(&config.namespace), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, SECRETS, &[], scopes, page_size);
     stop.run_until_cancelled(connection.api.fetch_first_credential()).await;
-    stop.run_until_cancelled(reflector.run()).await;
+    let expiries = registrations.status.follow_expiries(&connection.api);
+    stop.run_until_cancelled(futures::future::join(reflector.run(), expiries)).await;
+    registrations.status.expiries().clear();
 }
 
 /// Store for the listed and watched Secrets that register clusters. It publishes these clusters in [`Registrations`].

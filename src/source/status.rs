@@ -7,10 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use signpost_core::index::{ObjectKind, Requirement};
+use signpost_core::metrics::Scrape;
 use signpost_core::model::directive::DirectiveNamespace;
 use signpost_core::model::{Category, Label, Moment, Reason};
 use signpost_core::settings::{ClusterConfig, ExportRule};
 pub use signpost_kube::ErrorReason;
+use signpost_kube::{ApiClient, Expiry};
 use strum::VariantArray;
 
 use super::conditions::Conditions;
@@ -36,6 +38,8 @@ pub struct SourceStatus {
     /// Namespace from which operator directives were last listed; `None`: no API server has been asked yet.
     directive_namespace: Mutex<Option<DirectiveNamespace>>,
     reports: ReportFlow,
+    /// Ends of the credentials for the API server, the earliest first.
+    expiries: Mutex<Vec<Expiry>>,
 }
 
 /// UID of a cluster and the latest resourceVersions received from it, from which watches can resume.
@@ -65,12 +69,43 @@ impl SourceStatus {
             restored: Mutex::default(),
             directive_namespace: Mutex::default(),
             reports: ReportFlow::default(),
+            expiries: Mutex::default(),
         }
     }
 
     /// Returns the flow control for the health vote reports that are read from this cluster.
     pub fn reports(&self) -> &ReportFlow {
         &self.reports
+    }
+
+    /// Returns when the tokens and certificates for the API server expire, the earliest first.
+    pub fn expiries(&self) -> MutexGuard<'_, Vec<Expiry>> {
+        self.expiries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps [`expiries`](Self::expiries) up to date, because another program may replace the credentials. It never returns.
+    pub async fn follow_expiries(&self, api: &ApiClient) {
+        loop {
+            let expiries = api.expiries().await;
+            let new = expiries.iter().filter(|expiry| !self.expiries().contains(expiry));
+            new.for_each(|expiry| expiry.warn_if_near(api.name()));
+            let ends_today = |expiry: &Expiry| expiry.at.duration_since(jiff::Timestamp::now()).as_hours() < 24;
+            let is_urgent = expiries.iter().any(|expiry| expiry.is_near || ends_today(expiry));
+            *self.expiries() = expiries;
+            tokio::time::sleep(Duration::from_secs(if is_urgent { 60 } else { 3_600 })).await;
+        }
+    }
+
+    /// Adds the metrics of [`expiries`](Self::expiries). `cluster` is the value of their label.
+    pub fn write_expiry_metrics(&self, cluster: &str, scrape: &mut Scrape) {
+        for expiry in self.expiries().iter() {
+            let labels = &[("cluster", cluster), ("credential", expiry.credential)];
+            let help =
+                "Time at which a token or certificate for a cluster's API server expires, in seconds since 1970.";
+            scrape.gauge("signpost_credential_expiry_timestamp_seconds", help, labels, expiry.at.as_second() as u64);
+            let help = "1 if a token or certificate for a cluster's API server should be replaced now.";
+            scrape.gauge("signpost_credential_expiring", help, labels, expiry.is_near);
+        }
     }
 
     fn lock_sync_point(&self) -> MutexGuard<'_, SyncPoint> {
@@ -86,6 +121,7 @@ impl SourceStatus {
     /// have differed. Counters are not reset.
     pub fn start_source(&self) {
         *self.conditions() = Conditions::default();
+        self.expiries().clear();
         ObjectKind::ALL.into_iter().for_each(|kind| self.set_missing(kind, false));
     }
 

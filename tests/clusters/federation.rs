@@ -117,6 +117,7 @@ fn create_namespace(federation: &Federation, namespace: &str) {
 
 /// The example of the 2015 design "Cross-cluster Load Balancing and Service Discovery".
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_walk_through_of_the_design_works() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -144,6 +145,7 @@ fn the_walk_through_of_the_design_works() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_deployment_rolls_out_and_moves() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -179,6 +181,7 @@ spec:
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_stopped_member_delays_only_itself() {
     let federation = federation();
     let federate = federation.start_program();
@@ -210,6 +213,7 @@ fn a_stopped_member_delays_only_itself() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn problems_in_one_cluster_are_reported_and_others_continue() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -267,6 +271,7 @@ spec: {hard: {services: '0'}}
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn deleted_namespaces_keep_what_others_created() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -305,6 +310,7 @@ fn deleted_namespaces_keep_what_others_created() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn only_one_name_of_a_cluster_is_used() {
     let federation = federation();
     let members = &federation.members[..1];
@@ -327,6 +333,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_lost_or_restored_federation_api_changes_no_member() {
     let federation = federation();
     let federate = federation.start_program();
@@ -395,6 +402,7 @@ fn a_lost_or_restored_federation_api_changes_no_member() {
 
 /// `SIGNPOST_STEADY_SECONDS` sets the duration. The safety rules demand ten minutes.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn nothing_is_written_without_changes() {
     let federation = federation();
     let _federate = federation.start_program();

@@ -4,20 +4,20 @@
 //! their start takes most of the time.
 
 mod demos;
-mod objects;
 
 use std::fs;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use signpost_testkit::cluster::Cluster;
 use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::gateway::{
+    LISTENER_SET, add_route, application, install_shop, programmed, public_gateway, set_status,
+};
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost};
 use signpost_testkit::{check_equal, repository, wait_for};
-
-use self::objects::{GATEWAY, LISTENER_SET, add_route, application, gateway_status, programmed, set_status};
 
 /// Deadline for a change to show in the answers. It includes the time in which Signpost discovers a new kind.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -33,6 +33,7 @@ const PARIS: &str = "198.51.100.0/24";
 const OSAKA: &str = "203.0.113.0/24";
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn host_names_follow_the_objects_of_three_clusters() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let clusters = Cluster::start_all(&["virginia", "ireland", "tokyo"]);
@@ -59,26 +60,12 @@ fn host_names_follow_the_objects_of_three_clusters() {
     test_start_from_snapshots(&clusters, signpost, setup);
 }
 
-fn public_gateway() -> Value {
-    json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public", "namespace": "gateways"})
-}
-
-/// Installs the Gateway API, a Gateway with this address, and the application behind shop.example.com.
-fn install_shop(cluster: &Cluster, address: &str) {
-    cluster.install_gateway_crds();
-    cluster.apply(&format!("{GATEWAY}---{}", application("web")));
-    set_status(cluster, "gateways", "gateway/public", &gateway_status(address));
-    add_route(cluster, "HTTPRoute", "shop", &public_gateway(), &["shop.example.com"], "web");
-}
-
 /// Installs `config/rbac` and returns a configuration that uses its account.
 fn setup(clusters: &[Cluster], directory: &Path) -> Setup {
     let source = |cluster: &Cluster| {
         cluster.kubectl(&["apply", "-k", &repository().join("config/rbac").display().to_string()]);
-        let context = cluster.kubectl(&["config", "current-context"]);
         let file = directory.join(format!("{}.kubeconfig", cluster.name));
-        let arguments = [context.trim(), &file.display().to_string()];
-        wait_for("a kubeconfig", DEADLINE, || cluster.run_script("config/make-kubeconfig.sh", &arguments));
+        cluster.write_account_kubeconfig(&file, &[]);
         MemberSource::Kubeconfig(file)
     };
     let mut setup = Setup::new(clusters.iter().map(source).collect());

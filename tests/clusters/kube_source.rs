@@ -87,6 +87,7 @@ fn code(status: &str, extended_errors: &[u16]) -> (String, Vec<u16>) {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn changes_in_a_cluster_show_in_the_answers() {
     let clusters = federation();
     let signpost = Signpost::start(&Setup::new(clusters.iter().map(direct).collect()));
@@ -136,6 +137,7 @@ fn changes_in_a_cluster_show_in_the_answers() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
     let clusters = federation();
     let [dead, frozen, hidden] = [0, 1, 2].map(|i| &clusters[i]);
@@ -210,6 +212,7 @@ fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn after_a_start_without_one_cluster_only_names_that_it_may_have_fail() {
     let clusters = federation();
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {
@@ -249,15 +252,15 @@ fn after_a_start_without_one_cluster_only_names_that_it_may_have_fail() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_documented_roles_are_sufficient_and_minimal() {
     let clusters = federation();
     let cluster = &clusters[0];
     cluster.apply(include_str!("../../config/rbac/rbac.yaml"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = directory.path().join("signpost.kubeconfig");
-    let file = kubeconfig.to_str().expect("a UTF-8 path");
-    cluster.run_script("config/make-kubeconfig.sh", &[cluster.name.as_str(), file]).expect("a kubeconfig");
-    let mode = fs::metadata(&kubeconfig).expect("the script wrote it").permissions().mode();
+    cluster.write_account_kubeconfig(&kubeconfig, &[]);
+    let mode = fs::metadata(&kubeconfig).expect("the command wrote it").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "only the owner may read a token");
 
     publish(cluster, "rights", "cart", INGRESS[0]);
@@ -280,15 +283,12 @@ fn the_documented_roles_are_sufficient_and_minimal() {
 
     // The API server refuses requests for a new kind for a moment, which would cause a warning below.
     for kind in ["serviceloads", "clusterloads"] {
-        let watch = format!("/apis/signpost.dev/v1alpha1/{kind}?watch=true&timeoutSeconds=1&resourceVersion=0");
-        wait_for("a new kind's storage", DEADLINE, || cluster.try_kubectl(&["get", "--raw", &watch]));
+        cluster.wait_for_watch_cache(&format!("signpost.dev/v1alpha1/{kind}"));
     }
 
     // A voting instance uses another account. Of the two, only this one may write, and only in its namespace.
     let voter = directory.path().join("voter.kubeconfig");
-    let file = voter.to_str().expect("a UTF-8 path");
-    let arguments = [cluster.name.as_str(), file, "signpost-voter"];
-    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
+    cluster.write_account_kubeconfig(&voter, &["--account=signpost-voter"]);
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(voter)]);
     setup.sections =
         "health: {quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}\n".to_owned();
@@ -326,6 +326,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
 /// Tests an assumption of `source/reflector.rs`: after a small list, a watch of an idle kind receives a
 /// bookmark with the API server's current resourceVersion.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_list_triggers_bookmarks_for_idle_watches() {
     let clusters = federation();
     let cluster = &clusters[0];
@@ -348,6 +349,7 @@ fn a_list_triggers_bookmarks_for_idle_watches() {
 
 /// The CRDs of sigs.k8s.io/mcs-api are installed while Signpost is running.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crds() {
     let clusters = federation();
     let crds = ["serviceexports", "serviceimports"].map(|plural| {
@@ -418,6 +420,7 @@ fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crd
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_location_of_a_cluster_comes_from_its_nodes() {
     let clusters = federation();
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {

@@ -6,17 +6,18 @@ mod identity;
 mod kube_source;
 mod mcs_conformance;
 mod registration;
+mod setup;
 mod test_bed;
 mod voting;
 
 #[test]
 #[ignore = "helper process of the other tests"]
-fn backend() {
+fn helper_backend() {
     signpost_testkit::helper_process::run_backend();
 }
 
 #[test]
 #[ignore = "helper process of the other tests"]
-fn relay() {
+fn helper_relay() {
     signpost_testkit::tunnel::run_relay();
 }

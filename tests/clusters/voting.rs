@@ -26,6 +26,7 @@ fn three_voters(namespace: &str) -> VotingClusters {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_backend_that_fails_is_omitted_until_it_recovers() {
     let mut test = three_voters("failure");
     test.stop_backend(1);
@@ -35,6 +36,7 @@ fn a_backend_that_fails_is_omitted_until_it_recovers() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn an_isolated_instance_removes_nothing() {
     let test = three_voters("isolated");
     let TestInstance { namespace, tunnels, .. } = &test.instances[0];
@@ -58,6 +60,7 @@ fn an_isolated_instance_removes_nothing() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn two_clusters_that_cannot_reach_the_third_one_remove_it() {
     let test = three_voters("two");
     let block = |instance: usize| {
@@ -98,6 +101,7 @@ fn two_clusters_that_cannot_reach_the_third_one_remove_it() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_failure_of_an_api_server_removes_nothing() {
     let test = three_voters("api");
     test.clusters[1].kill();
@@ -109,6 +113,7 @@ fn the_failure_of_an_api_server_removes_nothing() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn if_all_backends_fail_all_are_included_with_a_short_ttl() {
     let mut test = three_voters("all");
     (1..=3).for_each(|cluster| test.stop_backend(cluster));
@@ -124,6 +129,7 @@ fn if_all_backends_fail_all_are_included_with_a_short_ttl() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn an_instance_without_write_permission_abstains_and_logs_a_warning() {
     let test = three_voters("rights");
     let cluster = &test.clusters[0];
@@ -147,10 +153,10 @@ fn an_instance_without_write_permission_abstains_and_logs_a_warning() {
 }
 
 /// Measures how often instances write to the API server:
-/// `cargo test --test clusters writes -- --ignored --nocapture`
+/// `cargo test --test clusters manual_writes -- --ignored --nocapture`
 #[test]
 #[ignore = "prints measurements for five minutes"]
-fn writes_per_minute() {
+fn manual_writes_per_minute() {
     const MINUTE: Duration = Duration::from_secs(60);
     const ENDPOINTS: usize = 10_000;
     /// Addresses of each service.

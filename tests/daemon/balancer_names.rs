@@ -36,6 +36,7 @@ fn demo_with_resolver(resolver: &DemoServer) -> Demo {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn answers_contain_hostnames_in_cname_mode() {
     let resolver = start_resolver("lb A 104.197.74.78\n");
     let demo = demo_with_resolver(&resolver);
@@ -63,6 +64,7 @@ fn answers_contain_hostnames_in_cname_mode() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn hostnames_are_resolved_to_addresses() {
     let resolver = start_resolver("lb CNAME lb-1\nlb-1 A 104.197.74.78\nlb-1 A 104.197.74.79\ninside A 10.1.2.3\n");
     let demo = demo_with_resolver(&resolver);

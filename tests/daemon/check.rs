@@ -18,6 +18,7 @@ zone my-federation.my-domain.com. serves 1 service:
     cluster-1: external 104.197.117.10, clusterIP 10.0.153.185, ready
     cluster-2: external 104.197.74.77, clusterIP 10.8.14.62, ready
     cluster-3: external 104.197.38.157, clusterIP 10.16.201.4, ready
+config/demo.yaml is valid
 ";
 
 #[test]
@@ -61,7 +62,7 @@ fn every_problem_is_listed() {
         assert_eq!(count, 1, "{}: {text}", bad.description);
     }
     assert_eq!(problems.len(), all.len(), "{text}");
-    assert!(text.contains(DEMO.split_once('\n').expect("two lines").1), "valid services are still listed: {text}");
+    assert!(DEMO.lines().skip(1).take(4).all(|line| text.contains(line)), "valid services are still listed: {text}");
 }
 
 #[test]
@@ -74,7 +75,7 @@ fn errors_in_the_configuration_are_problems() {
     demo.edit_config("\n    tll: 2", "");
     let (code, text) = check(&demo);
     assert_eq!(code, Some(1));
-    assert_eq!(text.lines().count(), 2, "every value out of range is reported: {text}");
+    assert!(text.ends_with("\nconfig/demo.yaml has 2 problems\n"), "every value out of range is reported: {text}");
     assert!(text.contains("zones[0].ttl") && text.contains("zones[0].negativeTtl"), "{text}");
     let demo = Demo::new();
     demo.edit_config("manifests: demo/cluster-2", "kubeconfig: {file: example.kubeconfig, context: other}");

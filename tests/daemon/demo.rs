@@ -37,6 +37,7 @@ fn digs(port: u16) -> Vec<Dig<'static>> {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn answers_are_as_in_the_readme() {
     let server = DemoServer::demo();
     for dig in digs(server.ports.external) {
@@ -66,6 +67,7 @@ fn answers_are_as_in_the_readme() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn srv_answers_list_clusters_by_distance() {
     let server = DemoServer::demo();
     let targets = |answer: &[String]| -> Vec<(u16, String)> {
@@ -105,6 +107,7 @@ fn srv_answers_list_clusters_by_distance() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn negative_answers_have_the_soa() {
     let server = DemoServer::demo();
     for port in [server.ports.external, server.ports.internal] {
@@ -141,6 +144,7 @@ fn wait_for_addresses(server: &DemoServer, name: &str, want: &[&str]) -> Duratio
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn changed_manifests_change_answers_within_a_second() {
     let server = DemoServer::demo();
     let path = server.demo.manifest(2, "my-service.yaml");

@@ -49,6 +49,7 @@ fn findings<'s>(output: &'s str, verdict: &str) -> Vec<&'s str> {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn a_working_environment_passes() {
     let clusters = ScriptedClusters::new();
     // Without addresses for the name servers in the zone, only the delegation is checked.

@@ -76,6 +76,7 @@ impl DirectiveTestBed {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_drained_cluster_is_omitted_until_the_directive_is_deleted() {
     let test_bed = DirectiveTestBed::new();
     test_bed.run_command(&["drain", "cluster-2/n/web", "--reason", "a new rack"]);
@@ -172,6 +173,7 @@ fn check_drain_in_commands(test_bed: &DirectiveTestBed) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_drain_can_start_later_end_by_itself_and_shift_traffic_slowly() {
     let test_bed = DirectiveTestBed::new();
     // The drain starts in two minutes, before the normal TTL of 180 s ends. New answers therefore have a
@@ -204,6 +206,7 @@ fn a_drain_can_start_later_end_by_itself_and_shift_traffic_slowly() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_forced_state_of_a_service_overrides_that_of_its_cluster() {
     let test_bed = DirectiveTestBed::new();
     test_bed.run_command(&["force-down", "cluster-3"]);
@@ -219,6 +222,7 @@ fn a_forced_state_of_a_service_overrides_that_of_its_cluster() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn an_invalid_command_or_file_is_rejected_with_its_reason() {
     let test_bed = DirectiveTestBed::new();
     let service = |name: &str, kind: &str| {
@@ -272,6 +276,7 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_directive_without_a_server_needs_an_option() {
     let test_bed = DirectiveTestBed::new();
     let config = test_bed.signpost.config();

@@ -173,6 +173,7 @@ fn questions(dump: &str) -> Vec<(Name, RecordType)> {
 const ZONE_DOT: &str = "my-federation.my-domain.com.";
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn other_name_servers_give_the_same_answers() {
     assert_eq!(ZONE_DOT.strip_suffix('.'), Some(ZONE));
     let directory = tempfile::tempdir().expect("a temporary directory");

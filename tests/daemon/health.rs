@@ -32,7 +32,7 @@ fn address(cluster: usize) -> String {
 /// of the requested host.
 #[test]
 #[ignore = "a backend of the other tests"]
-fn http_backend() {
+fn helper_http_backend() {
     let setting = std::env::var("HTTP_BACKEND").expect("an address and a folder");
     let (address, directory) = setting.split_once('@').expect("an address and a folder");
     for stream in helper_process::bind_listener(address.parse().expect("an address")).incoming().flatten() {
@@ -137,6 +137,7 @@ impl HealthTestBed {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn an_unreachable_backend_is_omitted_until_it_returns() {
     let mut test_bed =
         HealthTestBed::new("health: {quorum: local, interval: 1s, timeout: 1s, fall: 2, rise: 2}\n", &[]);
@@ -173,6 +174,7 @@ fn an_unreachable_backend_is_omitted_until_it_returns() {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn services_behind_one_address_can_have_their_own_probes() {
     const HTTP: u16 = 8081;
     let test_bed = HealthTestBed::new("health: {quorum: local, interval: 1s, timeout: 1s, fall: 2, rise: 2}\n", &[]);
@@ -183,7 +185,7 @@ fn services_behind_one_address_can_have_their_own_probes() {
         let setting = format!("HTTP_BACKEND={}:{HTTP}@{}", address(cluster), test_bed.directory.path().display());
         let name = format!("http-{cluster}");
         backends.push(helper_process::start_helper(
-            "health::http_backend",
+            "health::helper_http_backend",
             &setting,
             &name,
             test_bed.directory.path(),
@@ -222,6 +224,7 @@ fn services_behind_one_address_can_have_their_own_probes() {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn without_health_settings_no_backend_is_omitted() {
     let mut test_bed = HealthTestBed::new("", &[]);
     test_bed.expect_clusters("all clusters", START_TIMEOUT, &[1, 2, 3]);
@@ -232,6 +235,7 @@ fn without_health_settings_no_backend_is_omitted() {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn answers_fail_open_with_a_short_ttl_if_all_backends_are_down() {
     let settings = "health: {quorum: local, interval: 1s, timeout: 1s, fall: 2, rise: 2}\n";
     let mut test_bed = HealthTestBed::new(settings, &HEALTHY_PORTS);

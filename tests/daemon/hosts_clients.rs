@@ -123,6 +123,7 @@ impl Network {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn the_example_answers_as_its_comments_say() {
     let network = Network::start("");
     let [virginia, ireland] = READY_GATEWAYS;

@@ -72,6 +72,7 @@ pub fn all() -> Vec<InvalidManifest> {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn an_invalid_manifest_is_logged_and_counted_and_keeps_its_last_valid_state() {
     let server = DemoServer::demo();
     let file = server.demo.manifest(2, "victim.yaml");
@@ -136,6 +137,7 @@ fn wait_for_removal(server: &DemoServer, name: &str) {
 
 /// Other kinds in a directory of manifests cause one warning and have no effect.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn objects_of_other_kinds_are_skipped() {
     let server = DemoServer::demo();
     let text = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d, namespace: my-namespace}\n";

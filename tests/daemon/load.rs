@@ -27,6 +27,7 @@ fn sheds_clients(server: &DemoServer) -> Result<bool, String> {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_cluster_with_full_load_sheds_some_of_its_clients() {
     let server = DemoServer::start(Demo::new(), &[]);
     assert_eq!(sheds_clients(&server), Ok(false));
@@ -61,6 +62,7 @@ fn a_cluster_with_full_load_sheds_some_of_its_clients() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn load_objects_shed_clients() {
     let server = DemoServer::start(Demo::new(), &[]);
     let path = server.demo.manifest(1, "load.yaml");

@@ -46,6 +46,7 @@ fn wait_for_answer(server: &DemoServer, subnet: &str, expected: &[IpAddr]) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn location_files_are_reloaded_unless_one_is_unusable() {
     let server = DemoServer::start(demo(), &[]);
     let european_clusters = sorted_addresses(&EXTERNAL[2..]);
@@ -109,6 +110,7 @@ fn location_files_are_reloaded_unless_one_is_unusable() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn an_unusable_location_file_does_not_prevent_the_start() {
     let demo = demo();
     fs::write(demo.path().join("config/cities.mmdb"), "this is no database").expect("the test directory is writable");
@@ -133,6 +135,7 @@ fn an_unusable_location_file_does_not_prevent_the_start() {
 
 /// Databases with the layout of IPinfo Lite have countries, but no coordinates.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_database_without_effect_causes_a_warning() {
     let demo = demo();
     let record = |country, number| {
@@ -166,6 +169,7 @@ fn a_database_without_effect_causes_a_warning() {
 
 /// A database that divides a /24 between Belgium and Iowa.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn client_subnets_in_a_divided_network_get_the_order_of_most_addresses() {
     let demo = demo();
     fs::write(demo.path().join("config/cities.mmdb"), database("192.0.2.64/26", "192.0.2.0/26"))

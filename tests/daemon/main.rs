@@ -2,6 +2,7 @@
 
 mod balancer_names;
 mod check;
+mod commands;
 mod demo;
 mod diagnose;
 mod directives;
@@ -31,6 +32,6 @@ mod xdp;
 
 #[test]
 #[ignore = "helper process of the other tests"]
-fn backend() {
+fn helper_backend() {
     signpost_testkit::helper_process::run_backend();
 }

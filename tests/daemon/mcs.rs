@@ -25,6 +25,7 @@ fn signpost(arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn clusterset_answers_match_the_readme_and_change_with_the_manifests() {
     let server = DemoServer::start(Demo::clusterset(), &[]);
     let (berlin, oregon) = (server.external(), server.internal());

@@ -57,6 +57,7 @@ fn outcome(reply: &Reply) -> (&str, &[u16], usize) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn unknown_names_are_servfail() {
     let server = DemoServer::start(demo("", "1s"), &[]);
     assert_eq!(server.external().address_set(SERVICE, "A"), Ok(sorted_addresses(&EXTERNAL)));
@@ -82,6 +83,7 @@ fn unknown_names_are_servfail() {
 
 /// A reload adds the cluster, so there were answers before.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn unknown_names_are_nxdomain_if_the_cluster_does_not_sync_in_time() {
     let server = DemoServer::demo();
     let unknown = format!("x.other.{ZONE}");
@@ -102,6 +104,7 @@ fn unknown_names_are_nxdomain_if_the_cluster_does_not_sync_in_time() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn names_are_servfail_only_where_the_missing_cluster_may_export() {
     let server = DemoServer::start(demo("    namespaces: [other]", "1s"), &[]);
     assert_eq!(outcome(&look_up(&server, &format!("x.other.{ZONE}"))), ("SERVFAIL", &[14][..], 0));
@@ -123,6 +126,7 @@ fn readiness_names_the_cluster_that_is_not_synced() {
 /// Resolvers cache answers. Therefore, the server answers nothing until the wait is over, and correctly from
 /// then on.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn no_query_is_answered_before_the_default_wait_has_passed() {
     let start = Instant::now();
     let server = DemoServer::spawn(demo_with_default_wait("    namespaces: [other]"), &[]);

@@ -25,6 +25,7 @@ fn count_answers(server: SocketAddr, sockets: &[UdpSocket], queries: usize) -> u
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn the_limit_applies_to_one_socket_and_to_many_and_is_reported() {
     let (namespace, manifests) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
     namespace.run("ip route add local 104.16.0.0/16 dev lo");

@@ -91,6 +91,7 @@ impl ReloadTestBed {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn directives_can_be_added_moved_and_removed() {
     let test_bed = ReloadTestBed::new();
     let drain = |namespace: &str| {
@@ -120,6 +121,7 @@ fn directives_can_be_added_moved_and_removed() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn changed_credentials_restart_their_source() {
     let test_bed = ReloadTestBed::new();
     let before = [test_bed.lists(0), test_bed.lists(1)];
@@ -145,6 +147,7 @@ fn changed_credentials_restart_their_source() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn limits_and_the_state_directory_take_effect() {
     let test_bed = ReloadTestBed::new();
     let state = test_bed.directory.path().join("state");

@@ -91,6 +91,7 @@ fn internal_addresses() -> [&'static str; 3] {
 
 /// unbound sends no cookies to name servers. Above the limit, it repeats dropped queries, and truncated ones over TCP.
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn unbound_gets_its_answers_above_the_rate_limit() {
     // Only globally routable clients have a limit. In the namespace, unbound sends from the address that it queries.
     let external = SocketAddr::from(([104, 9, 9, 9], 53));
@@ -130,6 +131,7 @@ fn unbound_gets_its_answers_above_the_rate_limit() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn unbound_with_a_stub_zone() {
     let (_folder, setup) = write_example();
     let signpost = Signpost::start(&setup);
@@ -139,6 +141,7 @@ fn unbound_with_a_stub_zone() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn coredns_with_a_forwarded_zone() {
     let (_folder, setup) = write_example();
     let signpost = Signpost::start(&setup);
@@ -154,6 +157,7 @@ fn coredns_with_a_forwarded_zone() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn a_delegated_zone_with_two_instances() {
     let (_folder, mut setup) = write_example();
     let names = ["ns1", "ns2"].into_iter().zip(ZONE_SERVERS);

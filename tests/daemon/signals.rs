@@ -112,6 +112,7 @@ pub fn reload(server: &DemoServer, counter: &str) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn sighup_applies_a_new_configuration() {
     let server = DemoServer::demo();
     let demo = &server.demo;
@@ -174,6 +175,7 @@ fn sighup_applies_a_new_configuration() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn sighup_adds_changes_and_removes_listeners() {
     let server = DemoServer::demo();
     let demo = &server.demo;
@@ -201,6 +203,7 @@ fn sighup_adds_changes_and_removes_listeners() {
 
 /// The wildcard address needs the port that the old listener still uses.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn sighup_switches_between_one_address_and_the_wildcard() {
     let server = DemoServer::demo();
     let (port, demo) = (server.ports.internal, &server.demo);
@@ -217,6 +220,7 @@ fn sighup_switches_between_one_address_and_the_wildcard() {
 
 /// A reload restarts sources. They must keep the last valid objects of a file that has become invalid.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn sighup_keeps_the_last_valid_state_of_a_broken_manifest() {
     let server = DemoServer::demo();
     let path = server.demo.manifest(2, "my-service.yaml");
@@ -256,6 +260,7 @@ fn sighup_warns_of_settings_that_need_a_restart() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn many_sighups_in_a_row_are_handled() {
     let server = DemoServer::demo();
     for _ in 0..20 {
@@ -281,6 +286,7 @@ fn wait_for_last_reload(server: &DemoServer) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn sighup_rejects_an_invalid_configuration() {
     let server = DemoServer::demo();
     let valid = server.demo.read_config();

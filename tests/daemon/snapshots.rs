@@ -216,6 +216,7 @@ fn check_status(signpost: &Signpost, up: &[usize], has_snapshots: bool) {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn start_without_snapshots() {
     test_starts(&SnapshotCase {
         prepare: |federation, cluster| fs::remove_file(federation.snapshot(cluster)).expect("the file exists"),
@@ -224,12 +225,14 @@ fn start_without_snapshots() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn start_with_valid_snapshots() {
     test_starts(&SnapshotCase { prepare: |_, _| {}, expected_log: None });
 }
 
 /// Snapshots have no maximum age.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn start_with_old_snapshots() {
     let prepare = |federation: &ThreeClusters, cluster: usize| {
         let name = Label::parse(&format!("cluster-{cluster}")).expect("a label");
@@ -248,6 +251,7 @@ fn start_with_old_snapshots() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn start_with_damaged_snapshots() {
     let prepare = |federation: &ThreeClusters, cluster: usize| {
         let mut bytes = fs::read(federation.snapshot(cluster)).expect("the file exists");
@@ -262,6 +266,7 @@ fn start_with_damaged_snapshots() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn start_with_snapshots_of_a_newer_version() {
     let prepare = |federation: &ThreeClusters, cluster: usize| {
         let text = "{\"header\":{\"format\":2,\"written\":[1,2]}}\n{\"services\":\"otherwise\"}\n";
@@ -284,6 +289,7 @@ fn an_unusable_snapshot_is_moved_aside() {
 
 /// A snapshot must belong to the cluster, and the cluster's current settings must allow its content.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_snapshot_that_contradicts_the_configuration_is_ignored() {
     let federation = ThreeClusters::new();
     federation.write_snapshots();
@@ -306,6 +312,7 @@ fn a_snapshot_that_contradicts_the_configuration_is_ignored() {
 
 /// Checks that snapshots reveal another cluster with the same name, and an older state of a cluster.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn another_cluster_and_older_data_are_detected_after_a_restart() {
     let federation = ThreeClusters::new();
     federation.write_snapshots();
@@ -336,6 +343,7 @@ fn another_cluster_and_older_data_are_detected_after_a_restart() {
 
 /// SIGKILL at any moment leaves a complete snapshot, which the next start uses.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_kill_while_writing_leaves_complete_snapshots() {
     let federation = ThreeClusters::new();
     for (cluster, api) in CLUSTERS.into_iter().zip(&federation.apis) {
@@ -371,6 +379,7 @@ fn a_kill_while_writing_leaves_complete_snapshots() {
 
 /// A full disk must not destroy the old snapshots. The log has a warning, and queries are still answered.
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn a_full_disk_keeps_the_old_snapshots() {
     let mut federation = ThreeClusters::new();
     federation.write_snapshots();
@@ -399,6 +408,7 @@ fn a_full_disk_keeps_the_old_snapshots() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn few_file_descriptors_are_sufficient() {
     let mut federation = ThreeClusters::new();
     federation.command_prefix = ["sh", "-c", "ulimit -n 64; exec \"$0\" \"$@\""].map(String::from).into();
@@ -425,6 +435,7 @@ fn few_file_descriptors_are_sufficient() {
 
 /// An unwritable state directory causes a warning, and queries are still answered.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn an_unwritable_state_directory_is_reported() {
     let federation = ThreeClusters::new();
     let mut setup = federation.setup("");

@@ -167,9 +167,11 @@ fn errors_in_the_configuration_and_arguments_are_reported() {
     let want = "signpost: config/demo.yaml: cannot be read: No such file or directory (os error 2)\n";
     assert_eq!(start_error(&demo, &[]), want);
     let output = run(demo.path(), &[], &["serve"]);
-    assert_eq!(output.status.code(), Some(2), "the command line is invalid");
+    assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8(output.stderr).expect("text");
-    assert!(error.contains("--config <FILE>"), "{error}");
+    assert!(error.contains("has no signpost.yaml: name a file with --config"), "{error}");
+    let output = run(demo.path(), &[], &["serve", "--zone", "a_b", "--context", "a"]);
+    assert_eq!(output.status.code(), Some(2), "the command line is invalid");
     let output = run(demo.path(), &[], &["serve", "--config", "x", "--log", "a=b=c"]);
     assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8(output.stderr).expect("text");
@@ -185,7 +187,7 @@ fn help_and_version_are_printed() {
         String::from_utf8(output.stdout).expect("text")
     };
     let all = text(&["--help"]);
-    for word in ["serve", "check", "dig -p 8053 @127.0.0.1", "--config config/demo.yaml"] {
+    for word in ["serve", "check", "dig -p 8053 @127.0.0.1", "serve --zone fed.example.com"] {
         assert!(all.contains(word), "{word}: {all}");
     }
     let serve = text(&["serve", "--help"]);

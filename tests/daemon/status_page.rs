@@ -91,6 +91,7 @@ pub(crate) fn modules() -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs a network namespace and Chromium: run `make test`"]
 fn the_status_page_works_in_a_browser() {
     let modules = modules();
     let namespace = NetworkNamespace::new();

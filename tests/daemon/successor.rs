@@ -184,6 +184,7 @@ impl Drop for Dnsperf {
 
 /// The process is replaced fifty times under load, and every query gets an answer.
 #[test]
+#[ignore = "needs dnsperf: run `make test`"]
 fn fifty_replacements_lose_no_query() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let signpost = Signpost::start(&setup(directory.path(), ""));
@@ -224,6 +225,7 @@ fn fifty_replacements_lose_no_query() {
 
 /// An invalid configuration makes the successor fail, and the running process continues.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_failed_successor_does_not_take_over() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let signpost = Signpost::start(&setup(directory.path(), ""));
@@ -278,6 +280,7 @@ fn stopping_ends_a_starting_successor() {
 
 /// Checks the notifications for the supervisor, and answers during the lame-duck period after SIGTERM.
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn the_supervisor_is_notified_of_each_state() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("notify");

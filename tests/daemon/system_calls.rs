@@ -96,6 +96,7 @@ fn parse_call(line: &str) -> Option<(u32, &str)> {
 }
 
 #[test]
+#[ignore = "needs strace: run `make test`"]
 fn a_udp_worker_only_receives_and_sends() {
     if !can_trace() {
         return;

@@ -120,6 +120,7 @@ fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
 
 /// The comparison includes the roles, so that the results of `tests/deployment/manifests.rs` apply to the chart, too.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_chart_matches_the_kustomize_bases() {
     for mode in MODES {
         let (chart, bases) = (comparable(&chart(mode)), comparable(&bases(mode)));
@@ -143,6 +144,7 @@ fn admitted(object: &Value, port: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn only_the_monitoring_namespace_may_reach_the_admin_port() {
     let from = |names: &[&str]| -> Value {
         let selector = |name| json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}});
@@ -171,6 +173,7 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
 
 /// The accounts for votes and directives may write ConfigMaps, whose names RBAC cannot limit.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn no_shipped_account_may_change_the_configuration() {
     for (mode, text) in MODES.into_iter().flat_map(|mode| [(mode, bases(mode)), (mode, chart(mode))]) {
         let objects = documents(&text);
@@ -190,6 +193,7 @@ fn no_shipped_account_may_change_the_configuration() {
 
 /// Permanent tokens are created on request only, and other clusters' instances cannot read registrations.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate() {
     let is_token = |object: &Value| object["type"] == "kubernetes.io/service-account-token";
     for path in ["config/rbac", "config/rbac/registration", "config/rbac/federation"] {
@@ -260,6 +264,7 @@ fn comparable_federation(text: &str) -> BTreeMap<(String, String), Value> {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_federation_chart_matches_the_kustomize_base() {
     let (chart, mut base) = (comparable_federation(&federation_chart()), comparable_federation(&federation_base()));
     // A release cannot create its own namespace.
@@ -276,6 +281,7 @@ fn the_federation_chart_matches_the_kustomize_base() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn helm_lint_accepts_the_chart_and_versions_match() {
     for mode in MODES {
         let words = ["lint", "--strict", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set"];
@@ -296,6 +302,7 @@ fn helm_lint_accepts_the_chart_and_versions_match() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn invalid_values_are_rejected_with_a_reason() {
     for (set, reason) in [
         ("mode=both", "'/mode': value must be one of 'stub', 'public'"),
@@ -323,6 +330,7 @@ fn invalid_values_are_rejected_with_a_reason() {
 
 /// A complete schema lets Helm reject a misspelt section before a Pod is created.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_schemas_contain_all_sections_of_the_configurations() {
     for (chart, reference) in [("signpost", "config/reference.yaml"), ("federation", "config/federate-reference.yaml")]
     {
@@ -338,6 +346,7 @@ fn the_schemas_contain_all_sections_of_the_configurations() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn values_end_up_in_the_deployed_objects() {
     let config = |mode: &str, more: &[&str]| -> Value {
         let text = try_chart(mode, more).unwrap_or_else(|output| panic!("{more:?}: {output}"));
@@ -377,6 +386,7 @@ fn values_end_up_in_the_deployed_objects() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_real_api_server_accepts_the_chart_and_creates_pods() {
     let cluster = Cluster::start("charted");
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -407,6 +417,7 @@ fn a_real_api_server_accepts_the_chart_and_creates_pods() {
 
 /// Runs the README's commands: installation, an upgrade that replaces the Pods, and complete removal.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn helm_installs_upgrades_and_removes_the_chart() {
     let cluster = Cluster::start("released");
     // The test bed creates a namespace with this name and roles, which Helm would refuse to take over.

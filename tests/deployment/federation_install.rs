@@ -36,9 +36,10 @@ fn kubeconfig_list(clusters: &[Cluster]) -> String {
     env::join_paths(paths).expect("the paths contain no colon").into_string().expect("UTF-8")
 }
 
-/// Returns PATH with the programs of the test bed, which can include kubectl.
+/// Returns PATH with Signpost and the programs of the test bed, which can include kubectl.
 fn search_path() -> String {
-    format!("{}:{}", testbed_directory().display(), env::var("PATH").expect("PATH is set"))
+    let own = Path::new(env!("CARGO_BIN_EXE_signpost")).parent().expect("the program is in a directory");
+    format!("{}:{}:{}", own.display(), testbed_directory().display(), env::var("PATH").expect("PATH is set"))
 }
 
 /// Runs a shell command and returns its output. An error contains everything that the command has printed.
@@ -95,6 +96,7 @@ impl Trial {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_quick_start_works_as_documented() {
     let clusters = Cluster::start_all(&["cluster-1", "cluster-2", "cluster-3"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -137,6 +139,7 @@ fn the_quick_start_works_as_documented() {
 
 /// An ordinary cluster stands in for the new federation API, because the Pods of the real one do not run here.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_installation_works_as_documented() {
     let clusters = Cluster::start_all(&["cluster-1", "cluster-2"]);
     let api = Cluster::start_with("federation-1", Controllers::None);

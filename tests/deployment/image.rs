@@ -117,6 +117,7 @@ fn files(root: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
 fn the_program_runs_in_an_image_without_other_files() {
     let is_root = fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0);
     assert!(is_root, "this test mounts file systems and listens on port 53; run it as root, as .ci/run does");

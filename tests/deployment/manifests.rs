@@ -40,10 +40,15 @@ fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn a_real_api_server_accepts_the_manifests_and_creates_pods() {
     let cluster = Cluster::start("deployed");
     for variant in VARIANTS {
-        cluster.kubectl(&["apply", "-k", &variant_path(variant)]);
+        // Users copy one directory, and nothing around it.
+        let copy = tempfile::tempdir().expect("a temporary directory");
+        let copied = Command::new("cp").args(["-r", &variant_path(variant)]).arg(copy.path()).status();
+        assert!(copied.is_ok_and(|status| status.success()));
+        cluster.kubectl(&["apply", "-k", &copy.path().join(variant).display().to_string()]);
     }
     let pods = |variant: &str| {
         let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={variant}");
@@ -135,6 +140,7 @@ const READ_RIGHTS: [&str; 14] = [
 ];
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_accounts_have_only_the_necessary_permissions() {
     let cluster = Cluster::start("rights");
     cluster.kubectl(&["apply", "-k", &variant_path("stub")]);
@@ -171,8 +177,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
     // These permissions must be sufficient for the shipped configuration.
     let folder = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = folder.path().join("voter.kubeconfig");
-    let arguments = [cluster.name.as_str(), kubeconfig.to_str().expect("UTF-8"), "signpost-voter"];
-    cluster.run_script("config/make-kubeconfig.sh", &arguments).expect("a kubeconfig");
+    cluster.write_account_kubeconfig(&kubeconfig, &["--account=signpost-voter"]);
     cluster.apply(
         "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: default}\nspec: {type: LoadBalancer, ports: [{port: 80}]}\n",
     );
@@ -202,6 +207,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_account_of_the_federation_has_only_the_necessary_permissions() {
     let cluster = Cluster::start("member");
     let apply = |path: &str| cluster.kubectl(&["apply", "-k", root().join(path).to_str().expect("UTF-8")]);
@@ -244,6 +250,18 @@ fn the_manifests_of_the_federation_are_consistent() {
     }
 }
 
+#[test]
+fn the_copies_in_the_variants_are_equal() {
+    let read = |path: &str| fs::read_to_string(root().join("config").join(path)).expect("the file exists");
+    for variant in VARIANTS {
+        assert!(read(&format!("deploy/{variant}/rbac.yaml")) == read("rbac/rbac.yaml"), "copy rbac.yaml to {variant}");
+    }
+    for file in ["deployment.yaml", "disruption.yaml", "network.yaml"] {
+        let [stub, public] = VARIANTS.map(|variant| read(&format!("deploy/{variant}/instances/{file}")));
+        assert!(stub == public, "make the same change in {file} of both variants");
+    }
+}
+
 /// The shipped configurations must be valid, and their paths and ports must match those of the Pods.
 #[test]
 fn the_shipped_configurations_match_the_pods() {
@@ -261,7 +279,7 @@ fn the_shipped_configurations_match_the_pods() {
         assert!(!output.contains("warning: "), "{variant}: {output}");
         let config: Value =
             serde_saphyr::from_str(&fs::read_to_string(&config).expect("the file exists")).expect("YAML");
-        let base = root().join("config/deploy/base/deployment.yaml");
+        let base = root().join("config/deploy").join(variant).join("instances/deployment.yaml");
         let deployment: Value =
             serde_saphyr::from_str(&fs::read_to_string(base).expect("the file exists")).expect("YAML");
         let pod = &deployment["spec"]["template"]["spec"];
@@ -293,6 +311,7 @@ fn the_shipped_configurations_match_the_pods() {
 
 /// `systemd-analyze security` rates the unit from 0 (best) to 100 (worst).
 #[test]
+#[ignore = "needs systemd-analyze: run `make test`"]
 fn the_systemd_unit_is_hardened_and_valid() {
     let unit = root().join("config/systemd/signpost.service");
     let judged = Command::new("systemd-analyze")

@@ -75,6 +75,7 @@ fn expressions() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs promtool: run `make test`"]
 fn alerts_fire_as_their_tests_expect() {
     for name in ["alerts", "federation-alerts"] {
         let file = |suffix: &str| repository_file(&format!("config/monitoring/{name}{suffix}.yaml"));
@@ -85,6 +86,7 @@ fn alerts_fire_as_their_tests_expect() {
 
 /// Prometheus checks the expressions of the dashboard in the form of rules.
 #[test]
+#[ignore = "needs promtool: run `make test`"]
 fn the_dashboard_has_valid_queries_and_no_overlapping_panels() {
     let expressions = expressions();
     assert!(expressions.len() > 20, "{} expressions", expressions.len());

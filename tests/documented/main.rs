@@ -76,6 +76,7 @@ fn the_index_links_every_page() {
 }
 
 #[test]
+#[ignore = "needs make: run `make test`"]
 fn other_tests_run_the_remaining_commands() {
     let items = items();
     let commands: Vec<&str> = items.iter().filter_map(Item::command).collect();
@@ -94,6 +95,7 @@ fn other_tests_run_the_remaining_commands() {
 }
 
 #[test]
+#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
 fn every_command_works_as_written() {
     let runs_here = |item: &Item| item.command().is_none_or(|command| other_tests::verify(command).is_none());
     let items: Vec<Item> = items().into_iter().filter(runs_here).collect();
@@ -103,6 +105,12 @@ fn every_command_works_as_written() {
 
 #[test]
 #[ignore = "helper process of the other tests"]
-fn relay() {
+fn helper_relay() {
     signpost_testkit::tunnel::run_relay();
+}
+
+#[test]
+#[ignore = "helper process of the other tests"]
+fn helper_backend() {
+    signpost_testkit::helper_process::run_backend();
 }

@@ -23,8 +23,9 @@ const INSTALLATION: &[&str] = &["documented_commands(\"Install it\")", "document
 const ENTRIES: &[Entry] = &[
     Entry { command: "make test", file: ".ci/run", evidence: &["\nmake test "] },
     Entry { command: "make lint", file: ".ci/run", evidence: &["\nmake lint\n"] },
-    Entry { command: "make budget", file: ".ci/run", evidence: &["\nstart_job nice -n 19 make budget\n"] },
-    Entry { command: "make testbed", file: "Makefile", evidence: &["\ntest: testbed "] },
+    Entry { command: "make budget", file: ".ci/run", evidence: &["\nnice -n 19 make budget "] },
+    Entry { command: "make testbed", file: "Makefile", evidence: &["\ntest: packages testbed "] },
+    Entry { command: "cargo test", file: "tests/run.sh", evidence: &["\"$cargo\" test --locked --workspace "] },
     Entry {
         command: "cargo build",
         file: "tests/run.sh",
@@ -39,7 +40,7 @@ const ENTRIES: &[Entry] = &[
     Entry {
         command: "make bench",
         file: "Makefile",
-        evidence: &["\nbench: ", "\n\t$(CARGO) bench --locked --no-fail-fast -- --quick\n"],
+        evidence: &["\nbench: ", "\n\t$(CARGO) bench --locked --package signpost --no-fail-fast -- --quick\n"],
     },
     Entry {
         command: "make bench-peers",
@@ -83,15 +84,15 @@ const ENTRIES: &[Entry] = &[
     Entry {
         command: "cargo test --release -p signpost-core --lib simulator -- --ignored --nocapture",
         file: "crates/core/src/simulator/defects.rs",
-        evidence: &["fn ten_thousand_cluster_years_cause_no_violation"],
+        evidence: &["fn manual_ten_thousand_cluster_years_cause_no_violation"],
     },
     Entry {
-        command: "PAGE_PICTURES=/tmp cargo test --test daemon status_page",
+        command: "PAGE_PICTURES=/tmp cargo test --test daemon status_page -- --ignored",
         file: "tests/daemon/status_page.rs",
         evidence: &["\"PAGE_PICTURES\"", "\nfn the_status_page_works_in_a_browser"],
     },
     Entry {
-        command: "cargo test --workspace --test daemon snapshots::",
+        command: "cargo test --workspace --test daemon snapshots:: -- --include-ignored",
         file: "tests/daemon/main.rs",
         evidence: &["\nmod snapshots;"],
     },
@@ -162,7 +163,7 @@ const ENTRIES: &[Entry] = &[
         evidence: INSTALLATION,
     },
     Entry {
-        command: "config/make-kubeconfig.sh --permanent cluster-2 cluster-2.kubeconfig signpost-federate",
+        command: "signpost kubeconfig --context cluster-2 --account signpost-federate cluster-2.kubeconfig",
         file: "tests/deployment/federation_install.rs",
         evidence: INSTALLATION,
     },

@@ -2,6 +2,7 @@
 //!
 //! A command without an entry runs as written and must succeed.
 
+mod first_steps;
 mod hosts;
 mod migration;
 mod xdp;
@@ -24,9 +25,9 @@ const DEMO_LISTENER: &str = "127.0.0.1:8053";
 /// Address at which the reader's own resolver runs.
 const RESOLVER: &str = "127.0.9.54";
 
-/// Scripts that fail until a controller has created a token or measured a load. The test repeats
+/// Scripts that fail until a controller has measured a load. The test repeats
 /// them, as their error messages suggest.
-pub const RETRIED: [&str; 2] = ["config/make-kubeconfig.sh ", "config/publish-load.sh "];
+pub const RETRIED: [&str; 1] = ["config/publish-load.sh "];
 
 type Action = fn(&mut Walkthrough) -> Outcome;
 type TextAction = fn(&mut Walkthrough, &str) -> Outcome;
@@ -67,7 +68,9 @@ impl Step {
 
 /// Steps by page.
 pub const PAGES: &[(&str, &[Step])] = &[
-    ("README.md", README),
+    ("README.md", first_steps::README),
+    ("docs/init.md", first_steps::INIT),
+    ("docs/setup.md", SETUP),
     ("docs/deployment.md", DEPLOYMENT),
     ("docs/cluster-dns.md", CLUSTER_DNS),
     ("docs/clients.md", CLIENTS),
@@ -83,15 +86,12 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/xdp.md", xdp::STEPS),
 ];
 
-const README: &[Step] = &[
-    // Diagram.
-    Step::example("   cluster-1            cluster-2            cluster-3", |_, _| Ok(())),
+const SETUP: &[Step] = &[
     Step::example("zones:", |w, example| {
         w.machine().write(CONFIG, example);
         Ok(())
     }),
-    Step::command("signpost serve --config signpost.yaml")
-        .check_output(|w, _| w.check_answer("127.0.0.1:8053", CART, &INGRESS)),
+    Step::command("signpost serve").check_output(|w, _| w.check_answer("127.0.0.1:8053", CART, &INGRESS)),
     // The following pages use the configuration with these listeners.
     Step::example("listeners:", |w, example| {
         w.write_config_with(CONFIG, example)?;
@@ -101,20 +101,15 @@ const README: &[Step] = &[
     }),
     Step::example("my-federation.my-domain.com:53 {", use_coredns),
     Step::example("my-federation.my-domain.com.      NS  ns1.my-federation.my-domain.com.", use_delegation),
-    Step::command("kubectl apply -k config/deploy/stub")
-        .check_output(|_, output| contains(output, "deployment.apps/signpost created")),
-    Step::command("signpost drain cluster-2 --config config/demo.yaml --until 1h --reason \"kernel update\"")
-        .prepare(|w| w.serve("signpost serve --config config/demo.yaml"))
-        .check_output(|w, _| w.check_answer(DEMO_LISTENER, DEMO_SERVICE, &[DEMO_INGRESS[0], DEMO_INGRESS[2]])),
-    Step::command("signpost undrain cluster-2 --config config/demo.yaml")
-        .check_output(|w, _| w.check_answer(DEMO_LISTENER, DEMO_SERVICE, &DEMO_INGRESS)),
     Step::command("kill -USR2 \"$(pidof -s signpost)\"").prepare(Walkthrough::remember_process).check_output(|w, _| {
         w.check_successor()?;
-        w.check_answer(DEMO_LISTENER, DEMO_SERVICE, &DEMO_INGRESS)
+        w.check_answer("192.0.2.1:53", CART, &INGRESS[..1])
     }),
 ];
 
 const DEPLOYMENT: &[Step] = &[
+    Step::command("kubectl apply -k config/deploy/stub")
+        .check_output(|_, output| contains(output, "deployment.apps/signpost created")),
     // The clusters of the test have no nodes, so the Deployment has no running pod.
     Step::command("kubectl --namespace signpost port-forward deployment/signpost 8055")
         .run_as("kubectl --namespace signpost get deployment/signpost --output yaml")

@@ -1,4 +1,4 @@
-//! Environment that the documentation assumes: two clusters with a Service `cart`, their contexts in the
+//! Environment that the documentation assumes: two clusters with a Service `cart` and an HTTPRoute, their contexts in the
 //! reader's kubeconfig, and Prometheus.
 
 use std::env;
@@ -6,7 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use signpost_testkit::cluster::{Cluster, testbed_directory, workload};
+use signpost_testkit::cluster::{Cluster, NODE, testbed_directory, workload};
+use signpost_testkit::gateway::install_shop;
 use signpost_testkit::process::{Process, ProcessOptions};
 use signpost_testkit::repository;
 use signpost_testkit::tunnel::Tunnel;
@@ -16,6 +17,8 @@ use crate::machine::Machine;
 
 /// Load balancer addresses of `cart` in Berlin and in Oregon.
 pub const INGRESS: [&str; 2] = ["104.16.1.1", "104.16.2.1"];
+/// Addresses of the Gateways in Berlin and in Oregon.
+pub const GATEWAYS: [&str; 2] = ["104.16.1.2", "104.16.2.2"];
 
 /// Replacement for cargo, which would need an hour and the Internet. It provides the program that was built
 /// for the tests, and refuses all other commands.
@@ -58,6 +61,10 @@ impl Environment {
         for (cluster, address) in clusters.iter().zip(INGRESS) {
             cluster.apply(&workload("shop", "cart", 1));
             cluster.set_ingress("shop", "cart", &[address]);
+        }
+        for ((cluster, address), region) in clusters.iter().zip(GATEWAYS).zip(["europe-west10", "us-west1"]) {
+            install_shop(cluster, address);
+            cluster.kubectl(&["label", "node", NODE, &format!("topology.kubernetes.io/region={region}")]);
         }
         create_autoscaler(&clusters[0]);
         let tunnels = connect(&machine, &clusters);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -18,7 +19,7 @@ use crate::setup::Environment;
 
 /// Deadline for servers and answers, on a loaded host.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The reader's configuration. The README contains it, and changes its listeners later.
+/// The reader's configuration. docs/setup.md contains it, and changes its listeners later.
 pub const CONFIG: &str = "signpost.yaml";
 
 pub type Outcome<T = ()> = Result<T, String>;
@@ -30,6 +31,8 @@ pub struct Walkthrough {
     pub resolver: Option<DnsServer>,
     /// Host that sends queries through a network interface of the machine.
     pub neighbour: Option<NetworkNamespace>,
+    /// Programs that accept the connections of probes.
+    pub load_balancers: Vec<Process>,
     /// Process ID of the server before the current upgrade.
     replaced_process: String,
     environment: Environment,
@@ -46,8 +49,14 @@ enum RunningServer {
 pub fn run(items: &[Item]) -> Vec<String> {
     let start = Instant::now();
     let environment = Environment::start();
-    let mut walkthrough =
-        Walkthrough { running: None, resolver: None, neighbour: None, replaced_process: String::new(), environment };
+    let mut walkthrough = Walkthrough {
+        running: None,
+        resolver: None,
+        neighbour: None,
+        load_balancers: Vec::new(),
+        replaced_process: String::new(),
+        environment,
+    };
     println!("{:5.1} s  start of the machine and the clusters", start.elapsed().as_secs_f32());
     let mut failures = unused_steps(items);
     for item in items {
@@ -102,12 +111,14 @@ impl Walkthrough {
 
     /// Runs a command and returns its output, which must match the `documented` one.
     fn run_command(&mut self, command: &str, documented: Option<&str>) -> Outcome<String> {
-        if command.contains(" serve --config ") {
+        if command.starts_with("signpost serve") || command.contains(" -- serve ") {
             self.serve(command)?;
             return Ok(String::new());
         }
         let output = match RETRIED.iter().any(|script| command.starts_with(script)) {
             true => try_wait_for(DEADLINE, || self.machine().run(command))?,
+            // The reader confirms the plan.
+            false if command.starts_with("signpost init") => self.machine().run(&format!("echo y | {command}"))?,
             false => self.machine().run(command)?,
         };
         if command.starts_with("dig ") {
@@ -125,10 +136,13 @@ impl Walkthrough {
     /// Starts `signpost serve` in another terminal, and waits until it is ready. Stops the previous server.
     pub fn serve(&mut self, command: &str) -> Outcome {
         self.stop_server()?;
-        let (_, path) = command.split_once("--config ").ok_or("the command has no --config")?;
-        let config: Value =
-            serde_saphyr::from_str(&self.machine().read(path)).map_err(|error| format!("{path}: {error}"))?;
-        let admin = config["admin"]["address"].as_str().ok_or_else(|| format!("{path} has no admin address"))?;
+        let config: Value = match command.split_once("--config ") {
+            Some((_, path)) => {
+                serde_saphyr::from_str(&self.machine().read(path)).map_err(|error| format!("{path}: {error}"))?
+            }
+            None => Value::Null,
+        };
+        let admin = config["admin"]["address"].as_str().unwrap_or("127.0.0.1:8055");
         let process = self.machine().start_process(command, self.environment.logs.path());
         let ready = format!("curl --silent --show-error --fail http://{admin}/readyz");
         // A server that has ended will not become ready, so this error ends the wait.
@@ -152,6 +166,11 @@ impl Walkthrough {
         self.machine().run(stop).map_err(|error| format!("{error}; log: {}", process.log()))?;
         let status = try_wait_for(DEADLINE, || process.exit_status().ok_or_else(|| process.log()))?;
         if status.success() { Ok(()) } else { Err(format!("the server ended with {status}: {}", process.log())) }
+    }
+
+    /// Returns the directory for the logs of processes.
+    pub fn logs(&self) -> &Path {
+        self.environment.logs.path()
     }
 
     /// Records that systemd runs the server.

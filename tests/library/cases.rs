@@ -454,6 +454,7 @@ fn cases_from_manifests_and_json() {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn cases_from_a_real_api_server() {
     run_cases(&[("API server", ObjectSource::ApiServer(&ApiServer::start()))]);
 }

@@ -117,6 +117,64 @@ fn the_key_decides_whether_a_value_is_a_text_or_a_number() {
     assert_eq!((config.limits.tcp_connections, config.limits.objects_per_cluster), (16, 7));
 }
 
+#[test]
+fn a_section_without_a_value_has_its_defaults() {
+    let load = |value| {
+        ConfigDirectory::new()
+            .config(&expand(&format!("@zones\nhealth:{value}\ndirectives:{value}\n@clusters\nqueryLog:{value}")))
+    };
+    for (value, is_on) in [("", true), (" # comment", true), (" {}", true), (" null", false), (" ~", false)] {
+        let config = load(value);
+        let sections =
+            [config.health.is_some(), config.clusters[0].directive_namespace.is_some(), config.query_log.is_some()];
+        assert_eq!(sections, [is_on; 3], "{value:?}");
+    }
+}
+
+#[test]
+fn short_forms_mean_the_same_as_long_ones() {
+    let text = "zones: [{name: a.example, ttl: 1m30s, negativeTtl: 10s}]\nstate: {directory: ~/signpost-test-state}\n\
+                clusters: [{name: a, kubeconfig: kubeconfig}, {name: b, kubeconfig: {context: b}}]";
+    let directory = ConfigDirectory::new();
+    let config = directory.config(text);
+    assert_eq!((config.zones[0].ttl, config.zones[0].negative_ttl), (90, 10));
+    assert_eq!(config.state_directory, std::env::home_dir().map(|home| home.join("signpost-test-state")));
+    let file = Some(directory.0.path().join("kubeconfig"));
+    assert_eq!(config.clusters[0].source, ClusterSource::Kubeconfig { file, context: None });
+    assert_eq!(config.clusters[1].source, ClusterSource::Kubeconfig { file: None, context: Some("b".to_owned()) });
+}
+
+#[test]
+fn zones_without_a_file_get_generated_records() {
+    let zones =
+        "zones: [{name: example.com, schema: hosts}, {name: fed.example.com}, {name: example.org}]\n@clusters\n";
+    let servers =
+        "nameServers: [{name: ns1.fed.example.com, addresses: [192.0.2.1, '2001:db8::1']}, {name: ns.example.net}]\n";
+    let public = "listeners: [{addresses: ['0.0.0.0:53', '[::]:53']}]\n";
+    let load = |parts: &[&str]| {
+        let directory = ConfigDirectory::new();
+        directory.config(&expand(&parts.concat()));
+        // This also checks the delegation of fed.example.com.
+        let loaded = signpost::daemon::LoadedConfig::load(&directory.0.path().join("c.yaml")).unwrap();
+        assert!(loaded.zones.iter().all(|zone| zone.warnings.is_empty()), "{:?}", loaded.zones);
+        loaded.config
+    };
+    let config = load(&[zones, servers, public]);
+    let expected = "\
+@ 3600 IN SOA ns1.fed.example.com. hostmaster 1 86400 7200 3600000 30
+fed.example.com. 3600 IN NS ns1.fed.example.com.
+fed.example.com. 3600 IN NS ns.example.net.
+example.com. 3600 IN NS ns1.fed.example.com.
+example.com. 3600 IN NS ns.example.net.
+ns1.fed.example.com. 3600 IN A 192.0.2.1
+ns1.fed.example.com. 3600 IN AAAA 2001:db8::1
+";
+    assert_eq!(config.generated_zone_file(&config.zones[0].name), expected);
+    let warnings =
+        [&[zones, servers, public][..], &[zones], &[zones, public]].map(|parts| load(parts).listener_warnings().len());
+    assert_eq!(warnings, [0, 0, 1]);
+}
+
 proptest::proptest! {
     /// Checks that a damaged configuration either loads or causes printable problems, one per line.
     #[test]
@@ -240,7 +298,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     assert_eq!((zone.schema, zone.families), (Schema::Static, FamilyRule::Any));
     assert_eq!((zone.ttl, zone.negative_ttl, zone.max_answers, zone.max_pods), (60, 7, 3, 50));
     assert_eq!((zone.external_mode, zone.internal_mode), (AnswerMode::Single, AnswerMode::Nearest { spare: 2 }));
-    assert_eq!(zone.file, dir.join("z.zone"));
+    assert_eq!(zone.file, Some(dir.join("z.zone")));
     let services = &config.zones[1].services;
     let key = |name: &str| format!("n/{name}").parse::<FederatedKey>().unwrap();
     let expected = ServiceConfig {
@@ -279,7 +337,10 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     assert_eq!(c1.ingress, ranges);
     assert_eq!(c2.ingress, IngressRanges::default());
     assert!(c1.namespaces.allows("shop") && c1.namespaces.allows("app") && !c1.namespaces.allows("kube-system"));
-    assert_eq!(c2.source, ClusterSource::Kubeconfig { file: dir.join("kubeconfig"), context: Some("two".to_owned()) });
+    assert_eq!(
+        c2.source,
+        ClusterSource::Kubeconfig { file: Some(dir.join("kubeconfig")), context: Some("two".to_owned()) }
+    );
     assert_eq!(c3.source, ClusterSource::InCluster);
     assert_eq!([c1.export, c2.export, c3.export], [ExportRule::Annotated, ExportRule::All, ExportRule::LoadBalancer]);
     assert_eq!(c3.namespaces, Namespaces::All);
@@ -287,7 +348,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
 
     let label = |text: &str| Label::parse(text).unwrap();
     let expected = ClusterSecrets {
-        source: ClusterSource::Kubeconfig { file: dir.join("kubeconfig"), context: None },
+        source: ClusterSource::Kubeconfig { file: Some(dir.join("kubeconfig")), context: None },
         namespace: label("regs"),
         local_servers: true,
         export: ExportRule::All,

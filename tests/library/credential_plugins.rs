@@ -110,6 +110,7 @@ async fn a_plugin_runs_with_the_source_and_not_before() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: run `make test`"]
 async fn a_plugin_does_not_inherit_ambient_capabilities() {
     let mut sets = capabilities(None).unwrap();
     sets.inheritable |= CapabilitySet::NET_RAW;

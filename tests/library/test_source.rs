@@ -45,7 +45,7 @@ pub fn timing() -> Timing {
 pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> settings::ClusterConfig {
     settings::ClusterConfig {
         name: Label::parse(name).unwrap(),
-        source: ClusterSource::Kubeconfig { file: file.path().to_owned(), context: None },
+        source: ClusterSource::Kubeconfig { file: Some(file.path().to_owned()), context: None },
         region: None,
         availability_zones: Vec::new(),
         location_from_nodes: false,

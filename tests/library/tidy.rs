@@ -22,7 +22,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("hyper::", &["daemon/prober/"]),
     ("tokio_rustls", &["daemon/prober/"]),
     ("ring::", &["admin/page.rs", "cli/directive.rs", "snapshot.rs"]),
-    ("base64::", &["admin/page.rs"]),
+    ("base64::", &["admin/page.rs", "setup/", "source/access.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 

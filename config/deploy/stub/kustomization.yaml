@@ -7,7 +7,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: signpost
 resources:
-  - ../../rbac
+  - rbac.yaml
   - instances
 images:
   - name: signpost

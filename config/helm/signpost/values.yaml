@@ -1,4 +1,4 @@
-# Only `config` and `files` are required. config/helm/example.yaml is a complete example, and
+# Only `config` is required. config/helm/example.yaml is a complete example, and
 # values.schema.json contains the valid values. The objects have the same names as those of config/deploy, so
 # a namespace can contain only one release of each mode.
 
@@ -8,6 +8,11 @@
 #   public: the Internet. The instances have the external view, and a Service of type LoadBalancer with
 #     externalTrafficPolicy: Local.
 mode: stub
+
+# Name of the cluster in config.clusters in which this release runs. The instances read it with their own service
+# account instead of a kubeconfig, so the same values suit all clusters. Default: "", which means the cluster with
+# `inCluster: true`.
+cluster: ""
 
 # Content of signpost.yaml, see config/reference.yaml. A change replaces the Pods. These keys have defaults
 # that match the Pods:

@@ -1,7 +1,7 @@
 # Permissions of `signpost federate` in a member. Apply ../rbac.yaml first, which creates the namespace.
 #
 # An account that can create workloads in every namespace can use every service account, and can read every Secret
-# that a Pod can mount. Protect the token of this account like that of an administrator. config/make-kubeconfig.sh creates
+# that a Pod can mount. Protect the token of this account like that of an administrator. `signpost kubeconfig` creates
 # one.
 apiVersion: v1
 kind: ServiceAccount

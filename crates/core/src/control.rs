@@ -60,7 +60,7 @@ use crate::index::{
     SlicePolicy, Store, Update,
 };
 use crate::load::{LoadSubject, LoadTracker};
-use crate::model::{Category, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey};
+use crate::model::{Category, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of};
 use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule, QuorumConfig};
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
@@ -616,8 +616,10 @@ impl Control {
         for held in all {
             if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
                 new.insert(self.now);
-                let text =
-                    format!("{} deletions of {} are held until a list confirms them", held.count, held.kind.name());
+                let text = format!(
+                    "the deletion of {} is held until a list confirms it",
+                    count_of(held.count, held.kind.name())
+                );
                 self.notify(ChangeKind::Cluster, held.cluster, None, text);
                 warn!(
                     cluster = %self.cluster_name(held.cluster),
@@ -741,7 +743,7 @@ impl Control {
     fn finish_sync(&mut self, cluster: ClusterId) {
         self.publish_sync_state(cluster);
         let (services, slices) = self.index.counts(cluster);
-        let text = format!("is synced: {services} services, {slices} EndpointSlices");
+        let text = format!("is synced: {}, {}", count_of(services, "service"), count_of(slices, "EndpointSlice"));
         self.notify(ChangeKind::Cluster, cluster, None, text);
         info!(cluster = %self.cluster_name(cluster), services, slices, "synced");
     }

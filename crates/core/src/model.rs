@@ -64,17 +64,34 @@ impl ClusterId {
     }
 }
 
-/// Parses a duration such as `500ms`, `10s`, `5m`, `1h` or `1d`.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let number: u64 = digits.parse().ok()?;
-    match unit {
-        "ms" => Some(Duration::from_millis(number)),
-        "s" => Some(Duration::from_secs(number)),
-        "m" => number.checked_mul(60).map(Duration::from_secs),
-        "h" => number.checked_mul(3600).map(Duration::from_secs),
-        "d" => number.checked_mul(24 * 3600).map(Duration::from_secs),
-        _ => None,
+/// Parses a duration of whole numbers with units, such as `500ms`, `10s`, `5m`, `1d` or `1h30m`.
+pub fn parse_duration(mut text: &str) -> Option<Duration> {
+    const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let mut milliseconds: u64 = 0;
+    loop {
+        let (digits, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+        let (rest, factor) = UNITS.iter().find_map(|(unit, factor)| Some((rest.strip_prefix(unit)?, factor)))?;
+        milliseconds = milliseconds.checked_add(digits.parse::<u64>().ok()?.checked_mul(*factor)?)?;
+        if rest.is_empty() {
+            return Some(Duration::from_millis(milliseconds));
+        }
+        text = rest;
+    }
+}
+
+/// Parses a whole number of seconds, without a unit or as a duration such as `5m`.
+pub fn parse_seconds(text: &str) -> Option<u64> {
+    text.parse()
+        .ok()
+        .or_else(|| parse_duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs()))
+}
+
+/// Returns a number with its noun, such as `1 service` or `2 services`. The plural of `noun` must end in `s` or `es`.
+pub fn count_of(count: impl TryInto<u64>, noun: &str) -> String {
+    match count.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {noun}"),
+        count if noun.ends_with('s') => format!("{count} {noun}es"),
+        count => format!("{count} {noun}s"),
     }
 }
 
@@ -385,12 +402,14 @@ mod tests {
     fn a_duration_is_a_whole_number_with_a_unit() {
         let seconds = |n| Some(Duration::from_secs(n));
         let cases = [("500ms", Some(Duration::from_millis(500))), ("10s", seconds(10)), ("5m", seconds(300))];
-        let long = [("1h", seconds(3600)), ("2d", seconds(172_800)), ("0s", seconds(0))];
+        let long = [("1h", seconds(3600)), ("2d", seconds(172_800)), ("0s", seconds(0)), ("1h30m5s", seconds(5405))];
         for (text, expected) in cases.into_iter().chain(long) {
             assert_eq!(parse_duration(text), expected, "{text}");
         }
         for bad in ["", "10", "s", "-1s", "+1s", "1.5s", "1 s", "1S", "99999999999999999999s", "9999999999999999999h"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
+        assert_eq!(["1h30", "1hm", "1h 30m"].map(parse_duration), [None; 3]);
+        assert_eq!(["30", "30s", "1m", "1500ms"].map(parse_seconds), [Some(30), Some(30), Some(60), None]);
     }
 }

@@ -32,6 +32,7 @@ pub use delegation::{DelegationError, check_delegations};
 pub use parser::{ReadFile, load, parse};
 pub use types::{type_name, type_number};
 
+use crate::model::count_of;
 use crate::names::Name;
 use crate::wire::rtype;
 
@@ -241,7 +242,7 @@ pub enum WarningKind {
     Occluded { owner: Name, rtype: String, cut: Name },
     #[error("the DS record of {owner} has no delegation; add NS records for {owner}")]
     DsWithoutNs { owner: Name },
-    #[error("{count} more warnings")]
+    #[error("{}", count_of(*count, "more warning"))]
     More { count: usize },
 }
 

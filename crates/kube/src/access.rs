@@ -1,5 +1,6 @@
 //! Address and credentials of an API server, from a kubeconfig, a Secret or the service account of the pod.
 
+use std::env;
 use std::path::{Path, PathBuf};
 
 use kube::config::{Config, KubeConfigOptions, Kubeconfig, KubeconfigError};
@@ -8,8 +9,8 @@ use crate::text::shorten;
 
 /// Source from which an API server's address and credentials are read. It has no `Debug`, because it may contain a token.
 pub enum Access {
-    /// Kubeconfig file. Without `context`, the file's current context is used.
-    Kubeconfig { file: PathBuf, context: Option<String> },
+    /// Kubeconfig file, or without `file` that of the user. Without `context`, the current context is used.
+    Kubeconfig { file: Option<PathBuf>, context: Option<String> },
     /// Service account of the pod that this process runs in.
     InCluster,
     /// Text of the kubeconfig in a Secret. The caller must have removed references to files, plugins and proxies.
@@ -54,7 +55,7 @@ impl Access {
     /// Reads the address and the credentials. `cluster` names the API server in errors.
     pub(crate) async fn load(&self, cluster: &str) -> Result<LoadedAccess, AccessError> {
         match self {
-            Access::Kubeconfig { file, context } => load_kubeconfig(cluster, file, context.as_deref()).await,
+            Access::Kubeconfig { file, context } => load_kubeconfig(cluster, file.as_deref(), context.as_deref()).await,
             Access::InCluster => load_in_cluster(cluster),
             Access::Registered(kubeconfig) => load_registered(cluster, kubeconfig).await,
         }
@@ -68,9 +69,32 @@ impl LoadedAccess {
     }
 }
 
-async fn load_kubeconfig(cluster: &str, file: &Path, context: Option<&str>) -> Result<LoadedAccess, AccessError> {
-    let (cluster, file) = (cluster.to_owned(), file.to_owned());
-    let kubeconfig = Kubeconfig::read_from(&file).map_err(|error| {
+/// Reads the kubeconfig `file`. Without one, it reads the same files as kubectl.
+pub fn read_kubeconfig(file: Option<&Path>) -> Result<Kubeconfig, KubeconfigError> {
+    if let Some(file) = file {
+        return Kubeconfig::read_from(file);
+    }
+    // Unlike the kube crate, kubectl ignores missing files in the list.
+    let list = user_kubeconfigs();
+    let mut files = env::split_paths(&list).filter(|file| file.exists());
+    let first = Kubeconfig::read_from(files.next().unwrap_or_else(|| list.clone()))?;
+    files.try_fold(first, |merged, file| merged.merge(Kubeconfig::read_from(file)?))
+}
+
+/// Returns the list of files in the variable `KUBECONFIG`, or else `~/.kube/config`.
+fn user_kubeconfigs() -> PathBuf {
+    let list = env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+    list.map_or_else(|| env::home_dir().unwrap_or_default().join(".kube/config"), PathBuf::from)
+}
+
+async fn load_kubeconfig(
+    cluster: &str,
+    file: Option<&Path>,
+    context: Option<&str>,
+) -> Result<LoadedAccess, AccessError> {
+    let (kubeconfig, cluster) = (read_kubeconfig(file), cluster.to_owned());
+    let file = file.map_or_else(user_kubeconfigs, Path::to_owned);
+    let kubeconfig = kubeconfig.map_err(|error| {
         let problem = match &error {
             KubeconfigError::ReadConfig(io, _) => format!("cannot be read ({io}): check the path"),
             // The parser's message quotes the surrounding lines, which may contain tokens.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode, header};
 use jiff::Timestamp;
-use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, WatchParams};
+use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, WatchParams};
 use kube::client::{Body, ClientBuilder};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::access::{Access, AccessError, LoadedAccess};
@@ -16,6 +16,7 @@ use crate::body::ResponseBody;
 use crate::collection::Collection;
 use crate::encoding::{ACCEPT_JSON, EncodedObject};
 use crate::error::{ApiError, StatusError};
+use crate::expiry::Expiry;
 use crate::list::{ListHead, read_list};
 use crate::plugin;
 use crate::text::shorten;
@@ -79,6 +80,12 @@ impl ApiClient {
     pub async fn fetch_first_credential(&self) {
         let Session { generation: 0, client: Err(error), .. } = self.session().clone() else { return };
         self.renew(0, &error).await;
+    }
+
+    /// Reads the credentials again, and returns when they expire, the earliest first. Unreadable ones are omitted.
+    pub async fn expiries(&self) -> Vec<Expiry> {
+        let loaded = self.access.load(&self.name).await;
+        loaded.map(|loaded| Expiry::find_all(&loaded.config, Timestamp::now())).unwrap_or_default()
     }
 
     pub fn name(&self) -> &str {
@@ -349,6 +356,46 @@ impl ApiClient {
 
     pub async fn delete(&self, collection: Collection<'_>, name: &str) -> Result<(), ApiError> {
         self.write(collection.requests().delete(name, &DeleteParams::default())).await
+    }
+
+    /// Deletes an object only if it is still the one with this UID. An object that does not exist is no error.
+    pub async fn delete_exactly(&self, collection: Collection<'_>, name: &str, uid: &str) -> Result<(), ApiError> {
+        let only_this = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
+        let request = collection.requests().delete(name, &DeleteParams::default().preconditions(only_this));
+        match self.exchange_json(request).await {
+            Err(error) if error.code() != Some(404) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the object with this name, or `None` if it does not exist.
+    pub async fn get(&self, collection: Collection<'_>, name: &str) -> Result<Option<Value>, ApiError> {
+        match self.exchange_json(collection.requests().get(name, &GetParams::default())).await {
+            Err(error) if error.code() == Some(404) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Creates an object, and returns it as the API server has completed it. An existing object causes status 409.
+    pub async fn create(&self, collection: Collection<'_>, object: &Value) -> Result<Value, ApiError> {
+        self.exchange_json(collection.requests().create(&PostParams::default(), object.to_string().into())).await
+    }
+
+    /// Asks whether these credentials permit `verb`, such as `create`, for the objects of `collection`.
+    pub async fn is_permitted(&self, verb: &str, collection: Collection<'_>) -> Result<bool, ApiError> {
+        let reviews = Collection::new("authorization.k8s.io/v1", "SelfSubjectAccessReview", "selfsubjectaccessreviews");
+        let Collection { api_version, resource, namespace, .. } = collection;
+        let group = api_version.split_once('/').map_or("", |(group, _)| group);
+        let attributes = json!({"verb": verb, "group": group, "resource": resource, "namespace": namespace});
+        let review = json!({"apiVersion": reviews.api_version, "kind": reviews.kind, "spec": {"resourceAttributes": attributes}});
+        Ok(self.create(reviews, &review).await?["status"]["allowed"] == true)
+    }
+
+    async fn exchange_json(&self, request: BuiltRequest) -> Result<Value, ApiError> {
+        let object =
+            self.send(request, ACCEPT_JSON, "an object", self.timing.request_timeout).await?.into_object().await?;
+        // The message omits the response, which may be a Secret.
+        serde_json::from_slice(object.bytes()).map_err(|_| ApiError::unexpected("an object", "invalid JSON"))
     }
 
     async fn write(&self, request: BuiltRequest) -> Result<(), ApiError> {

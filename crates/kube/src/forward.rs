@@ -19,6 +19,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time after which the cluster UID behind an API server is verified again. Verifying it each time would double the
 /// requests.
 const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two checks whether the credentials expire soon.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Creates a client for an API server, without sending a request. The client renews expired or rejected credentials. `name`
 /// identifies the API server in messages. If `identity` is given, the client checks the cluster's UID against it, and
@@ -29,7 +31,12 @@ pub async fn connect(
     identity: Option<ClusterIdentity>,
 ) -> Result<kube::Client, AccessError> {
     let api = ApiClient::new(name, access, Timing { read_timeout: READ_TIMEOUT, ..Timing::default() }).await?;
-    let forwarder = Arc::new(Forwarder { api, identity, confirmed: Mutex::default() });
+    let forwarder = Arc::new(Forwarder {
+        api,
+        identity,
+        confirmed: Mutex::default(),
+        next_expiry_check: Mutex::new(Instant::now()),
+    });
     let service = tower::service_fn(move |request| {
         let forwarder = Arc::clone(&forwarder);
         async move { forwarder.send(request).await }
@@ -42,12 +49,16 @@ struct Forwarder {
     identity: Option<ClusterIdentity>,
     /// Number of the last session (credentials and connections) whose cluster UID was verified, and the time of the check.
     confirmed: Mutex<Option<(u64, Instant)>>,
+    next_expiry_check: Mutex<Instant>,
 }
 
 impl Forwarder {
     /// Sends a request to the API server. If it fails in a way that new credentials or connections may fix, such as status
     /// 401, renews them for the next request. The failed request is not repeated.
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, tower::BoxError> {
+        if self.is_expiry_check_due() {
+            self.api.expiries().await.iter().for_each(|expiry| expiry.warn_if_near(self.api.name()));
+        }
         let mut session = self.api.valid_session().await;
         if let Err(error) = &session.client {
             // The credential plugin has failed or not run yet.
@@ -70,6 +81,12 @@ impl Forwarder {
         };
         self.api.renew(generation, &problem).await;
         Ok(result?)
+    }
+
+    /// Reports true once in each [`EXPIRY_INTERVAL`].
+    fn is_expiry_check_due(&self) -> bool {
+        let (mut next, now) = (self.next_expiry_check.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        (*next <= now).then(|| *next = now + EXPIRY_INTERVAL).is_some()
     }
 
     /// Checks that the API server belongs to the same cluster, unless the session `generation` has just passed this
@@ -128,7 +145,7 @@ mod tests {
             std::fs::write(&file, text).unwrap();
         };
         write("old");
-        let client = connect("c", Access::Kubeconfig { file: file.clone(), context: None }, None).await.unwrap();
+        let client = connect("c", Access::Kubeconfig { file: Some(file.clone()), context: None }, None).await.unwrap();
         let status = async || {
             let request = http::Request::get("/api").body(Body::empty()).unwrap();
             client.send(request).await.unwrap().status().as_u16()

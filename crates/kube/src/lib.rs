@@ -12,6 +12,7 @@
 //! | `version` | resourceVersions, and the detection of a restored etcd |
 //! | `identity` | identity of a cluster: the UID of its namespace kube-system |
 //! | `access` | credentials from a kubeconfig, a Secret or the service account of the pod |
+//! | `expiry` | ends of tokens and certificates |
 //! | `encoding` | undecoded objects in JSON or Protocol Buffers |
 //! | `body` | response bodies with time limits |
 //! | `list`, `watch` | decoders that take one object at a time from a response |
@@ -26,6 +27,7 @@ mod client;
 mod collection;
 mod encoding;
 mod error;
+mod expiry;
 mod forward;
 mod identity;
 mod list;
@@ -35,13 +37,14 @@ mod timing;
 mod version;
 mod watch;
 
-pub use self::access::{Access, AccessError};
+pub use self::access::{Access, AccessError, read_kubeconfig};
 pub use self::backoff::{Backoff, BackoffConfig};
 pub use self::body::ResponseBody;
 pub use self::client::ApiClient;
 pub use self::collection::{Collection, collection_path};
 pub use self::encoding::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ObjectName};
 pub use self::error::{ApiError, ErrorReason, StatusError};
+pub use self::expiry::Expiry;
 pub use self::forward::connect;
 pub use self::identity::{ClusterIdentity, Identities};
 pub use self::list::ListHead;

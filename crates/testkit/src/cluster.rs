@@ -256,6 +256,20 @@ impl Cluster {
         }
     }
 
+    /// Runs `signpost kubeconfig` as administrator with further `options`. Returns its output.
+    pub fn write_account_kubeconfig(&self, file: &Path, options: &[&str]) -> String {
+        let file = file.display().to_string();
+        let arguments = [&["kubeconfig", "--context", &self.name, &file], options].concat();
+        self.run_script(crate::signpost::program(), &arguments).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Waits until the API server has filled its cache of a new kind, such as `signpost.dev/v1alpha1/serviceloads`. Until
+    /// then, it answers lists but refuses watches with status 429.
+    pub fn wait_for_watch_cache(&self, kind: &str) {
+        let watch = format!("/apis/{kind}?watch=true&timeoutSeconds=1&resourceVersion=0");
+        wait_for(&format!("a watch on {kind}"), START_TIMEOUT, || self.try_kubectl(&["get", "--raw", &watch]));
+    }
+
     /// Sets the load balancer addresses of a Service, like a cloud provider.
     pub fn set_ingress(&self, namespace: &str, service: &str, addresses: &[&str]) {
         let ingress: Vec<String> = addresses.iter().map(|a| format!(r#"{{"ip":"{a}"}}"#)).collect();

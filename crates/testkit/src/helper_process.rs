@@ -40,10 +40,10 @@ pub fn bind_listener(address: SocketAddr) -> TcpListener {
     listener
 }
 
-/// Starts a TCP backend at `address`. The test program must have an ignored test with the name `backend` that
+/// Starts a TCP backend at `address`. The test program must have an ignored test with the name `helper_backend` that
 /// calls [`run_backend`].
 pub fn start_backend(namespace: &NetworkNamespace, directory: &Path, name: &str, address: &str) -> Process {
-    start_helper("backend", &format!("BACKEND={address}"), name, directory, namespace)
+    start_helper("helper_backend", &format!("BACKEND={address}"), name, directory, namespace)
 }
 
 /// Runs a backend that accepts and closes TCP connections.

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod dig;
 pub mod federate;
 pub mod frames;
+pub mod gateway;
 pub mod helper_process;
 pub mod namespace;
 pub mod process;

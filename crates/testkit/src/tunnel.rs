@@ -25,7 +25,7 @@ pub struct Tunnel {
 
 impl Tunnel {
     /// Starts a tunnel from `port` in the namespace to `upstream`. The test program must have an ignored test
-    /// with the name `relay` that calls [`run_relay`].
+    /// with the name `helper_relay` that calls [`run_relay`].
     pub fn start(namespace: &NetworkNamespace, upstream: SocketAddr, port: u16) -> Tunnel {
         let proxy = PausableProxy::start(upstream);
         let directory = tempfile::tempdir().expect("the temporary directory is writable");
@@ -40,7 +40,7 @@ impl Tunnel {
             }
         });
         let setting = format!("RELAY={port} {}", path.display());
-        let relay = start_helper("relay", &setting, "relay", directory.path(), namespace);
+        let relay = start_helper("helper_relay", &setting, "relay", directory.path(), namespace);
         Tunnel { address: loopback(port), proxy, _relay: relay, _directory: directory }
     }
 }

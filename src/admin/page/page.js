@@ -1067,7 +1067,7 @@ function voteText({ cluster, vote, heartbeatAgeSeconds }) {
 const formPoller = new Poller(REFRESH_INTERVALS.explanation, async signal => {
     if (!urlState.name || !status) return;
     const { type, client, view, subnet } = urlState;
-    const query = { name: completeName(urlState.name), type: type || 'A', client, cluster: view, subnet };
+    const query = { name: urlState.name.trim(), type: type || 'A', client, cluster: view, subnet };
     showExplanation(await request('/explain', query, signal));
 });
 formPoller.rejected = message => {
@@ -1076,14 +1076,6 @@ formPoller.rejected = message => {
     const text = `Error: ${message}`;
     if ($('explained').textContent !== text) $('explained').replaceChildren(el('p.error', { role: 'alert' }, text));
 };
-
-/** Adds the zone to `SERVICE.NAMESPACE`, unless the name is a host name. */
-function completeName(name) {
-    const lower = `.${name.trim().toLowerCase()}`;
-    if (hostZones().some(zone => lower.endsWith(`.${zone}`))) return name.trim();
-    const labels = name.trim().split('.');
-    return labels.length === 2 && labels.every(Boolean) && serviceZone() ? `${labels.join('.')}.${serviceZone()}` : name.trim();
-}
 
 /** Explanation in the form, as JSON. */
 let shownExplanation = '';
@@ -1143,7 +1135,7 @@ const changesPoller = new Poller(REFRESH_INTERVALS.changes, async signal => {
     if (!isNew) return;
     [servicesPoller, explanationPoller, formPoller].forEach(poller => poller.soon());
     if (response.changes.length === 1) announce(`Change: ${changeText(response.changes[0])}`);
-    else if (response.changes.length) announce(`${response.changes.length} changes; the last: ${changeText(response.changes.at(-1))}`);
+    else if (response.changes.length) announce(`${plural(response.changes.length, 'change')}; the last: ${changeText(response.changes.at(-1))}`);
 });
 
 changesPoller.rejected = message => {

@@ -29,7 +29,7 @@ impl Confirmation<'_> {
     /// Asks the running server for the cluster's directives (overrides such as drains) and the target service's state.
     pub fn ask(&self) -> Result<ClusterDirectives, String> {
         let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
-        let server = Server { config: self.config, alternative: Some("--no-wait") };
+        let server = Server::of(self.config).or_suggest("--no-wait");
         server.json("/directives", DirectivesRequest { cluster, service })
     }
 
@@ -102,7 +102,7 @@ fn progress(
         (Some(_), None) | (None, Some(_)) => false,
     };
     if !is_read {
-        return Err("it has not read the change yet; `signpost status` shows the connection to the cluster");
+        return Err("it has not read the change yet; its status shows the connection to the cluster");
     }
     if !known.is_applied {
         return Err("it has read the change, but is still computing answers");

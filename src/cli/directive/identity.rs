@@ -8,19 +8,22 @@ use clap::Args;
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
+use super::store;
 use crate::cli::known_uids::{KnownUid, KnownUids};
+use crate::config::{config_option, parse_path, shell_word};
+use crate::setup::own_credentials;
 use crate::source::access::{KubeContext, open};
 
 // Options that select the API server of the cluster. clap would show a documentation comment in the help.
 #[derive(Debug, Args)]
 pub struct ClusterAccess {
-    /// Kubeconfig with the right to write directives. Default: the cluster's credentials in the
-    /// configuration.
-    #[arg(long, value_name = "FILE")]
-    pub kubeconfig: Option<PathBuf>,
+    /// Kubeconfig with the right to write directives. Default: the cluster's credentials in the configuration. If those may
+    /// only read, or with --context: your own kubeconfig, as for kubectl.
+    #[arg(long, value_name = "FILE", value_parser = parse_path)]
+    kubeconfig: Option<PathBuf>,
     /// Context in the kubeconfig. Default: the context with the cluster's name, else the one that the configuration
-    /// names, else the current one. Nothing is written unless the context leads to the cluster.
-    #[arg(long, value_name = "NAME", requires = "kubeconfig")]
+    /// names, else the current one of --kubeconfig. Nothing is written unless the context leads to the cluster.
+    #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// UID of the cluster's namespace kube-system. Needed only if neither the running server, a snapshot, nor the
     /// credentials in the configuration can provide it.
@@ -29,21 +32,44 @@ pub struct ClusterAccess {
 }
 
 impl ClusterAccess {
+    /// Reports whether the options select other credentials than those in the configuration.
+    pub fn is_given(&self) -> bool {
+        self.kubeconfig.is_some() || self.context.is_some()
+    }
+
+    /// Returns the options as they are written in a command, each after a space.
+    pub fn options(&self) -> String {
+        let kubeconfig = self.kubeconfig.as_ref().map(|file| file.display().to_string());
+        let options = [("kubeconfig", &kubeconfig), ("context", &self.context), ("cluster-uid", &self.cluster_uid)];
+        options.iter().filter_map(|(name, value)| Some(format!(" --{name} {}", shell_word(value.as_ref()?)))).collect()
+    }
+
     /// Returns the kubeconfig and context with which the command writes to the API server of `cluster`.
-    fn source(&self, cluster: &ClusterConfig) -> Result<ClusterSource, String> {
-        let Some(file) = &self.kubeconfig else { return Ok(cluster.source.clone()) };
-        let source = |context| ClusterSource::Kubeconfig { file: file.clone(), context };
+    async fn source(&self, config: &Config, cluster: &ClusterConfig) -> Result<ClusterSource, String> {
+        let source = |context| ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context };
         if self.context.is_some() {
             return Ok(source(self.context.clone()));
         }
-        let configured =
-            if let ClusterSource::Kubeconfig { context, .. } = &cluster.source { context.clone() } else { None };
-        let candidates = [Some(cluster.name.to_string()), configured, None].map(source);
-        candidates.into_iter().find(|source| KubeContext::read(source).is_some()).ok_or_else(|| {
-            let (file, name) = (file.display(), &cluster.name);
-            format!("{file} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use --context")
-        })
+        let exists = |source: &ClusterSource| KubeContext::read(source).is_some();
+        let names = [Some(cluster.name.to_string()), KubeContext::read(&cluster.source).map(|context| context.name)];
+        let of_init = own_credentials(&config.path, &cluster.name).filter(|_| self.kubeconfig.is_none());
+        let named = of_init.into_iter().chain(names.into_iter().flatten().map(|name| source(Some(name)))).find(exists);
+        match (&self.kubeconfig, named) {
+            (None, Some(own)) if is_read_only(cluster).await => Ok(own),
+            (None, _) => Ok(cluster.source.clone()),
+            (Some(file), named) => named.or(Some(source(None)).filter(exists)).ok_or_else(|| {
+                let (file, name) = (file.display(), &cluster.name);
+                format!("{file} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use --context")
+            }),
+        }
     }
+}
+
+/// Reports whether the API server denies directives to the credentials in the configuration, as after `signpost init`.
+async fn is_read_only(cluster: &ClusterConfig) -> bool {
+    let Ok(namespace) = store::namespace(cluster) else { return false };
+    let Ok(api) = open(cluster.name.as_str(), &cluster.source, Timing::default()).await else { return false };
+    api.is_permitted("patch", store::config_maps(namespace)).await == Ok(false)
 }
 
 /// Connects to the API server that the options in `access` select, and checks that it is the one of `cluster`. The check
@@ -55,7 +81,7 @@ pub async fn verify(
     known: &KnownUids,
 ) -> Result<ApiClient, String> {
     let name = &cluster.name;
-    let source = access.source(cluster)?;
+    let source = access.source(config, cluster).await?;
     let api = open(name.as_str(), &source, Timing::default()).await.map_err(|error| error.to_string())?;
     let context = KubeContext::read(&source);
     let subject =
@@ -80,8 +106,9 @@ pub async fn verify(
     let Some(expected) = expected.iter().find(|expected| expected.uid != found) else { return Ok(api) };
     Err(format!(
         "nothing was written: {subject} leads to {}; select {name} with --kubeconfig and --context, or run `signpost \
-         diagnose` if the context is right",
-        known.describe_mismatch(name, &found, expected)
+         diagnose{}` if the context is right",
+        known.describe_mismatch(name, &found, expected),
+        config_option(&config.path)
     ))
 }
 

@@ -34,12 +34,13 @@ impl DirectiveStore {
         known: &KnownUids,
     ) -> Result<DirectiveStore, String> {
         if let Some(directory) = cluster.source.manifest_directory() {
-            return match access.kubeconfig {
-                None => Ok(DirectiveStore::Manifests(directory.to_owned())),
-                Some(_) => {
-                    Err(format!("the cluster is read from manifests in {}: omit --kubeconfig", directory.display()))
-                }
-            };
+            if access.is_given() {
+                let directory = directory.display();
+                return Err(format!(
+                    "the cluster is read from manifests in {directory}: omit --kubeconfig and --context"
+                ));
+            }
+            return Ok(DirectiveStore::Manifests(directory.to_owned()));
         }
         let namespace = namespace(cluster)?.clone();
         let runtime = crate::cli::runtime()?;
@@ -138,14 +139,16 @@ async fn delete_directive(api: &ApiClient, namespace: &Label, name: &str) -> Res
     }
 }
 
-fn config_maps(namespace: &Label) -> Collection<'_> {
+pub(super) fn config_maps(namespace: &Label) -> Collection<'_> {
     collection(ObjectKind::Directive).in_namespace(namespace.as_str())
 }
 
 /// Describes a failed write, with the remedy.
 fn describe_failure(failure: ApiError) -> String {
     let hint = match failure.code() {
-        Some(403) => "; use --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml",
+        Some(403) => {
+            "; use --context or --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml"
+        }
         Some(404) => "; create the namespace first, for example with config/rbac/rbac.yaml",
         _ => "",
     };

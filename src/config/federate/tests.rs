@@ -102,7 +102,7 @@ clusterSecrets: {namespace: regs, localServers: true}\n";
     let label = |text| Label::parse(text).unwrap();
     let labels = [("example.com/tier", "gold"), ("empty", "")].map(|(key, value)| (key.to_owned(), value.to_owned()));
     let file = directory.0.path().join("kubeconfig");
-    let source = ClusterSource::Kubeconfig { file, context: Some("x".to_owned()) };
+    let source = ClusterSource::Kubeconfig { file: Some(file), context: Some("x".to_owned()) };
     let expected = FederateConfig {
         path: directory.0.path().join("federate.yaml"),
         zone: Name::parse("a.example").unwrap(),

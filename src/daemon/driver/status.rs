@@ -106,6 +106,7 @@ fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrap
         let help = "Seconds since the last event or bookmark of a cluster.";
         scrape.gauge("signpost_cluster_contact_age_seconds", help, &[("cluster", cluster)], source.now() - at);
     }
+    source.write_expiry_metrics(cluster, scrape);
     for &reason in ErrorReason::ALL {
         let labels = &[("cluster", cluster), ("reason", reason.label())];
         let help = "Failed lists and watches, and unreadable manifests.";

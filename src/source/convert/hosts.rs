@@ -151,7 +151,7 @@ fn external_ttl(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<u32> {
     let duration = || u32::try_from(text.parse::<SignedDuration>().ok()?.as_secs()).ok();
     let ttl = text.parse().ok().or_else(duration).filter(|ttl| TTL_SECONDS.contains(ttl));
     if ttl.is_none() {
-        omit(omitted, Fault::INVALID_TTL_DURATION.at(annotation.path(), text));
+        omit(omitted, Fault::INVALID_TTL.at(annotation.path(), text));
     }
     ttl
 }

@@ -104,7 +104,7 @@ pub async fn follow_place(context: &ClusterContext) {
 }
 
 /// Lists the nodes and returns the cluster's location.
-async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
+pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
     let nodes = Collection { is_namespaced: false, accept: ACCEPT, ..Collection::new("v1", "Node", "nodes") };
     let deadline = Instant::now() + api.timing().list_timeout;
     let (mut topology, mut token) = (TopologyCounts::default(), None);

@@ -16,7 +16,7 @@ use super::cluster::ClusterContext;
 use super::vote_list::{self, VoteList};
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted};
-use crate::source::raw::{JsonObject, key_of};
+use crate::source::raw::key_of;
 use crate::source::reflector::Store;
 use crate::source::status::SourceStatus;
 
@@ -68,11 +68,7 @@ impl<'a> KindStore<'a> {
 
     /// Converts an object, and logs and counts its problems.
     fn convert(&self, object: &EncodedObject) -> Converted {
-        let config = &self.cluster.feed.config;
-        let converted = match object {
-            EncodedObject::Json(raw) => convert::from_json(self.kind, JsonObject::Text(raw), config),
-            EncodedObject::Protobuf(raw) => convert::from_protobuf(self.kind, raw, config),
-        };
+        let converted = convert::from_encoded(self.kind, object, &self.cluster.feed.config);
         match &converted {
             Converted::Object { object, omitted } => {
                 for problem in omitted {

@@ -4,8 +4,8 @@ use serde_json::json;
 use signpost_testkit::cluster::Cluster;
 use signpost_testkit::signpost::Signpost;
 
-use super::objects::{accept_route, deployment, gateway_status, set_status};
 use super::{records, wait_for_readiness, wait_for_records};
+use signpost_testkit::gateway::{accept_route, deployment, gateway_status, set_status};
 
 /// Form of podinfo's chart: an Ingress with a path type that the controller defines, and named target ports.
 const INGRESS: &str = "

@@ -106,11 +106,16 @@ fn fail_over(decides_alone: bool, reason: &str) {
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_by_majority() {
-    fail_over(false, "behind all working addresses; not removed, because only 1 of the 2 required votes are for down");
+    fail_over(
+        false,
+        "behind all working addresses; not removed, because it has only 1 of the 2 votes that a removal needs",
+    );
 }
 
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_from_instances_that_decide_alone() {
     fail_over(true, "removed from answers");
 }

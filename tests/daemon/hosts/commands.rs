@@ -21,6 +21,7 @@ const NOT_PROGRAMMED: &str = "Gateway infra/public is not programmed (reason: Pe
 const NO_ENDPOINT: &str = "HTTPRoute shop/web has no ready endpoint in the Service shop/web";
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn explanations_name_the_objects_and_why_they_are_not_ready() {
     let files = HostFiles::new();
     let signpost = start_degraded(&files);
@@ -89,6 +90,7 @@ fn lists_have_host_names_but_not_their_backend_services() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_drain_removes_one_host_name_from_one_cluster() {
     let files = HostFiles::new();
     let mut clusters = [1, 2].map(shop);
@@ -107,7 +109,7 @@ fn a_drain_removes_one_host_name_from_one_cluster() {
     ] {
         assert_contains(
             &run(&signpost, &["drain", target]),
-            &[&format!("(active); to undo: signpost undrain {undo}\n")],
+            &[&format!("(active); to undo: signpost undrain {undo} --config {}\n", signpost.config().display())],
         );
         expect(shop, apps);
         let name = if shop.len() == 1 { "shop.example.com" } else { "x.apps.example.com" };
@@ -133,6 +135,7 @@ fn a_drain_removes_one_host_name_from_one_cluster() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_reload_applies_new_claims() {
     let files = HostFiles::new();
     let objects = [shop(1), application("blog", true), vec![route("blog", "web", "blog.example.com")]].concat();

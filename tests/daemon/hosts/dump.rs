@@ -27,6 +27,7 @@ fn checked_dump(signpost: &Signpost, zone: &str, names: &[String]) -> String {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn other_name_servers_load_a_zone_with_host_names() {
     let files = HostFiles::new();
     let mut objects = shop(1);
@@ -59,6 +60,7 @@ fn other_name_servers_load_a_zone_with_host_names() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn bindings_of_services_are_dumped_beside_static_records() {
     let service = |name: &str, port: u16, protocol: &str| {
         json!({

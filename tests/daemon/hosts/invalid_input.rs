@@ -66,6 +66,7 @@ pub(super) fn clusters() -> [Vec<Value>; 2] {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn ignored_claims_are_reported_and_affect_no_other_name() {
     let files = HostFiles::new();
     let signpost = Signpost::start(&files.setup(&clusters(), CLAIMS));
@@ -108,6 +109,7 @@ fn ignored_claims_are_reported_and_affect_no_other_name() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn missing_crds_are_a_note_and_missing_permissions_a_problem() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let files = HostFiles::new();

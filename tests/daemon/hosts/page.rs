@@ -10,6 +10,7 @@ use signpost_testkit::signpost::Ports;
 use super::*;
 
 #[test]
+#[ignore = "needs a network namespace and Chromium: run `make test`"]
 fn the_status_page_shows_host_names_and_ignored_claims() {
     let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
     let mut clusters = invalid_input::clusters();

@@ -16,7 +16,7 @@ const PORT: u16 = 8443;
 /// HTTPS server that prints each request. It fails the requests for a host if its directory has a file with this name.
 #[test]
 #[ignore = "a gateway of the other test"]
-fn https_gateway() {
+fn helper_https_gateway() {
     let setting = std::env::var("HTTPS_GATEWAY").expect("an address and a directory");
     let (address, directory) = setting.split_once('@').expect("an address and a directory");
     let certified = rcgen::generate_simple_self_signed(["gateway.example".to_owned()]).expect("a certificate");
@@ -50,6 +50,7 @@ fn objects(cluster: u8) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
     let mut setup = files.setup(&[1, 2, 3].map(objects), CLAIMS);
@@ -59,7 +60,7 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
         fs::create_dir(&directory).expect("the directory is writable");
         namespace.run(&format!("ip address add 104.16.{cluster}.1/32 dev lo"));
         let setting = format!("HTTPS_GATEWAY=104.16.{cluster}.1:{PORT}@{}", directory.display());
-        start_helper("hosts::probes::https_gateway", &setting, "gateway", &directory, &namespace)
+        start_helper("hosts::probes::helper_https_gateway", &setting, "gateway", &directory, &namespace)
     });
     let signpost = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
     let dig = Dig::in_namespace(&namespace, signpost.ports.external);

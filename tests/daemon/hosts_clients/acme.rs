@@ -23,6 +23,7 @@ fn start_challenge_server(network: &Network) -> DnsServer {
 }
 
 #[test]
+#[ignore = "needs a network namespace, lego and Pebble: run `make test`"]
 fn lego_obtains_a_certificate_for_a_host_and_a_wildcard() {
     let network = Network::start("");
     let _challenges = start_challenge_server(&network);

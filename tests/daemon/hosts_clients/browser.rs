@@ -44,6 +44,7 @@ fn open_shop(zone_setting: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a network namespace and Chromium: run `make test`"]
 fn chromium_uses_the_https_record() {
     let page = open_shop("");
     let is_from = |address: &&str| page.contains(&format!("<p>shop.example.com over h2 at {address}</p>"));

@@ -29,6 +29,7 @@ fn start_with_cookie_secret() -> (TempDir, Signpost) {
 
 /// BIND and Signpost with the same secret accept each other's cookies, as instances behind one address must.
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn bind_and_signpost_share_cookies() {
     const OTHER_SECRET: &str = "445536bcd2513298075a5d379663c962";
     let (folder, signpost) = start_with_cookie_secret();
@@ -133,6 +134,7 @@ fn cookie(message: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn bind_returns_the_cookies_that_it_receives() {
     let (_folder, signpost) = start_with_cookie_secret();
     let relay = CookieRelay::start(signpost.ports.external);

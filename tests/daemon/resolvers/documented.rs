@@ -82,18 +82,21 @@ impl ClusterNode {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn coredns_as_in_the_readme() {
-    let text = documented_block("README.md", FORWARDING_SECTION, "ConfigMap `coredns`");
+    let text = documented_block("docs/setup.md", FORWARDING_SECTION, "ConfigMap `coredns`");
     ClusterNode::start().resolves(&DnsServerConfig::Corefile { text: &text }, "127.0.0.1");
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn unbound_as_in_the_documentation() {
     let text = documented_block("docs/cluster-dns.md", "unbound", "");
     ClusterNode::start().resolves(&DnsServerConfig::Unbound { text: &text }, "127.0.0.1");
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn node_local_dns_cache_as_in_the_documentation() {
     let site = ClusterNode::start();
     // node-cache creates an interface with these addresses.
@@ -124,6 +127,7 @@ fn node_local_dns_cache_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn kube_dns_as_in_the_documentation() {
     let map: Value = serde_saphyr::from_str(&documented_block("docs/cluster-dns.md", "kube-dns", "")).expect("YAML");
     assert_eq!((&map["kind"], &map["metadata"]["name"]), (&"ConfigMap".into(), &"kube-dns".into()));
@@ -157,6 +161,7 @@ fn kube_dns_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn coredns_with_several_instances_as_in_the_documentation() {
     let site = ClusterNode::start();
     // The second instance fails for every name, because it does not have the zone.
@@ -214,6 +219,7 @@ fn assert_needs_exception(
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn unbound_with_validation_as_in_the_documentation() {
     let site = ClusterNode::start();
     let (_parent, key) = start_signed_parent(&site.node);
@@ -229,6 +235,7 @@ fn unbound_with_validation_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn bind_with_validation_as_in_the_documentation() {
     let site = ClusterNode::start();
     let (_parent, key) = start_signed_parent(&site.node);
@@ -244,6 +251,7 @@ fn bind_with_validation_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn dnsmasq_with_rebind_protection_as_in_the_documentation() {
     let documented = documented_block("docs/clients.md", "dnsmasq with rebind protection", "");
     let settings = "stop-dns-rebind\nconf-file=/dev/null\npid-file=\nuser=root\ngroup=\nno-resolv\nno-daemon\n";
@@ -252,6 +260,7 @@ fn dnsmasq_with_rebind_protection_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn haproxy_as_in_the_documentation() {
     let site = ClusterNode::with_zone_settings("  internalMode: nearest\n");
     let directory = tempfile::tempdir().expect("a temporary folder");
@@ -370,6 +379,7 @@ impl ProxySite {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn dnsdist_as_in_the_documentation() {
     let config = documented_block("docs/proxies.md", "dnsdist", "");
     let arguments = ["--supervised", "--disable-syslog", "--config", "proxy.conf"];
@@ -377,6 +387,7 @@ fn dnsdist_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn haproxy_in_front_of_signpost_as_in_the_documentation() {
     let config = documented_block("docs/proxies.md", "HAProxy", "");
     let arguments = ["-db", "-f", "proxy.conf"];
@@ -384,8 +395,9 @@ fn haproxy_in_front_of_signpost_as_in_the_documentation() {
 }
 
 #[test]
+#[ignore = "needs other DNS servers: run `make test`"]
 fn a_delegation_as_in_the_readme() {
-    let records = documented_block("README.md", "Delegate a zone", "");
+    let records = documented_block("docs/setup.md", "Delegate a zone", "");
     let glue: Vec<(String, String)> = records
         .lines()
         .filter_map(|line| {

@@ -158,6 +158,7 @@ impl Drop for StopOnDrop<'_> {
 /// In a third of the upgrades, the API servers with the drain and the dead address are down. In another third, the one with the
 /// changing Service hangs. The second half of the upgrades has no snapshots.
 #[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn thirty_upgrades_lose_no_query_and_give_no_outdated_answer() {
     let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
     namespace.run("ip route add local 104.16.0.0/16 dev lo");
@@ -271,6 +272,7 @@ fn a_narrower_configuration_is_refused_while_its_cluster_cannot_be_listed() {
 }
 
 #[test]
+#[ignore = "needs dig: run `make test`"]
 fn a_reload_during_an_upgrade_reaches_the_successor() {
     let (runtime, directory) =
         (Runtime::new().expect("a runtime"), tempfile::tempdir().expect("a temporary directory"));

@@ -21,6 +21,7 @@ const STORES: &str = "signpost_xdp_cache_stores_total";
 
 /// The questions and their responses have odd and even lengths. `XdpServer::ask` verifies the checksums.
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn responses_have_the_id_the_flags_and_the_letter_case_of_the_query() {
     const ROUNDS: u64 = 20;
     let pair = VethPair::new(QUEUES);
@@ -57,6 +58,7 @@ fn responses_have_the_id_the_flags_and_the_letter_case_of_the_query() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn all_orders_of_the_addresses_are_equally_frequent() {
     const QUERIES: usize = 4800;
     /// Limit of the chi-squared statistic. With up to 23 degrees of freedom, a uniform shuffle exceeds it less than
@@ -98,6 +100,7 @@ fn all_orders_of_the_addresses_are_equally_frequent() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn answers_that_depend_on_weights_or_on_the_client_are_not_stored() {
     const REPETITIONS: usize = 200;
     let files = Files::new();
@@ -139,6 +142,7 @@ fn answers_that_depend_on_weights_or_on_the_client_are_not_stored() {
 /// The order of the answers proves the result, so the test needs no clock: after the sockets have returned a new
 /// address, the cache never returns the old one.
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_cache_is_never_older_than_the_record_table() {
     const CHANGES: u64 = 60;
     let pair = VethPair::new(QUEUES);
@@ -176,6 +180,7 @@ fn the_cache_is_never_older_than_the_record_table() {
 
 /// A process that does not run cannot invalidate its answers.
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_cache_of_a_stopped_process_does_not_answer() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());

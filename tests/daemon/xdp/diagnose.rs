@@ -24,6 +24,7 @@ fn files() -> Files {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_usable_interface_passes_and_the_server_keeps_its_program() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, files());
@@ -34,12 +35,14 @@ fn a_usable_interface_passes_and_the_server_keeps_its_program() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_missing_interface_is_reported() {
     let findings = xdp_findings(&VethPair::unconnected(), &files(), XdpServer::CAPABILITIES);
     assert_eq!(findings, ["FAILED  XDP on veth1: no network interface has this name; see `ip link`"]);
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn missing_capabilities_are_named() {
     let findings = xdp_findings(&VethPair::new(QUEUES), &files(), "-all,+net_raw,+ipc_lock");
     let warning = findings.iter().find(|line| line.starts_with("WARNED")).expect("a warning");

@@ -42,6 +42,7 @@ fn flood(server: &XdpServer<'_>, client: &FrameClient, address: &str, port: u16,
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_flood_is_limited_for_its_network_only() {
     let pair = VethPair::new(QUEUES);
     let server = start(&pair);
@@ -73,6 +74,7 @@ fn a_flood_is_limited_for_its_network_only() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn cookies_are_valid_on_all_paths_and_lift_the_limit() {
     let pair = VethPair::new(QUEUES);
     let server = start(&pair);

@@ -150,6 +150,7 @@ fn compare_paths(pair: &VethPair, address: IpAddr) {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_million_mutated_queries_get_the_same_responses_on_all_paths() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());

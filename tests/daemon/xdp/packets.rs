@@ -17,6 +17,7 @@ use crate::server::DEADLINE;
 const PADDING: u16 = 12;
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn dig_gets_answers_through_af_xdp_and_over_tcp() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
@@ -38,6 +39,7 @@ fn dig_gets_answers_through_af_xdp_and_over_tcp() {
 
 /// The kernel selects the queue by a hash of the ports. A queue without a worker would leave queries to the sockets.
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn each_queue_has_a_worker() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
@@ -52,6 +54,7 @@ fn each_queue_has_a_worker() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn fragments_and_ip_options_reach_the_sockets() {
     /// IPv4: four times "no operation". IPv6: a header before UDP that contains only padding.
     const OPTIONS: [&[u8]; 2] = [&[1, 1, 1, 1], &[17, 0, 1, 4, 0, 0, 0, 0]];
@@ -80,6 +83,7 @@ fn fragments_and_ip_options_reach_the_sockets() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn other_ports_other_addresses_and_ping_are_unaffected() {
     let pair = VethPair::new(QUEUES);
     pair.server.run("ip address add 10.99.0.3/24 dev veth1");
@@ -114,6 +118,7 @@ fn other_ports_other_addresses_and_ping_are_unaffected() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn packets_with_wrong_checksums_are_dropped_and_counted() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
@@ -144,6 +149,7 @@ fn packets_with_wrong_checksums_are_dropped_and_counted() {
 
 /// A computed checksum of 0 must be sent as 0xffff, because 0 means that there is none (RFC 768).
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn replies_have_a_checksum_if_its_value_is_zero() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());

@@ -36,6 +36,7 @@ fn wait_for_warning(server: &XdpServer<'_>) -> String {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn reloads_lose_no_query() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
@@ -71,6 +72,7 @@ fn reloads_lose_no_query() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn handovers_lose_no_query() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
@@ -87,6 +89,7 @@ fn handovers_lose_no_query() {
 
 /// All ports lose queries while no process runs. The ports with XDP answer again as soon as the one without it.
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_killed_process_leaves_no_program_behind() {
     let pair = VethPair::new(QUEUES);
     let killed = XdpServer::start(&pair, Files::new());
@@ -106,6 +109,7 @@ fn a_killed_process_leaves_no_program_behind() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_sockets_answer_while_another_program_is_attached() {
     let pair = VethPair::new(QUEUES);
     let mut code = Assembler::default();
@@ -125,6 +129,7 @@ fn the_sockets_answer_while_another_program_is_attached() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_sockets_answer_while_another_instance_has_the_queues() {
     let pair = VethPair::new(QUEUES);
     let files = Files::new();
@@ -145,6 +150,7 @@ fn the_sockets_answer_while_another_instance_has_the_queues() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_sockets_answer_while_another_socket_has_a_queue() {
     let pair = VethPair::new(QUEUES);
     let other = pair.server.enter(|| XdpSocket::bind(Interface::find("veth1").unwrap().index, 1, true).unwrap());
@@ -158,6 +164,7 @@ fn the_sockets_answer_while_another_socket_has_a_queue() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn the_sockets_answer_without_capabilities() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start_with(&pair, Files::new(), "-all");
@@ -169,6 +176,7 @@ fn the_sockets_answer_without_capabilities() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn only_the_cache_needs_cap_perfmon() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start_with(&pair, Files::new(), &XdpServer::CAPABILITIES.replace(",+perfmon", ""));
@@ -182,6 +190,7 @@ fn only_the_cache_needs_cap_perfmon() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn an_interface_is_used_as_soon_as_it_has_the_configured_name() {
     let pair = VethPair::new(QUEUES);
     let files = Files::new();
@@ -197,6 +206,7 @@ fn an_interface_is_used_as_soon_as_it_has_the_configured_name() {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn a_recreated_interface_is_used_with_its_new_queues() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());

@@ -35,7 +35,7 @@ pub const STEPS: &[Step] = &[
     Step::command("kubectl --context oregon --namespace shop annotate ingress shop signpost.dev/weight=0")
         .check_output(|w, _| {
             let outcome = check_failover(w);
-            // The following pages use the configuration of the README.
+            // The following pages use the configuration of docs/setup.md.
             w.machine().run(&format!("mv before-migration.yaml {CONFIG}"))?;
             outcome
         }),

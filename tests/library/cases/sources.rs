@@ -113,7 +113,7 @@ impl ApiServer {
             })
             .collect();
         let file = self.cluster.kubeconfig();
-        let source = ClusterSource::Kubeconfig { file, context: None };
+        let source = ClusterSource::Kubeconfig { file: Some(file), context: None };
         let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
         self.runtime.block_on(async {
             let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");

@@ -135,6 +135,7 @@ fn check_federation(pair: &VethPair, federation: &CaseFederation) -> usize {
 }
 
 #[test]
+#[ignore = "needs root and BPF: run `make test`"]
 fn cases_over_sockets_af_xdp_and_the_cache() {
     let federations: Vec<CaseFederation> = read_case_files().into_values().flat_map(|file| file.federations).collect();
     let cases: usize = federations.iter().map(|federation| federation.cases.len()).sum();

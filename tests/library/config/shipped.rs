@@ -26,7 +26,7 @@ fn reference_yaml_shows_the_defaults() {
         ConfigDirectory::new().config(&format!(
             "
 {health}
-zones: [{{name: my-federation.my-domain.com, file: \"{config}/../zones/my-federation.my-domain.com.zone\"}}]
+zones: [{{name: my-federation.my-domain.com, file: \"{config}/../zones/my-federation.my-domain.com.zone\"}}, {{name: fed.my-domain.com}}]
 clusters:
   - {{name: cluster-1, manifests: \"{config}/demo/cluster-1\"}}
   - {{name: cluster-2, kubeconfig: {{file: \"{config}/example.kubeconfig\"}}}}
@@ -44,7 +44,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     assert_eq!(unprobed.voters(), []);
     let minimal = probing;
     // The locations in reference.yaml are examples; the default is empty.
-    let Config { path, location, zones, health, cluster_secrets, .. } = reference.clone();
+    let Config { path, location, zones, health, cluster_secrets, name_servers, .. } = reference.clone();
     assert_eq!(minimal.location, LocationConfig::default());
     let [(key, service)] = &zones[0].services.iter().collect::<Vec<_>>()[..] else { panic!("one service") };
     assert_eq!(key.to_string(), "my-namespace/my-service");
@@ -61,7 +61,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     let mut reference = reference;
     reference.zones[0].services.clear();
     assert_eq!((minimal.cluster_secrets.as_ref(), &registering.cluster_secrets), (None, &cluster_secrets));
-    assert_eq!(reference, Config { path, location, health, cluster_secrets, ..minimal });
+    assert_eq!(reference, Config { path, location, health, cluster_secrets, name_servers, ..minimal });
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn the_demo_configuration_is_valid() {
     assert_eq!(demo.views(), [external, internal]);
     assert_eq!(demo.admin, Some("127.0.0.1:8055".parse().unwrap()));
 
-    let text = fs::read_to_string(&demo.zones[0].file).expect("the zone file");
+    let text = fs::read_to_string(demo.zones[0].file.as_ref().unwrap()).expect("the zone file");
     let origin = hickory_proto::rr::Name::from_ascii("my-federation.my-domain.com.").unwrap();
     let parser = hickory_proto::serialize::txt::Parser::new(text, None, Some(origin.clone()));
     let (parsed_origin, sets) = parser.parse().expect("a zone file");

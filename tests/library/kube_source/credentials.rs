@@ -71,7 +71,8 @@ async fn kubeconfig_errors_name_the_file_and_the_problem() {
     ] {
         let file = kubeconfig(text);
         let mut config = cluster("c1", &file);
-        config.source = ClusterSource::Kubeconfig { file: file.path().to_owned(), context: context.map(str::to_owned) };
+        config.source =
+            ClusterSource::Kubeconfig { file: Some(file.path().to_owned()), context: context.map(str::to_owned) };
         let Err(error) = kube::prepare(&config).await else { panic!("{text}") };
         let error = error.to_string();
         let path = file.path().display().to_string();
@@ -83,7 +84,7 @@ async fn kubeconfig_errors_name_the_file_and_the_problem() {
 
     let file = kubeconfig("");
     let mut config = cluster("c1", &file);
-    config.source = ClusterSource::Kubeconfig { file: "/nowhere/kubeconfig".into(), context: None };
+    config.source = ClusterSource::Kubeconfig { file: Some("/nowhere/kubeconfig".into()), context: None };
     let Err(error) = kube::prepare(&config).await else { panic!() };
     assert!(error.to_string().contains("/nowhere/kubeconfig: cannot be read (No such file"), "{error}");
 

@@ -3,7 +3,9 @@ kind: Kustomization
 namespace: signpost
 nameSuffix: -public
 resources:
-  - ../../base
+  - deployment.yaml
+  - disruption.yaml
+  - network.yaml
   - service.yaml
 labels:
   - pairs:

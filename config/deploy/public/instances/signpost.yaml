@@ -7,12 +7,11 @@ clusters:
   # Cluster in which the instances run.
   - name: cluster-1
     inCluster: true
-  # Further clusters. Create their kubeconfigs with config/make-kubeconfig.sh --permanent and store them in a
-  # Secret:
+  # Further clusters. Create their kubeconfigs with `signpost kubeconfig` and store them in a Secret:
   #   kubectl -n signpost create secret generic signpost-kubeconfigs \
   #     --from-file=cluster-2=cluster-2.kubeconfig
   # - name: cluster-2
-  #   kubeconfig: {file: /etc/signpost-kubeconfigs/cluster-2}
+  #   kubeconfig: /etc/signpost-kubeconfigs/cluster-2
 
 listeners:
   - addresses: ["0.0.0.0:8053"]

@@ -2,7 +2,9 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: signpost
 resources:
-  - ../../base
+  - deployment.yaml
+  - disruption.yaml
+  - network.yaml
   - service.yaml
 labels:
   - pairs:

@@ -1,6 +1,6 @@
 {{/*
 Object names do not depend on the release. They are the same as with Kustomize, because the documentation and
-config/make-kubeconfig.sh use them.
+`signpost kubeconfig` use them.
 */}}
 {{- define "signpost.name" -}}
 signpost{{ include "signpost.suffix" . }}
@@ -32,7 +32,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- $config := deepCopy .Values.config -}}
 {{- $own := "" -}}
 {{- range $config.clusters -}}
+  {{- if eq (toString .name) (toString $.Values.cluster) -}}
+    {{- $_ := set (unset . "kubeconfig") "inCluster" true -}}
+  {{- end -}}
   {{- if .inCluster -}}{{- $own = .name -}}{{- end -}}
+{{- end -}}
+{{- if and .Values.cluster (ne (toString $own) (toString .Values.cluster)) -}}
+  {{- fail (printf "cluster: %q is not in config.clusters, or another cluster has `inCluster: true`" (toString .Values.cluster)) -}}
 {{- end -}}
 {{- range $index, $zone := $config.zones -}}
   {{- with $zone.file -}}
@@ -48,7 +54,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- $view := "external" -}}
   {{- if eq .Values.mode "stub" -}}
     {{- if not $own -}}
-      {{- fail "config.clusters: mode stub needs one cluster with `inCluster: true`, or config.listeners" -}}
+      {{- fail "config.clusters: mode stub needs one cluster with `inCluster: true`, or the value `cluster`, or config.listeners" -}}
     {{- end -}}
     {{- $view = dict "internal" $own -}}
   {{- end -}}

@@ -18,7 +18,7 @@ use crate::health::{
 use crate::index::{Object, Update};
 use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
 use crate::model::votes::{EndpointHost, ProbedEndpoint};
-use crate::model::{ClusterBackend, ClusterId, Exposure, FederatedKey, Label, Moment, Protocol};
+use crate::model::{ClusterBackend, ClusterId, Exposure, FederatedKey, Label, Moment, Protocol, count_of};
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
 use crate::table::IngressAddresses;
 
@@ -310,7 +310,7 @@ impl HealthMonitor {
             self.notify(Some(endpoint.cluster.clone()), text);
         }
         if let Some(more) = changed.len().checked_sub(MAX_NAMED_ENDPOINTS).filter(|more| *more > 0) {
-            let text = format!("{more} more addresses changed at the same time");
+            let text = format!("{} changed at the same time", count_of(more, "more address"));
             self.notify(None, text);
         }
     }

@@ -147,7 +147,7 @@ fn a_cluster_is_synced_once_its_services_are_compiled() {
 #[test]
 fn a_cluster_without_contact_is_unresponsive_until_the_next_contact() {
     let watched = |name: &str| ClusterConfig {
-        source: ClusterSource::Kubeconfig { file: "kubeconfig".into(), context: None },
+        source: ClusterSource::Kubeconfig { file: Some("kubeconfig".into()), context: None },
         ..ClusterConfig::named(name)
     };
     let config = |names: [&str; 3]| {

@@ -3,7 +3,7 @@
 //! Each settings type has a function `read` that states key, range and default of each field:
 //!
 //! ```text
-//! ttl: at.key("ttl").number(5..=86_400, "s").unwrap_or(30),
+//! ttl: at.key("ttl").seconds(5..=86_400).unwrap_or(30),
 //! ```
 //!
 //! A method of [`Key`] reports an invalid value and returns `None`, so reading continues with the default and finds all
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::values::{is_not, quoted, suggestion};
-use crate::model::{CookieSecrets, parse_duration};
+use crate::model::{CookieSecrets, parse_duration, parse_seconds};
 
 /// Value in a YAML file, after anchors and merge keys have been resolved.
 #[derive(Debug)]
@@ -32,7 +32,10 @@ pub struct Node {
 
 #[derive(Debug)]
 pub enum Value {
-    Null,
+    /// `null`, or with `is_blank` nothing at all after the key.
+    Null {
+        is_blank: bool,
+    },
     /// Text as it is written, and its value if YAML reads it as a number. Each setting picks the form that it needs.
     Scalar(String, Option<f64>),
     List(Vec<Node>),
@@ -64,6 +67,8 @@ pub trait Machine {
     fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
     /// Returns the number of available processor cores.
     fn cores(&self) -> usize;
+    /// Returns the user's home directory, which replaces `~` in paths.
+    fn home(&self) -> Option<PathBuf>;
 }
 
 /// Requirement for a path in the configuration.
@@ -150,8 +155,15 @@ pub struct Key<'a> {
 impl<'a> Key<'a> {
     /// Returns an optional key of this mapping. `null` means the same as a missing key.
     pub fn key(&self, name: &'static str) -> Key<'a> {
-        let node = self.find(name).filter(|node| !matches!(node.value, Value::Null));
+        let node = self.find(name).filter(|node| !matches!(node.value, Value::Null { .. }));
         self.child(name, node)
+    }
+
+    /// Returns a section whose presence switches a feature on. `name:` without a value selects the defaults, like `name: {}`.
+    pub fn section(&self, name: &'static str) -> Option<Key<'a>> {
+        static EMPTY: Node = Node { position: None, value: Value::Map(Vec::new()) };
+        let is_blank = matches!(self.find(name), Some(Node { value: Value::Null { is_blank: true }, .. }));
+        if is_blank { Some(self.child(name, Some(&EMPTY))) } else { self.key(name).if_set() }
     }
 
     /// Returns the child key `name` of this mapping. Reports an error if the mapping is in the file but lacks that key.
@@ -176,7 +188,7 @@ impl<'a> Key<'a> {
     pub fn list(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
         let items = self.typed(Form::List(limit), "a list", |value| match value {
             Value::List(items) => Some(&items[..]),
-            Value::Null | Value::Scalar(..) | Value::Map(_) => None,
+            Value::Null { .. } | Value::Scalar(..) | Value::Map(_) => None,
         });
         let items = items.unwrap_or_default();
         self.check_count(items.len(), limit, what);
@@ -200,7 +212,7 @@ impl<'a> Key<'a> {
 
     pub fn text(&self) -> Option<&'a str> {
         let expected = match self.node.map(|node| &node.value) {
-            Some(Value::Null) => "a string, found nothing",
+            Some(Value::Null { .. }) => "a string, found nothing",
             _ => "a string (one that begins with [ or { needs quotes)",
         };
         self.typed(Form::Text, expected, Value::text)
@@ -223,7 +235,18 @@ impl<'a> Key<'a> {
     pub fn number<N: TryFrom<u64>>(&self, range: RangeInclusive<u64>, unit: &str) -> Option<N> {
         let is_whole = |number: &f64| number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(number);
         let whole = |value: &Value| value.number().filter(is_whole).map(|number| number as u64);
-        let number = self.typed(Form::Number(range.clone()), "a whole number, 0 or more", whole)?;
+        self.in_range(self.typed(Form::Number(range.clone()), "a whole number, 0 or more", whole)?, range, unit)
+    }
+
+    /// Returns a number of seconds within `range`. It is written without a unit, or as a duration such as `5m`.
+    pub fn seconds(&self, range: RangeInclusive<u64>) -> Option<u32> {
+        self.accept(Form::Text);
+        let expected = "whole seconds, as in 30, 30s or 5m";
+        let seconds = self.typed(Form::Number(range.clone()), expected, |value| parse_seconds(value.text()?))?;
+        self.in_range(seconds, range, "s")
+    }
+
+    fn in_range<N: TryFrom<u64>>(&self, number: u64, range: RangeInclusive<u64>, unit: &str) -> Option<N> {
         let valid = N::try_from(number).ok().filter(|_| range.contains(&number));
         self.check(
             valid.ok_or_else(|| format!("{number} is out of range: {} to {} {unit}", range.start(), range.end())),
@@ -236,7 +259,7 @@ impl<'a> Key<'a> {
         self.parse(|text| match parse_duration(text) {
             Some(time) if (Duration::from_secs(min)..=Duration::from_secs(max)).contains(&time) => Ok(time),
             Some(_) => Err(format!("{text:.80} is out of range: {min}s to {max}s")),
-            None => Err(is_not(text, "a duration: a whole number with the unit ms, s, m, h or d, as in 500ms or 10s")),
+            None => Err(is_not(text, "a duration: a whole number with the unit ms, s, m, h or d, as in 10s or 1h30m")),
         })
     }
 
@@ -256,7 +279,7 @@ impl<'a> Key<'a> {
             }
             Value::List(_) => *choice == "[...]",
             Value::Map(_) => choice.starts_with('{'),
-            Value::Null => false,
+            Value::Null { .. } => false,
         });
         if chosen.is_none() {
             let text = value.text().unwrap_or_default();
@@ -274,9 +297,12 @@ impl<'a> Key<'a> {
         self.word(&[("all", None), ("[...]", Some(self))]).flatten()
     }
 
-    /// Reads the value as a file path. A relative path is resolved against the directory of the configuration file.
+    /// Reads the value as a file path. A relative path starts at the directory of the configuration file, and `~/` at the
+    /// home directory.
     pub fn relative_path(&self) -> Option<PathBuf> {
-        Some(self.document.path.parent().unwrap_or(Path::new("")).join(self.text()?))
+        let path = Path::new(self.text()?);
+        let in_home = path.strip_prefix("~").ok().and_then(|rest| Some(self.document.machine.home()?.join(rest)));
+        Some(in_home.unwrap_or_else(|| self.document.path.parent().unwrap_or(Path::new("")).join(path)))
     }
 
     /// Reads a file path, and records an error unless it meets the requirement `kind`. The error message starts with
@@ -392,7 +418,7 @@ impl<'a> Key<'a> {
             Value::List(items) => {
                 items.iter().enumerate().for_each(|(i, item)| self.item(i, item).report_unknown_keys())
             }
-            Value::Map(pairs) if !known.is_empty() => {
+            Value::Map(pairs) if !known.is_empty() && !forms.contains(&Form::AnyKeys) => {
                 for (key, value) in pairs {
                     let name = key.value.text().unwrap_or("?");
                     if known.contains(&name) {
@@ -403,7 +429,7 @@ impl<'a> Key<'a> {
                     }
                 }
             }
-            Value::Null | Value::Scalar(..) | Value::Map(_) => {}
+            Value::Null { .. } | Value::Scalar(..) | Value::Map(_) => {}
         }
     }
 }

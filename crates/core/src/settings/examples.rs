@@ -21,6 +21,10 @@ impl Machine for AnyMachine {
     fn cores(&self) -> usize {
         1
     }
+
+    fn home(&self) -> Option<PathBuf> {
+        None
+    }
 }
 
 /// Returns what `read` makes of a mapping without keys: the defaults, and substitutes for the required keys.
@@ -48,7 +52,7 @@ impl Config {
             endpoints_per_service: 1000,
             ..DEFAULTS.limits.clone()
         };
-        Config { clusters, admin: None, rate_limit: None, limits, ..DEFAULTS.clone() }
+        Config { clusters, listeners: Vec::new(), admin: None, rate_limit: None, limits, ..DEFAULTS.clone() }
     }
 }
 

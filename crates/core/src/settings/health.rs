@@ -23,7 +23,7 @@ pub struct HealthConfig {
 impl HealthConfig {
     /// Reads the section `health`, except for the key `cluster`: see [`HealthConfig::read_own_cluster`].
     pub(super) fn read(at: &Key<'_>) -> HealthConfig {
-        let is_majority = at.required("quorum").word(&[("local", false), ("majority", true)]) == Some(true);
+        let is_majority = at.key("quorum").word(&[("local", false), ("majority", true)]) == Some(true);
         let majority = MajorityConfig {
             own_cluster: None,
             namespace: at.key("namespace").parse(Label::parse).unwrap_or_else(default_label),

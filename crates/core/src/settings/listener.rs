@@ -10,6 +10,11 @@ use super::{ClusterNames, ExposedListener, Key, Leak, MAX_CIDRS};
 use crate::model::{ListenerPolicy, View, ViewRule, are_labels};
 use crate::names::Name;
 
+/// Address of the listener if the configuration has none. Its port needs no privileges.
+pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8053);
+/// Port of the admin interface of `signpost serve` if the configuration has none.
+pub const DEFAULT_ADMIN_PORT: u16 = 8055;
+
 /// Maximum number of listening addresses of all listeners. Each address has its own sockets and UDP workers.
 const MAX_ADDRESSES: usize = 512;
 /// Maximum number of listening addresses with XDP on one interface. The XDP program compares each frame with all of them.
@@ -80,8 +85,12 @@ impl Listeners {
     /// Reads the configuration section `listeners`. `in_pod` is true if this process runs in a Pod.
     pub(super) fn read(at: &Key<'_>, clusters: &ClusterNames<'_>, in_pod: bool) -> Listeners {
         let entries = at.list(usize::MAX, "listeners");
-        at.report_if(entries.is_empty(), "at least one listener is needed");
+        at.report_if(at.is_empty_list(), "at least one listener is needed");
         let mut listeners = Listeners::default();
+        if !at.is_set() {
+            listeners.all.push(Listener::new(DEFAULT_LISTENER, ViewRule::Fixed(View::External)));
+            listeners.keys.push("the default listener".to_owned());
+        }
         let count = entries.iter().map(|at| listeners.read_entry(at, clusters, in_pod)).sum();
         at.check_count(count, MAX_ADDRESSES, "addresses of listeners");
         listeners

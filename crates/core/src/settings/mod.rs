@@ -12,6 +12,7 @@ mod ingress;
 mod listener;
 mod location;
 mod location_warning;
+mod name_servers;
 mod registered;
 mod scope;
 mod source;
@@ -32,13 +33,14 @@ use self::document::{Key, PathKind};
 pub use self::exposed_listener::{ExposedListener, Leak};
 pub use self::health::{HealthConfig, MajorityConfig, QuorumConfig};
 pub use self::ingress::{IngressRanges, Visibility};
-pub use self::listener::{Listener, Listeners, XdpSettings};
+pub use self::listener::{DEFAULT_ADMIN_PORT, DEFAULT_LISTENER, Listener, Listeners, XdpSettings};
 pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
+pub use self::name_servers::NameServer;
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
-use self::values::{cidr, is_not, socket_address};
+use self::values::{cidr, default_label, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
 use crate::names::Name;
@@ -65,6 +67,8 @@ pub struct Config {
     /// Configuration file. Relative paths in it are relative to its directory.
     pub path: PathBuf,
     pub zones: Vec<ZoneConfig>,
+    /// Name servers of the zones that have no zone file; empty: a default that only suits a trial.
+    pub name_servers: Vec<NameServer>,
     /// Configured clusters, then registered ones. The index is the [`ClusterId`].
     pub clusters: Vec<ClusterConfig>,
     pub listeners: Vec<Listener>,
@@ -233,7 +237,7 @@ fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
 impl Config {
     /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
     pub fn read(at: &Key<'_>) -> Config {
-        let mut health = at.key("health").if_set().map(|at| HealthConfig::read(&at));
+        let mut health = at.section("health").map(|at| HealthConfig::read(&at));
         let votes = health.as_ref().and_then(HealthConfig::vote_namespace).cloned();
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
         let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref());
@@ -251,7 +255,10 @@ impl Config {
         let zones = ZoneConfig::read_all(&at.key("zones"), &names);
 
         // These settings determine which kinds of objects are read from each cluster.
-        let directives = at.key("directives").required("namespace").parse(Label::parse).or(votes);
+        let directives = at
+            .section("directives")
+            .and_then(|at| at.key("namespace").parse(Label::parse).or(votes.clone()).or_else(|| Some(default_label())));
+        let directives = directives.or(votes);
         let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
         for cluster in &mut clusters {
             (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
@@ -264,9 +271,10 @@ impl Config {
             clusters.iter().map(|cluster| &cluster.source).chain(cluster_secrets.iter().map(|s| &s.source));
         let in_pod = sources.any(|source| *source == ClusterSource::InCluster);
         let listeners = Listeners::read(&at.key("listeners"), &names, in_pod);
-        let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), 8055);
+        let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
         let config = Config {
             path: at.document.path.to_owned(),
+            name_servers: NameServer::read_all(&at.key("nameServers"), &zones),
             zones,
             listeners: listeners.all,
             exposed_listeners: listeners.exposed,
@@ -283,7 +291,7 @@ impl Config {
                 .key("state")
                 .key("directory")
                 .checked_path(PathKind::OptionalDirectory, "the state directory"),
-            query_log: at.key("queryLog").if_set().map(|at| QueryLogConfig::read(&at)),
+            query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
             cookie_secrets: read_cookie_secrets(&at.key("cookies")),
             rate_limit: RateLimitConfig::read(&at.key("rateLimit")),
             cluster_secrets,
@@ -312,6 +320,11 @@ impl Config {
             }
         }
         views.into_iter().collect()
+    }
+
+    /// Returns a sentence for each problem that arises because clients on the Internet may reach a listener.
+    pub fn listener_warnings(&self) -> Vec<String> {
+        self.exposed_listeners.iter().map(ToString::to_string).chain(self.name_server_warning()).collect()
     }
 
     /// Returns the clusters with their ids.

@@ -13,7 +13,8 @@ pub enum ClusterSource {
         directory: PathBuf,
     },
     Kubeconfig {
-        file: PathBuf,
+        /// Path of the file; `None`: the user's kubeconfig, as for kubectl.
+        file: Option<PathBuf>,
         context: Option<String>,
     },
     /// Service account of the pod that this process runs in.
@@ -38,9 +39,7 @@ impl ClusterSource {
     /// Reads a cluster's source from the configuration section `at`, and reports an error unless exactly one is set.
     /// `other` is a source that the caller has already read, with its key. `expected` names the keys in the error.
     fn read_one(at: &Key<'_>, other: Option<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
-        let file = at.key("kubeconfig").required("file").checked_path(PathKind::ReadableFile, "the kubeconfig");
-        let context = at.key("kubeconfig").key("context").text().map(str::to_owned);
-        let kubeconfig = file.map(|file| ("kubeconfig", ClusterSource::Kubeconfig { file, context }));
+        let kubeconfig = at.key("kubeconfig").if_set().map(|at| ("kubeconfig", ClusterSource::read_kubeconfig(&at)));
         let in_cluster = (at.key("inCluster").flag() == Some(true)).then_some(("inCluster", ClusterSource::InCluster));
         let (names, mut sources): (Vec<_>, Vec<_>) = [other, kubeconfig, in_cluster].into_iter().flatten().unzip();
         match names.len() {
@@ -49,6 +48,18 @@ impl ClusterSource {
             _ => at.report(format!("exactly one of {expected} is needed, found `{}`", names.join("` and `"))),
         }
         None
+    }
+
+    /// Reads the key `kubeconfig`: a path, or a mapping with a path, a context or both.
+    fn read_kubeconfig(at: &Key<'_>) -> ClusterSource {
+        let read_path = |at: &Key<'_>| at.checked_path(PathKind::ReadableFile, "the kubeconfig");
+        if !at.is_mapping() {
+            return ClusterSource::Kubeconfig { file: read_path(at), context: None };
+        }
+        let (file, context) = (read_path(&at.key("file")), at.key("context").text().map(str::to_owned));
+        // The current context of the user's kubeconfig changes too often to name a cluster.
+        at.report_if(file.is_none() && context.is_none(), "`file`, `context` or both are needed");
+        ClusterSource::Kubeconfig { file, context }
     }
 
     /// Reports whether the objects come from an API server. Only such a cluster sends regular events, has nodes, can

@@ -22,8 +22,9 @@ const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
 pub struct ZoneConfig {
     pub name: Name,
     pub schema: Schema,
-    /// Path of the zone file, which contains SOA, NS and other records that do not come from clusters.
-    pub file: PathBuf,
+    /// Path of the zone file, which contains SOA, NS and other records that do not come from clusters. `None`: SOA and NS
+    /// records are [generated](super::Config::generated_zone_file).
+    pub file: Option<PathBuf>,
     /// TTL in seconds of service records and of NODATA answers.
     pub ttl: u32,
     /// TTL in seconds of NXDOMAIN answers, and of negative answers for services that have no address yet.
@@ -148,10 +149,10 @@ impl ZoneConfig {
         let modes = Modes::read(at, Modes::DEFAULT);
         let mut zone = ZoneConfig {
             schema,
-            file: at.required("file").checked_path(PathKind::ReadableFile, "the zone file").unwrap_or_default(),
-            ttl: at.key("ttl").number(TTLS, "s").unwrap_or(30),
+            file: at.key("file").checked_path(PathKind::ReadableFile, "the zone file"),
+            ttl: at.key("ttl").seconds(TTLS).unwrap_or(30),
             // RFC 2308 section 5: negative answers are cached for one to three hours at most.
-            negative_ttl: at.key("negativeTtl").number(1..=10_800, "s").unwrap_or(5),
+            negative_ttl: at.key("negativeTtl").seconds(1..=10_800).unwrap_or(5),
             // Eight AAAA records fit into 512 octets with any name.
             max_answers: at.key("maxAnswers").number(1..=255, "addresses").unwrap_or(8),
             // The fast path returns up to eight SRV records, and more than 4000 addresses do not fit into a message.
@@ -181,6 +182,10 @@ impl ZoneConfig {
             self.schema.has_services() && clusters.configured.is_empty() && !clusters.has_secrets,
             "a zone whose schema is not `static` needs at least one cluster, or clusterSecrets",
         );
+        at.key("schema").report_if(
+            self.schema == Schema::Static && self.file.is_none(),
+            "a zone with the schema `static` needs a `file` with its records",
+        );
         if self.schema == Schema::Mcs && self.name.child(LONGEST_MCS_LABEL).is_err() {
             at.key("name").report(is_not(&self.name.to_string(), &format!("a zone name: {}", NameError::LongName)));
         }
@@ -198,7 +203,7 @@ impl ZoneConfig {
             let key = self.read_service_key(at);
             let modes = Modes::read(at, modes);
             let service = ServiceConfig {
-                ttl: at.key("ttl").number(TTLS, "s"),
+                ttl: at.key("ttl").seconds(TTLS),
                 max_answers: at.key("maxAnswers").number(1..=255, "addresses").unwrap_or(self.max_answers),
                 external_mode: modes.external,
                 internal_mode: modes.internal,

@@ -148,7 +148,7 @@ fn two_hundred_cluster_years_cause_no_violation() {
 
 #[test]
 #[ignore = "takes some minutes in a release build"]
-fn ten_thousand_cluster_years_cause_no_violation() {
+fn manual_ten_thousand_cluster_years_cause_no_violation() {
     simulate(seed(), 10_000.0);
 }
 

@@ -56,13 +56,13 @@ fn the_controller_follows_all_rules() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn the_controller_follows_all_rules_in_long_runs() {
+fn manual_the_controller_follows_all_rules_in_long_runs() {
     check_seeds(chosen_seed().unwrap_or(1_000), 20_000);
 }
 
 #[test]
 #[ignore = "prints the events of one run"]
-fn all_events_of_a_run() {
+fn manual_all_events_of_a_run() {
     println!("{}", describe(chosen_seed().unwrap_or(1), usize::MAX));
 }
 

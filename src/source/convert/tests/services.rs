@@ -158,7 +158,7 @@ fn invalid_annotations_are_ignored_one_by_one() {
     let without_annotations = annotated("").0;
     for (name, values) in [
         ("weight", &["101", "65536", "-1", "1.5", "", "heavy", "0x10", "1e3"][..]),
-        ("ttl", &["4", "86401", "30s", "-5", "NaN"]),
+        ("ttl", &["4", "86401", "2d", "-5", "NaN"]),
         ("load", &["7", "-0.1", "1.01", "NaN", "inf", "80%", ""]),
         (
             "address",

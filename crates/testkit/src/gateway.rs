@@ -1,7 +1,8 @@
 //! Objects with host names, and the status that their controllers would write.
 
 use serde_json::{Value, json};
-use signpost_testkit::cluster::{Cluster, NODE};
+
+use crate::cluster::{Cluster, NODE};
 
 /// Gateway `gateways/public`, which accepts routes and ListenerSets of all namespaces.
 pub const GATEWAY: &str = "
@@ -38,6 +39,19 @@ spec:
   listeners:
   - {name: outlet, hostname: outlet.example.com, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: outlet}]}}
 ";
+
+/// Returns the reference of a route to [`GATEWAY`].
+pub fn public_gateway() -> Value {
+    json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public", "namespace": "gateways"})
+}
+
+/// Installs the Gateway API, a Gateway with this address, and the application behind shop.example.com.
+pub fn install_shop(cluster: &Cluster, address: &str) {
+    cluster.install_gateway_crds();
+    cluster.apply(&format!("{GATEWAY}---{}", application("web")));
+    set_status(cluster, "gateways", "gateway/public", &gateway_status(address));
+    add_route(cluster, "HTTPRoute", "shop", &public_gateway(), &["shop.example.com"], "web");
+}
 
 /// Returns a Deployment with one Pod that has the label `app: NAME`.
 pub fn deployment(namespace: &str, name: &str) -> String {

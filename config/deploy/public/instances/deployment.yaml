@@ -124,7 +124,7 @@ spec:
           secret:
             secretName: signpost-config
             defaultMode: 0440
-        # Kubeconfigs of the other clusters, with one key for each (config/make-kubeconfig.sh --permanent).
+        # Kubeconfigs of the other clusters, with one key for each (`signpost kubeconfig`).
         - name: kubeconfigs
           secret:
             secretName: signpost-kubeconfigs

@@ -1,0 +1,86 @@
+//! `signpost init` and `signpost kubeconfig`: options, and the question before a change.
+
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use signpost_core::model::parse_duration;
+
+use super::{ConfigFile, handle_signals, runtime};
+use crate::config::{DEFAULT_FILE, parse_path};
+use crate::setup::{self, Account, Cluster, ContextChoice, Plan, Selection};
+
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Public address of an instance of Signpost, for the NS records. Repeat it for each instance.
+    #[arg(long = "name-server", value_name = "ADDRESS")]
+    name_servers: Vec<IpAddr>,
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Delete the accounts and files that this command has created. With --context: only those of these clusters.
+    #[arg(long)]
+    remove: bool,
+    /// Do not ask.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// Shows the plan, asks, and carries it out. Returns the next steps for the user.
+pub fn run(arguments: &InitArgs) -> Result<String, String> {
+    let InitArgs { selection, name_servers, config, remove, yes } = arguments;
+    handle_signals(Some("interrupted: run the same command again to complete the work"))?;
+    let (path, runtime) = (config.path.clone().unwrap_or(DEFAULT_FILE.into()), runtime()?);
+    let plan = match remove {
+        true => runtime.block_on(Plan::for_removal(&path, selection))?,
+        false => runtime.block_on(Plan::for_setup(&path, selection, name_servers))?,
+    };
+    // Nothing is changed unless the plan could be shown.
+    let show = |text: &str| io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());
+    show(&plan.to_string()).map_err(|error| format!("cannot show the plan: {error}"))?;
+    if !plan.is_empty() && !yes {
+        let mut answer = String::new();
+        let asked = show("\nContinue? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
+        if asked.is_err() || !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+            return Err("nothing was changed: answer y, or use --yes".to_owned());
+        }
+    }
+    let result = runtime.block_on(plan.apply());
+    result
+        .map_err(|error| format!("{error}\nthe work is incomplete: remove the cause, then run the same command again"))
+}
+
+#[derive(Debug, Args)]
+pub struct KubeconfigArgs {
+    /// File to write. An existing one is only replaced if this command has written it.
+    #[arg(value_parser = parse_path)]
+    file: PathBuf,
+    /// Context of your kubeconfig that may create tokens in the cluster.
+    #[arg(long, value_name = "NAME")]
+    context: String,
+    /// Your kubeconfig. Default: as for kubectl.
+    #[arg(long, value_name = "FILE", value_parser = parse_path)]
+    kubeconfig: Option<PathBuf>,
+    /// Service account in the namespace signpost.
+    #[arg(long, value_enum, default_value_t = Account::Signpost)]
+    account: Account,
+    /// Time until the token expires, such as 30d; the API server may grant less. Default: the token does not expire, and is
+    /// revoked by deleting the Secret that the command prints.
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration(text).ok_or("expected a duration such as 12h or 30d"))]
+    duration: Option<Duration>,
+}
+
+/// Writes the kubeconfig. Returns a sentence that says how long its token is valid.
+pub fn write_kubeconfig(arguments: &KubeconfigArgs) -> Result<String, String> {
+    let KubeconfigArgs { file, context, kubeconfig, account, duration } = arguments;
+    handle_signals(None)?;
+    runtime()?.block_on(async {
+        let cluster =
+            Cluster::connect(ContextChoice { kubeconfig: kubeconfig.clone(), ..ContextChoice::named_after(context) })
+                .await?;
+        setup::write_kubeconfig(&cluster, *account, *duration, file).await
+    })
+}

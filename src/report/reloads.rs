@@ -1,0 +1,113 @@
+//! Results of reloads, for `signpost reload` and the status.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use signpost_core::settings::Config;
+
+use crate::config::{ConfigOrigin, shell_word};
+
+/// Record of this process's reloads, which the daemon writes and the admin interface reads.
+pub struct ReloadLog(Mutex<ReloadStatus>);
+
+/// State of a server's reloads.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReloadStatus {
+    /// Process of the server, to which `signpost reload` sends SIGHUP; `None` if `/proc` is not mounted.
+    pub process: Option<ProcessIdentity>,
+    /// Absolute path of the configuration file; `None` if the server was started with options instead.
+    pub file: Option<PathBuf>,
+    /// Time at which the server began to read the configuration that it uses.
+    pub loaded_at: Timestamp,
+    /// Number of reloads that have begun.
+    pub begun: u64,
+    /// Number of reloads that have ended, with or without success.
+    pub finished: u64,
+    /// Reason why the last reload failed; `None` if it succeeded.
+    pub error: Option<String>,
+    /// Configuration keys that the last reload changed, but that only take effect at the next start.
+    pub postponed_keys: Vec<String>,
+    /// Time at which the last reload began.
+    #[serde(skip)]
+    begun_at: Timestamp,
+}
+
+/// Description that tells a process from those with the same ID in other containers and on other machines.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ProcessIdentity {
+    pub id: u32,
+    /// Name of the program, cut to 15 bytes.
+    pub name: String,
+    /// Start of the process in clock ticks since the machine has booted.
+    start_ticks: u64,
+}
+
+impl ProcessIdentity {
+    /// Reads the fields 2 and 22 of proc_pid_stat(5). Returns `None` if this user sees no such process.
+    pub fn of(id: u32) -> Option<ProcessIdentity> {
+        let text = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+        let (name, fields) = text.split_once('(')?.1.rsplit_once(") ")?;
+        Some(ProcessIdentity { id, name: name.to_owned(), start_ticks: fields.split(' ').nth(19)?.parse().ok()? })
+    }
+}
+
+impl ReloadLog {
+    /// Creates the record. Call it before the configuration is read for the first time.
+    pub fn new(origin: &ConfigOrigin) -> ReloadLog {
+        let file = match origin {
+            ConfigOrigin::File(path) => std::path::absolute(path).ok(),
+            ConfigOrigin::Options(_) => None,
+        };
+        let process = ProcessIdentity::of(std::process::id());
+        ReloadLog(Mutex::new(ReloadStatus { process, file, loaded_at: Timestamp::now(), ..ReloadStatus::default() }))
+    }
+
+    pub fn status(&self) -> MutexGuard<'_, ReloadStatus> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the server begins to read its configuration again.
+    pub fn begin(&self) {
+        let mut status = self.status();
+        (status.begun, status.begun_at) = (status.begun + 1, Timestamp::now());
+    }
+
+    /// Records the end of a reload, with the changed keys that need a restart or with its error.
+    pub fn finish(&self, result: Result<Vec<&str>, String>) {
+        let mut status = self.status();
+        status.finished = status.begun;
+        (status.postponed_keys, status.error) = match result {
+            Ok(keys) => (super::strings(keys), None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        if status.error.is_none() {
+            status.loaded_at = status.begun_at;
+        }
+    }
+
+    /// Returns a sentence for a failed reload, and one if the configuration file or a zone file has changed since the server
+    /// read `config`.
+    pub fn problems(&self, config: &Config) -> Vec<String> {
+        let ReloadStatus { file, loaded_at, error, .. } = self.status().clone();
+        let failure =
+            error.map(|error| format!("the last reload failed: {}", error.lines().next().unwrap_or_default()));
+        // The time of the last status change also reveals a file that was replaced by an older one.
+        let changed_at = |path: &PathBuf| {
+            let metadata = fs::metadata(path).ok()?;
+            Timestamp::new(metadata.ctime(), metadata.ctime_nsec().try_into().ok()?).ok()
+        };
+        let change = file.as_ref().and_then(|file| {
+            let mut files = [file].into_iter().chain(config.zones.iter().filter_map(|zone| zone.file.as_ref()));
+            let newer = files.find(|path| changed_at(path).is_some_and(|at| at > loaded_at))?.display();
+            let file = shell_word(file.display());
+            Some(format!("{newer} is newer than the running configuration: run `signpost reload --config {file}`"))
+        });
+        change.into_iter().chain(failure).collect()
+    }
+}

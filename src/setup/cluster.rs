@@ -1,0 +1,56 @@
+//! API server that the user's own credentials reach.
+
+use signpost_kube::{AccessError, ApiClient, ApiError, ErrorReason, Timing};
+
+use super::ContextChoice;
+use crate::source::access;
+
+/// Cluster whose API server has answered.
+pub struct Cluster {
+    pub(super) choice: ContextChoice,
+    pub(super) api: ApiClient,
+    /// UID of the namespace kube-system, which identifies the cluster.
+    pub(super) uid: String,
+}
+
+impl Cluster {
+    /// Connects with a context of the user, and identifies the cluster.
+    pub async fn connect(choice: ContextChoice) -> Result<Cluster, String> {
+        let api = access::client(choice.name.as_str(), &choice.source(), Timing::default()).await;
+        let api = api.map_err(|error| match error {
+            AccessError::NoContext { .. } => {
+                format!("{error}: correct --context, or name another file with --kubeconfig")
+            }
+            _ => error.to_string(),
+        })?;
+        api.fetch_first_credential().await;
+        let mut cluster = Cluster { choice, api, uid: String::new() };
+        cluster.uid = cluster.read_uid().await?;
+        Ok(cluster)
+    }
+
+    async fn read_uid(&self) -> Result<String, String> {
+        self.api.cluster_uid().await.map_err(|error| self.failure("read the namespace kube-system", &error))
+    }
+
+    /// Checks that the context still leads to the same cluster. The kubeconfig may change while the user reads the plan.
+    pub(super) async fn confirm_identity(&self) -> Result<(), String> {
+        let is_same = self.read_uid().await? == self.uid;
+        is_same.then_some(()).ok_or_else(|| self.error("it now leads to another cluster"))
+    }
+
+    /// Returns an error message that starts with the context.
+    pub(super) fn error(&self, text: impl std::fmt::Display) -> String {
+        format!("context {}: {text}", self.choice.context)
+    }
+
+    /// Describes why `action`, such as "list Services", has failed, and what to do next.
+    pub(super) fn failure(&self, action: &str, error: &ApiError) -> String {
+        let remedy = match error.reason() {
+            ErrorReason::Forbidden => "use the context of a cluster administrator".to_owned(),
+            ErrorReason::Unauthorized | ErrorReason::Credentials => "log in to the cluster again".to_owned(),
+            _ => format!("check the connection with `kubectl {} get --raw /readyz`", self.choice.options("--context")),
+        };
+        self.error(format_args!("cannot {action} ({error}): {remedy}"))
+    }
+}

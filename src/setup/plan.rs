@@ -1,0 +1,460 @@
+//! Changes that one run of `signpost init` makes. They are all decided and shown before the first one happens.
+//!
+//! A run can end at any point. The record is therefore written first and deleted last, and the next run compares it with
+//! what exists.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use signpost_core::model::{HostName, Label, count_of};
+
+use super::accounts::{self, Account, KubeObject};
+use super::files::{FileChange, Paths, check_unused, read};
+use super::next_steps::next_steps;
+use super::record::{self, Format, Record, RecordedCluster};
+use super::survey::Survey;
+use super::{Cluster, ContextChoice, Selection};
+use crate::atomic_file;
+use crate::config::config_option;
+
+/// Changes of clusters and files. Its `Display` form is what the user confirms.
+pub struct Plan {
+    paths: Paths,
+    /// Record as it is after the changes.
+    record: Record,
+    /// Files that are written before any cluster changes.
+    first_files: Vec<FileChange>,
+    clusters: Vec<ClusterChange>,
+    last_files: Vec<FileChange>,
+    /// Sentences about findings, and about what stays unchanged.
+    notes: Vec<String>,
+    /// Names that already have an answer, for examples; `None` for a removal.
+    examples: Option<Vec<String>>,
+}
+
+struct ClusterChange {
+    cluster: Cluster,
+    /// Name of the Secret with this setup's token.
+    token_secret: String,
+    create: Vec<KubeObject>,
+    delete: Vec<KubeObject>,
+    /// Path of the kubeconfig, if it must be written.
+    kubeconfig: Option<PathBuf>,
+}
+
+/// Planning of a new or extended setup.
+impl Plan {
+    /// Plans the setup whose configuration file is `config`. Without contexts in `selection`, it completes all clusters of
+    /// an earlier run. Nothing is changed.
+    pub async fn for_setup(config: &Path, selection: &Selection, name_servers: &[IpAddr]) -> Result<Plan, String> {
+        let paths = Paths::beside(config);
+        let earlier = paths.read_record()?;
+        match &earlier {
+            Some(record) => check_same_zones(record, selection, name_servers)?,
+            None => selection.check_complete().and(check_unused(&paths.config)).and(check_unused(&paths.values))?,
+        }
+        let mut surveyed = Vec::new();
+        for choice in choose_clusters(earlier.as_ref(), selection)? {
+            let cluster = Cluster::connect(choice).await?;
+            surveyed.push((Survey::read(&cluster).await?, cluster));
+        }
+        let routes: BTreeSet<_> = surveyed.iter().flat_map(|(survey, _)| survey.hosts.iter().cloned()).collect();
+        let is_first = earlier.is_none();
+        let record = earlier.unwrap_or_else(|| Record {
+            config: config.file_name().unwrap_or_default().into(),
+            name_servers: name_servers.to_vec(),
+            ..Record::new(selection, &routes)
+        });
+        let service = surveyed.iter().find_map(|(survey, _)| survey.example.as_ref()).zip(record.zones.first());
+        let service = service.map(|(key, zone)| format!("{}.{}.{zone}", key.name, key.namespace));
+        let host = routes.iter().find(|(host, _)| record.serves(host) && host.wildcard_parent().is_none());
+        let mut plan =
+            Plan::new(paths, record, Some(host.map(|(host, _)| host.to_string()).into_iter().chain(service).collect()));
+        if is_first {
+            plan.describe_zones(&routes);
+        }
+        let has_public_address = surveyed.iter().any(|(survey, _)| survey.has_public_address)
+            || plan.record.clusters.iter().any(|cluster| cluster.has_public_address);
+        for (survey, cluster) in surveyed {
+            let position = plan.record_cluster(&cluster, survey, has_public_address)?;
+            plan.add_accounts(cluster, position).await?;
+        }
+        plan.add_files()?;
+        Ok(plan)
+    }
+
+    fn new(paths: Paths, record: Record, examples: Option<Vec<String>>) -> Plan {
+        let (first_files, clusters, last_files, notes) = Default::default();
+        Plan { paths, record, first_files, clusters, last_files, notes, examples }
+    }
+
+    /// Adds notes on the names that will be served, and on the host names of `routes` that will not.
+    fn describe_zones(&mut self, routes: &BTreeSet<(HostName, Label)>) {
+        self.notes
+            .extend(self.record.zones.iter().map(|zone| format!("Services get the names SERVICE.NAMESPACE.{zone}.")));
+        for (suffix, namespaces) in self.record.hosts.values().flatten() {
+            let namespaces: Vec<&str> = namespaces.iter().map(Label::as_str).collect();
+            self.notes.push(format!("Routes in the namespace {} may use {suffix}.", namespaces.join(" or ")));
+        }
+        let unserved: BTreeSet<_> =
+            routes.iter().map(|(host, _)| host).filter(|host| !self.record.serves(host)).collect();
+        self.notes.extend(unserved.first().map(|first| {
+            let count = count_of(unserved.len(), "host name");
+            format!(
+                "No zone is planned for {count}, such as {first}. To serve a whole domain, answer no and add --hosts."
+            )
+        }));
+    }
+
+    /// Adds a new cluster to the record, or checks the identity of a known one. Returns its position in the record.
+    ///
+    /// `has_public_address` is true if any cluster has a public load balancer. Private addresses are then probably internal
+    /// ones, and are not published.
+    fn record_cluster(&mut self, cluster: &Cluster, survey: Survey, has_public_address: bool) -> Result<usize, String> {
+        let (ContextChoice { name, context, .. }, known) = (&cluster.choice, &mut self.record.clusters);
+        if let Some(other) = known.iter().find(|other| other.uid == cluster.uid && other.choice.name != *name) {
+            let ContextChoice { name: other, context: first, .. } = &other.choice;
+            return Err(format!(
+                "the contexts {first} and {context} lead to the same cluster: omit {context}, or use it instead of {first} \
+                 with --context {other}={context}"
+            ));
+        }
+        if let Some(position) = known.iter().position(|known| known.choice.name == *name) {
+            check_identity(&known[position], cluster)?;
+            known[position].choice = cluster.choice.clone();
+            return Ok(position);
+        }
+        let (region, networks) = (survey.place.region.map(|region| region.0.to_string()), survey.private_networks);
+        self.notes.push(match &region {
+            Some(region) => format!("{name} is in the region {region}."),
+            None => {
+                format!("The nodes of {name} have no region label. To sort clusters by distance, add the key `region`.")
+            }
+        });
+        self.notes.extend(networks.first().map(|network| match has_public_address {
+            true => format!(
+                "Private addresses of {name}, such as those in {network}, are not published. See `ingressCidrs`."
+            ),
+            false => format!(
+                "No load balancer has a public address, so answers contain private ones, such as those in {network}."
+            ),
+        }));
+        let new = RecordedCluster {
+            choice: cluster.choice.clone(),
+            token_secret: accounts::new_secret_name("signpost")?,
+            uid: cluster.uid.clone(),
+            region,
+            availability_zones: survey.place.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
+            has_public_address: survey.has_public_address,
+            ingress_cidrs: networks.into_iter().filter(|_| !has_public_address).collect(),
+            cluster_ip: survey.free_cluster_ip,
+        };
+        check_unused(&self.paths.kubeconfig(&new))?;
+        known.push(new);
+        Ok(known.len() - 1)
+    }
+
+    /// Plans the objects that the cluster at `position` in the record lacks, and its kubeconfig. Existing objects stay.
+    async fn add_accounts(&mut self, cluster: Cluster, position: usize) -> Result<(), String> {
+        let known = &mut self.record.clusters[position];
+        let secret = KubeObject::of_setup(&known.token_secret).pop().expect("the Secret is the last object");
+        let has_token = secret.find_in(&cluster).await?.is_some();
+        if !has_token {
+            known.token_secret = accounts::new_secret_name("signpost")?;
+        }
+        let (mut create, mut foreign) = (Vec::new(), 0);
+        for object in KubeObject::of_setup(&known.token_secret) {
+            let subject = format!("the {} {}", object.kind(), object.name());
+            match object.find_in(&cluster).await? {
+                Some(found) if found.is_being_deleted() => {
+                    return Err(
+                        cluster.error(format_args!("{subject} is being deleted: wait, then run this command again"))
+                    );
+                }
+                Some(found) if object.binds_reader() && !found.binds_reader() => {
+                    let advice = "uninstall that Signpost, or follow docs/setup.md with its accounts";
+                    return Err(cluster.error(format_args!("{subject} belongs to another installation: {advice}")));
+                }
+                Some(found) => foreign += usize::from(!found.is_created_by_init()),
+                None => {
+                    object.check_permission("create", &cluster).await?;
+                    create.push(object);
+                }
+            }
+        }
+        if foreign > 0 && !create.is_empty() {
+            let (name, objects) = (&known.choice.name, count_of(foreign, "object"));
+            self.notes
+                .push(format!("{name} already has {objects} of config/rbac/rbac.yaml, which will not be changed."));
+        }
+        let file = self.paths.kubeconfig(known);
+        let is_current = has_token && accounts::has_server(&file, &accounts::verified_server(&cluster).await?);
+        let (token_secret, kubeconfig) = (known.token_secret.clone(), (!is_current).then_some(file));
+        self.clusters.push(ClusterChange { cluster, token_secret, create, delete: Vec::new(), kubeconfig });
+        Ok(())
+    }
+
+    fn add_files(&mut self) -> Result<(), String> {
+        let ignored = self.paths.credentials.join(".gitignore");
+        if !self.paths.record().exists() && read(&ignored)?.is_some_and(|text| text != "*\n") {
+            check_unused(&ignored)?;
+        }
+        self.first_files.extend(FileChange::new(ignored, Some("*\n".to_owned()))?);
+        self.first_files.extend(FileChange::new(self.paths.record(), Some(self.record_text()))?);
+        let is_chosen =
+            |known: &RecordedCluster| self.clusters.iter().any(|change| change.cluster.choice == known.choice);
+        let chosen: Vec<RecordedCluster> =
+            self.record.clusters.iter().filter(|known| is_chosen(known)).cloned().collect();
+        // A cluster whose setup has failed stays in the record only so that its token can be removed.
+        self.record.clusters.retain(|known| is_chosen(known) || self.paths.kubeconfig(known).exists());
+        for (path, format) in self.paths.with_formats() {
+            let text = match read(&path)? {
+                Some(text) => self.edit_clusters(&path, format, text, &chosen, true),
+                None => self.record.file_text(format),
+            };
+            self.last_files.extend(FileChange::new(path, Some(text))?);
+        }
+        Ok(())
+    }
+
+    fn record_text(&self) -> String {
+        serde_json::to_string_pretty(&self.record).expect("the keys of the record are strings") + "\n"
+    }
+
+    /// Returns the `text` of a file with or without these clusters. A note asks the user for each edit that is not possible.
+    fn edit_clusters(
+        &mut self,
+        path: &Path,
+        format: Format,
+        text: String,
+        clusters: &[RecordedCluster],
+        is_wanted: bool,
+    ) -> String {
+        clusters.iter().fold(text, |text, cluster| {
+            format.edit(&text, cluster, is_wanted).unwrap_or_else(|| {
+                self.notes.push(match is_wanted {
+                    true => format!(
+                        "Add this entry to `clusters` in {} yourself:\n{}",
+                        path.display(),
+                        cluster.entry(format)
+                    ),
+                    false => format!("Remove {} from `clusters` in {} yourself.", cluster.choice.name, path.display()),
+                });
+                text
+            })
+        })
+    }
+}
+
+/// Planning of a removal.
+impl Plan {
+    /// Plans the removal of the clusters in `selection`, or without any of the whole setup. Nothing is changed.
+    pub async fn for_removal(config: &Path, selection: &Selection) -> Result<Plan, String> {
+        let paths = Paths::beside(config);
+        let Some(earlier) = paths.read_record()? else {
+            let record = paths.record();
+            return Err(format!("{} does not exist: run this command in the directory of the setup", record.display()));
+        };
+        let (mut plan, mut removed) = (Plan::new(paths, earlier.clone(), None), Vec::new());
+        for choice in choose_clusters(Some(&earlier), selection)? {
+            let unknown = || format!("the setup has no cluster with the context {}: correct --context", choice.context);
+            let known = earlier.clusters.iter().find(|known| known.choice.name == choice.name).ok_or_else(unknown)?;
+            let file = plan.paths.kubeconfig(known);
+            match Cluster::connect(choice).await.and_then(|cluster| check_identity(known, &cluster).map(|()| cluster)) {
+                Ok(cluster) => plan.remove_accounts(cluster, &known.token_secret).await?,
+                Err(_) if !file.exists() => {
+                    plan.notes.push(format!("{} is not reachable, and is not changed.", known.choice.name))
+                }
+                Err(error) => {
+                    return Err(format!(
+                        "{error}\nif the cluster no longer exists, delete {} and run this command again",
+                        file.display()
+                    ));
+                }
+            }
+            let snapshot = crate::snapshot::path(&plan.paths.state, &known.choice.name);
+            plan.last_files.extend([snapshot, file].into_iter().filter_map(FileChange::deletion));
+            removed.push(known.clone());
+        }
+        plan.record.clusters.retain(|cluster| !removed.contains(cluster));
+        let is_last = plan.record.clusters.is_empty();
+        for (path, format) in plan.paths.with_formats() {
+            let Some(text) = read(&path)? else { continue };
+            let new = if !is_last {
+                Some(plan.edit_clusters(&path, format, text, &removed, false))
+            } else if text == earlier.file_text(format) {
+                None
+            } else {
+                plan.notes.push(format!("{} stays, because you have edited it.", path.display()));
+                Some(text)
+            };
+            plan.last_files.extend(FileChange::new(path, new)?);
+        }
+        plan.last_files.extend(FileChange::new(plan.paths.record(), (!is_last).then(|| plan.record_text()))?);
+        Ok(plan)
+    }
+
+    /// Plans the deletion of this setup's token, and of the accounts if nobody else uses them.
+    async fn remove_accounts(&mut self, cluster: Cluster, token_secret: &str) -> Result<(), String> {
+        let foreign = accounts::find_foreign_object(&cluster, token_secret).await?;
+        let objects = KubeObject::of_setup(token_secret).into_iter().rev();
+        let mut delete = Vec::new();
+        for object in objects.filter(|object| foreign.is_none() || object.kind() == "Secret") {
+            if let Some(found) = object.find_in(&cluster).await?.filter(KubeObject::is_created_by_init) {
+                found.check_permission("delete", &cluster).await?;
+                delete.push(found);
+            }
+        }
+        let name = &cluster.choice.name;
+        self.notes
+            .extend(foreign.map(|object| format!("The accounts in {name} stay, because {object} may need them.")));
+        let token_secret = token_secret.to_owned();
+        self.clusters.push(ClusterChange { cluster, token_secret, create: Vec::new(), delete, kubeconfig: None });
+        Ok(())
+    }
+}
+
+/// Execution.
+impl Plan {
+    pub fn is_empty(&self) -> bool {
+        self.first_files.is_empty() && self.last_files.is_empty() && self.clusters.iter().all(ClusterChange::is_empty)
+    }
+
+    /// Makes the changes. Returns the next steps for the user.
+    pub async fn apply(self) -> Result<String, String> {
+        let Paths { config, credentials, state, .. } = &self.paths;
+        let created = atomic_file::create_private_directory(credentials);
+        created.map_err(|error| format!("{}: cannot be created: {error}", credentials.display()))?;
+        self.first_files.iter().try_for_each(|change| change.apply(credentials))?;
+        for change in &self.clusters {
+            change.apply().await?;
+        }
+        self.last_files.iter().try_for_each(|change| change.apply(credentials))?;
+        if let Some(examples) = &self.examples {
+            crate::config::load(config).map_err(|errors| errors.to_string())?;
+            return Ok(next_steps(&self.record, &self.paths, examples));
+        }
+        if !self.record.clusters.is_empty() {
+            return Ok(format!(
+                "\nRemoved. If the server runs, apply the change with:\n  signpost reload{}\n",
+                config_option(config)
+            ));
+        }
+        // A directory with other files stays, and git keeps ignoring them.
+        if fs::read_dir(credentials).is_ok_and(|entries| entries.count() == 1) {
+            let _ = fs::remove_file(credentials.join(".gitignore")).and_then(|()| fs::remove_dir(credentials));
+        }
+        let _ = fs::remove_dir(state);
+        Ok("\nRemoved.\n".to_owned())
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.clusters.iter().filter(|change| !change.is_empty()).try_for_each(|change| change.fmt(f))?;
+        let files: String =
+            self.first_files.iter().chain(&self.last_files).map(|change| format!("  {change}\n")).collect();
+        match (self.is_empty(), files.is_empty()) {
+            (true, _) => writeln!(f, "Nothing to change.")?,
+            (false, true) => {}
+            (false, false) => write!(f, "Files:\n{files}")?,
+        }
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
+    }
+}
+
+impl ClusterChange {
+    fn is_empty(&self) -> bool {
+        self.create.is_empty() && self.delete.is_empty() && self.kubeconfig.is_none()
+    }
+
+    async fn apply(&self) -> Result<(), String> {
+        let ClusterChange { cluster, token_secret, create, delete, kubeconfig } = self;
+        cluster.confirm_identity().await?;
+        if delete.iter().any(|object| object.kind() != "Secret")
+            && let Some(object) = accounts::find_foreign_object(cluster, token_secret).await?
+        {
+            return Err(cluster.error(format_args!("{object} has appeared since the plan was shown")));
+        }
+        // After an interruption, a kubeconfig with the revoked token would look complete to the next run.
+        if create.iter().any(|object| object.kind() == "Secret") {
+            kubeconfig.iter().for_each(|file| drop(fs::remove_file(file)));
+        }
+        for object in create {
+            object.create_in(cluster).await?;
+        }
+        for object in delete {
+            object.delete_in(cluster).await?;
+        }
+        let Some(file) = kubeconfig else { return Ok(()) };
+        accounts::store_token(cluster, Account::Signpost, &accounts::read_token(cluster, token_secret).await?, file)
+            .await
+    }
+}
+
+impl fmt::Display for ClusterChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ContextChoice { name, context, .. } = &self.cluster.choice;
+        writeln!(f, "Cluster {name} (context {context}):")?;
+        for (verb, objects) in [("create", &self.create), ("delete", &self.delete)] {
+            let mut kinds = BTreeSet::new();
+            for kind in objects.iter().map(KubeObject::kind).filter(|kind| kinds.insert(*kind)) {
+                let names: Vec<&str> =
+                    objects.iter().filter(|object| object.kind() == kind).map(KubeObject::name).collect();
+                let content = if (verb, kind) == ("delete", "Namespace") { " with everything in it" } else { "" };
+                writeln!(f, "  {verb} {kind} {}{content}", names.join(", "))?;
+            }
+        }
+        self.kubeconfig
+            .iter()
+            .try_for_each(|file| writeln!(f, "  write {}, for the account that only reads", file.display()))
+    }
+}
+
+/// Returns the clusters that a run concerns: those in the options, or else all that are known. A known context keeps its
+/// name and its kubeconfig, unless the options give others.
+fn choose_clusters(record: Option<&Record>, selection: &Selection) -> Result<Vec<ContextChoice>, String> {
+    selection.check_distinct()?;
+    let known: Vec<ContextChoice> =
+        record.iter().flat_map(|record| &record.clusters).map(|known| known.choice.clone()).collect();
+    let given = selection.kubeconfig.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
+    let complete = |choice: &ContextChoice| {
+        let has_own_name = choice.name != ContextChoice::named_after(&choice.context).name;
+        let same = known.iter().find(|known| {
+            let is_same_file = given.is_none() || known.kubeconfig == given;
+            known.context == choice.context && is_same_file && (!has_own_name || known.name == choice.name)
+        });
+        same.cloned().unwrap_or_else(|| ContextChoice { kubeconfig: given.clone(), ..choice.clone() })
+    };
+    Ok(match (&selection.contexts[..], &given) {
+        ([], None) => known.clone(),
+        ([], Some(_)) => {
+            known.iter().map(|choice| ContextChoice { kubeconfig: given.clone(), ..choice.clone() }).collect()
+        }
+        (contexts, _) => contexts.iter().map(complete).collect(),
+    })
+}
+
+/// Checks that the options do not contradict an earlier run, whose files the user may have edited since.
+fn check_same_zones(record: &Record, selection: &Selection, name_servers: &[IpAddr]) -> Result<(), String> {
+    let is_same = selection.zones.iter().all(|zone| record.zones.contains(&record::text(zone)))
+        && selection.hosts.iter().all(|zone| record.hosts.contains_key(&record::text(zone)))
+        && (name_servers.is_empty() || name_servers == record.name_servers);
+    is_same.then_some(()).ok_or_else(|| {
+        let (zones, config) = (record.all_zones().collect::<Vec<_>>().join(", "), record.config.display());
+        format!("this directory is set up for {zones}: to change zones or name servers, edit {config}, or use --remove first")
+    })
+}
+
+fn check_identity(known: &RecordedCluster, cluster: &Cluster) -> Result<(), String> {
+    let ContextChoice { name, context, .. } = &cluster.choice;
+    (known.uid == cluster.uid).then_some(()).ok_or_else(|| {
+        format!(
+            "the context {context} leads to another cluster than the one that was set up as {name}: select that one with \
+             --context {name}=CONTEXT, or name the new one with --context NAME={context}"
+        )
+    })
+}
