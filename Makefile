@@ -7,7 +7,7 @@ CARGO ?= cargo
 BUILDER ?= $(firstword $(notdir $(shell command -v docker podman buildah)))
 IMAGE ?= signpost:0.1.0
 
-.PHONY: help test lint packages testbed budget bench bench-peers bench-xdp static image
+.PHONY: help test lint packages testbed budget bench bench-peers bench-xdp static image dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -49,3 +49,7 @@ static: ## build a static program into target/image/signpost (10 minutes)
 image: static ## build the image IMAGE (default: signpost:0.1.0) with docker, podman or buildah; needs no registry
 	@test -n "$(BUILDER)" || { echo "make image: no docker, podman or buildah found; install one (Debian: buildah) or set BUILDER" >&2; exit 1; }
 	$(BUILDER) build --target ready --tag $(IMAGE) .
+
+dist: static ## write the archive, its SBOM, the Helm charts and their checksums into target/release-files
+	tests/testbed/build.sh target/testbed helm
+	CARGO='$(CARGO)' release/package.sh

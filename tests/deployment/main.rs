@@ -5,3 +5,4 @@ mod federation_install;
 mod image;
 mod manifests;
 mod monitoring;
+mod release;

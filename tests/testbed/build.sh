@@ -12,6 +12,7 @@
 #   mcs_conformance      mcs-conformance                                                    mcs/go.mod
 #   helm                 helm                                                               helm/go.mod
 #   kube_score           kube-score                                                         kube-score/go.mod
+#   actionlint           actionlint                                                         actionlint/go.mod
 #
 # The parts have separate modules because their dependencies conflict. kubernetes_programs includes kubectl if
 # the machine has none. A part is rebuilt if its go.mod, its go.sum or this script has changed.
@@ -159,15 +160,16 @@ helm() {
         -X helm.sh/helm/v3/pkg/lint/rules.k8sVersionMinor=$minor"
 }
 kube_score() { build_module kube-score kube-score github.com/zegl/kube-score/cmd/kube-score; }
+actionlint() { build_module actionlint actionlint github.com/rhysd/actionlint/cmd/actionlint; }
 
 parts=("${@:2}")
-((${#parts[@]})) || parts=(mcs_crds gateway_crds kubernetes_programs mcs_conformance coredns helm kube_score)
+((${#parts[@]})) || parts=(mcs_crds gateway_crds kubernetes_programs mcs_conformance coredns helm kube_score actionlint)
 for part in "${parts[@]}"; do
     case $part in
-    mcs_crds | gateway_crds | mcs_conformance | kubernetes_programs | coredns | helm | kube_score) "$part" ;;
+    mcs_crds | gateway_crds | mcs_conformance | kubernetes_programs | coredns | helm | kube_score | actionlint) "$part" ;;
     *)
         echo "$0: unknown part \"$part\"; use mcs_crds, gateway_crds, mcs_conformance, kubernetes_programs," \
-            "coredns, helm or kube_score" >&2
+            "coredns, helm, kube_score or actionlint" >&2
         exit 2
         ;;
     esac
