@@ -316,7 +316,7 @@ impl Daemon {
             }
             warn!(
                 clusters = unsynced.join(", "),
-                "clusters not synced in time, answering SERVFAIL for names that only they may have, for up to 60 s"
+                "clusters not synced in time, names not found in other clusters get SERVFAIL for up to 60 s"
             );
         }
         self.take_over_state().await?;
@@ -482,7 +482,9 @@ impl Daemon {
         let started = match self.program.clone() {
             _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
             _ if self.sync_deadline.is_some() => Err("this process does not answer queries yet".to_owned()),
-            _ if std::process::id() == 1 => Err("a container ends with its first process".to_owned()),
+            _ if std::process::id() == 1 => {
+                Err("this process is PID 1, so its exit would stop the container".to_owned())
+            }
             None => Err("the path of the program is unknown".to_owned()),
             Some(program) => {
                 let offer = self.offer();

@@ -90,7 +90,7 @@ pub async fn diagnose_cluster(
     findings.push(match api.cluster_uid().await {
         Ok(uid) => check_uid(uid),
         Err(error) => Finding::warned(format!(
-            "the namespace kube-system may not be read ({error}): another cluster behind this name would not be detected; \
+            "cannot read the namespace kube-system ({error}): a kubeconfig for the wrong cluster would go unnoticed; \
              apply config/rbac"
         )),
     });
@@ -157,7 +157,9 @@ pub fn diagnose_voters(config: &Config) -> Option<Finding> {
     };
     let problem = match benefit {
         WitnessBenefit::Removal => "cannot remove the addresses of a cluster that has disappeared",
-        WitnessBenefit::RemovalWithoutOneVoter => "cannot remove the addresses of the others while one is missing",
+        WitnessBenefit::RemovalWithoutOneVoter => {
+            "cannot remove a failed cluster's addresses if another voter is missing"
+        }
     };
     let witnesses = if witnesses == 1 { "a witness".to_owned() } else { format!("{witnesses} witnesses") };
     Some(Finding::warned(format!("{count} {problem}: add {witnesses} (a voting cluster with `export: none`)")))
@@ -260,9 +262,9 @@ mod tests {
                 &[all, all][..],
                 "2 voting clusters cannot remove the addresses of a cluster that has disappeared: add a witness (a voting",
             ),
-            (&[all, all, all], "the others while one is missing: add 2 witnesses"),
-            (&[all, all, none], "the others while one is missing: add 2 witnesses"),
-            (&[all, all, all, none], "the others while one is missing: add a witness"),
+            (&[all, all, all], "if another voter is missing: add 2 witnesses"),
+            (&[all, all, none], "if another voter is missing: add 2 witnesses"),
+            (&[all, all, all, none], "if another voter is missing: add a witness"),
             (
                 &[all, all, all, none, none],
                 "5 voting clusters can remove an address that is down, even while one is missing",

@@ -268,7 +268,7 @@ fn check_server(status: &ServerStatus) -> Vec<Finding> {
             SyncState::NotSynced => findings.push(Finding::failed(format!("{name} is not synced"))),
         }
         if cluster.unresponsive {
-            findings.push(Finding::warned(format!("{name} is unresponsive and comes last in its bands")));
+            findings.push(Finding::warned(format!("{name} is unresponsive, so equally near clusters are preferred")));
         }
         findings.extend(cluster.problems.iter().map(|problem| Finding::warned(format!("{name}: {problem}"))));
     }

@@ -29,8 +29,7 @@ pub fn run(server: &Server) -> Result<Reloaded, String> {
         process.name.starts_with("signpost") && ProcessIdentity::of(process.id).as_ref() == Some(*process)
     };
     let pid = before.process.as_ref().filter(is_here).and_then(|process| Pid::from_raw(process.id.try_into().ok()?));
-    let pid =
-        pid.ok_or("the server is no process of this machine or container: run this command where the server runs")?;
+    let pid = pid.ok_or("the server runs on another machine or in another container: run this command there")?;
     kill_process(pid, Signal::HUP).map_err(|error| {
         format!("cannot send SIGHUP to the server ({error}): run this command as root, or as the server's user")
     })?;

@@ -96,7 +96,7 @@ impl MemberConfig {
     fn read(at: &Key<'_>, api: Option<&ClusterSource>, distinct: &mut DistinctClusters) -> MemberConfig {
         let name = distinct.read_name(at);
         let read_label = |(key, at): (&str, Key<'_>)| {
-            let expected = "a label key: a label value, which may follow a prefix as in example.com/";
+            let expected = "a label key: a name with an optional DNS prefix, as in tier or example.com/tier";
             at.report_if(!is_label_key(key), is_not(key, expected));
             Some((
                 key.to_owned(),

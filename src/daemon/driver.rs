@@ -319,7 +319,7 @@ impl Driver {
                     continue;
                 }
                 Ok(Ok(Some(_))) => {
-                    "contains objects that the cluster's export, namespaces or source exclude".to_owned()
+                    "was written before the cluster's export, namespaces or source setting changed".to_owned()
                 }
                 Ok(Err(unusable)) => unusable.to_string(),
                 Err(panic) => panic.to_string(),

@@ -187,7 +187,7 @@ impl StateReceiver {
         spawn(async move {
             let closed = async { tokio::io::AsyncReadExt::read(&mut stream?, &mut [0]).await };
             if tokio::time::timeout(PREDECESSOR_STOP_TIMEOUT, closed).await.is_err() {
-                warn!("previous process not stopped in time, applying changes again");
+                warn!("previous process did not stop in time, resuming updates without waiting for it");
             }
         })
     }

@@ -55,7 +55,7 @@ impl Fault {
     pub const NOT_AN_ADDRESS_TYPE: Fault = fault(Word, "is not IPv4, IPv6 or FQDN");
     pub const NOT_A_NAMESPACE_RULE: Fault = fault(Word, "is not Same, All or Selector");
     pub const DUPLICATE_PORT_NAME: Fault = fault(Port, "is already the name of another port");
-    pub const UNNAMED_PORT: Fault = fault(Port, "is not a name; each of several ports needs one");
+    pub const UNNAMED_PORT: Fault = fault(Port, "is empty; with several ports, each needs a name");
     pub const NULL_LIST: Fault = fault(List, "is not a list; write [] for an empty one");
     pub const EMPTY_LIST: Fault = fault(List, "is empty; at least one entry is required");
 

@@ -61,7 +61,7 @@ fn reload_signals_only_the_server() {
             write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", json!(status)).expect("the client reads");
         });
         let error = shell(Path::new("/"), &line).expect_err("the process is not the server");
-        assert!(error.contains("run this command where the server runs"), "{error}");
+        assert!(error.contains("run this command there"), "{error}");
         admin.join().expect("the response was sent");
     }
     assert!(bystander.wait().expect("cat ends with its input").success());

@@ -181,7 +181,7 @@ fn client_subnets_in_a_divided_network_get_the_order_of_most_addresses() {
     let config = server.demo.path().join("config/demo.yaml").display().to_string();
     let output = run(server.demo.path(), &[], &["explain", "--config", &config, SERVICE, "--subnet", "192.0.2.0/26"]);
     let text = String::from_utf8(output.stdout).expect("text");
-    assert!(text.contains(", scope /24, order of most addresses in the /24\n"), "{text}");
+    assert!(text.contains(", scope /24, clusters ordered as for most of the /24\n"), "{text}");
 }
 
 #[test]

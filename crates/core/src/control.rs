@@ -498,11 +498,11 @@ impl Control {
         let DirectiveEffect { drained, forced_health, short_ttl, breaker_released, .. } =
             self.overrides.directives.effect(subject);
         let effect = match (forced_health, drained, short_ttl) {
-            _ if breaker_released => "releases the breaker: all endpoints that are down are removed",
+            _ if breaker_released => "has its circuit breaker overridden: answers omit all addresses that are down",
             (Some(Health::Down), ..) => "is forced down",
             (Some(_), ..) => "is forced up",
             (None, true, _) => "is drained",
-            (None, false, true) => "will be removed soon: answers have the shortest TTL",
+            (None, false, true) => "will soon be drained or forced down: answers use the shortest TTL",
             (None, false, false) => "has no active directive",
         };
         self.notify(ChangeKind::Directive, cluster, service, effect);
@@ -617,7 +617,7 @@ impl Control {
             if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
                 new.insert(self.now);
                 let text = format!(
-                    "the deletion of {} is held until a list confirms it",
+                    "mass deletion: keeping {} until a relist confirms the deletion",
                     count_of(held.count, held.kind.name())
                 );
                 self.notify(ChangeKind::Cluster, held.cluster, None, text);

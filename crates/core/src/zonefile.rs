@@ -142,7 +142,7 @@ pub enum ZoneFileFault {
     OpenParenthesis,
     #[error("a quote is not closed on its line; add a '\"'")]
     OpenQuote,
-    #[error("a backslash is followed by a character, or by three digits from 000 to 255")]
+    #[error("a backslash must be followed by a character, or by three digits from 000 to 255")]
     BadEscape,
     #[error("the control character \\{octet:03} is not allowed here; remove it or write it as an escape")]
     ControlCharacter { octet: u8 },

@@ -1031,7 +1031,7 @@ impl Controller {
         if let Some(kind) = Kind::ALL.into_iter().find(|kind| !cluster.is_listed(*kind)) {
             // The Namespace may contain objects of this kind, perhaps because the list is forbidden.
             let is_late = cluster.unavailable_since(kind).is_some_and(|since| now >= since + self.settings.dead_after);
-            let reason = || format!("the search for foreign objects is incomplete: cannot list {}", kind.plural());
+            let reason = || format!("it may contain non-federated objects: cannot list {}", kind.plural());
             return if is_late { keep(reason()) } else { Step::Wait };
         }
         let mut contained = cluster.objects_in(&object.key.name).peekable();
@@ -1108,7 +1108,7 @@ impl Controller {
                 Some(first) => Step::problem(
                     "Conflict",
                     format!(
-                        "somebody in the cluster has changed {} {MAX_REVERTS} times; the federation leaves {}",
+                        "somebody in the cluster has changed {} {MAX_REVERTS} times; the federation stops reverting {}",
                         first.path,
                         if yielded.len() == 1 { "this field" } else { "this field and others" }
                     ),

@@ -42,7 +42,8 @@ fn check_interface(name: &str, cache: bool) -> Vec<Finding> {
     let lacks_memory = !can_lock_all && getrlimit(Resource::Memlock).current.is_some_and(|limit| limit < needed);
     let problems = [(!missing.is_empty(), XdpError::Capabilities(missing)), (lacks_memory, XdpError::LockedMemory)];
     for (_, problem) in problems.into_iter().filter(|(applies, _)| *applies) {
-        findings.push(Finding::warned(format!("if the server has the rights of this command, {problem}")));
+        findings
+            .push(Finding::warned(format!("if the server runs with the same privileges as this command, {problem}")));
     }
     findings
 }

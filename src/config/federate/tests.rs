@@ -55,7 +55,7 @@ fn each_invalid_configuration_has_the_expected_errors() {
         ),
         (
             &[VALID, "clusters: [{name: c1, inCluster: true}, {name: c2, inCluster: true}]\n"],
-            "3:41: clusters[1]: clusters[0] already reads this source; a cluster has only one name",
+            "3:41: clusters[1]: clusters[0] already has the same source; list each cluster only once",
         ),
         (
             &[

@@ -305,7 +305,7 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unread
     // The band of a suspect candidate does not depend on its load.
     let is_overloaded = view.band.is_overloaded() && (candidate.shedding.overloaded || !view.suspect);
     if candidate.mass_unready {
-        let rank = if is_overloaded { "after all other clusters" } else { "ignored, because no cluster is better" };
+        let rank = if is_overloaded { "after all other clusters" } else { "but no other cluster is healthier" };
         reasons.push(format!("most services of the cluster became unready at once, {rank}"));
     } else if is_overloaded {
         reasons.push("overloaded, after all other clusters".to_owned());

@@ -58,7 +58,7 @@ impl fmt::Display for ClientLocation {
         write!(f, ", scope /{scope}")?;
         let subnet_bits = if address.is_ipv4() { SUBNET_BITS.0 } else { SUBNET_BITS.1 };
         let is_divided = matched.as_ref().map_or(!is_equidistant, |matched| matched.prefix.prefix_len() > subnet_bits);
-        if is_divided { write!(f, ", order of most addresses in the /{subnet_bits}") } else { Ok(()) }
+        if is_divided { write!(f, ", clusters ordered as for most of the /{subnet_bits}") } else { Ok(()) }
     }
 }
 

@@ -191,7 +191,12 @@ impl HealthMonitor {
                     let refused = (cluster.name.clone(), address);
                     if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES && self.refused_addresses.insert(refused) {
                         let cluster = &cluster.name;
-                        warn!(%cluster, service = %key, %address, "address must not be probed, answers contain it without health checks");
+                        warn!(
+                            %cluster,
+                            service = %key,
+                            %address,
+                            "address is reserved or belongs to another cluster, serving it without health checks"
+                        );
                     }
                     continue;
                 }
@@ -278,7 +283,7 @@ impl HealthMonitor {
             (false, true) => {
                 self.record_problem("too many addresses went down at once, removing no more for 10 minutes")
             }
-            (true, false) => self.record_recovery("addresses that are down are removed again"),
+            (true, false) => self.record_recovery("resuming the removal of addresses that are down"),
             (false, false) | (true, true) => {}
         }
         let services: BTreeSet<&FederatedKey> = changed

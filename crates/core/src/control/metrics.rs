@@ -48,7 +48,7 @@ fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
         scrape.gauge("signpost_cluster_synced", help, labels, state.is_synced);
         let help = "1 while a cluster's data comes from its snapshot and its API server has not confirmed it.";
         scrape.gauge("signpost_cluster_from_snapshot", help, labels, state.snapshot_time().is_some());
-        let help = "1 if a cluster did not sync in time. Names that only it may have are NXDOMAIN instead of SERVFAIL.";
+        let help = "1 if a cluster did not sync in time. Names not found elsewhere get NXDOMAIN instead of SERVFAIL.";
         scrape.gauge("signpost_cluster_absent", help, labels, control.is_absent(id));
         let help = "1 while a cluster's API server has sent no event or bookmark for 60 s; equally near \
             clusters are preferred.";

@@ -103,11 +103,11 @@ impl UnsyncedSources {
             };
             warn!(
                 cluster = name.map_or("clusterSecrets", Label::as_str),
-                "still not synced, answering NXDOMAIN instead of SERVFAIL for names that only it may have"
+                "cluster still not synced, names not found in other clusters now get NXDOMAIN instead of SERVFAIL"
             );
             let text = match name {
-                Some(_) => "has not synced: names that only it may have are NXDOMAIN",
-                None => "the Secrets of clusters were not read: names that only these clusters may have are NXDOMAIN",
+                Some(_) => "has not synced: names not found in other clusters get NXDOMAIN",
+                None => "the Secrets that register clusters were not read: names not found elsewhere get NXDOMAIN",
             };
             let change =
                 Change { kind: ChangeKind::Cluster, cluster: name.cloned(), service: None, text: text.to_owned() };

@@ -136,7 +136,7 @@ pub enum Reason {
     ClaimConflict { cluster: Label, owner: String },
     #[error("{0} does not exist")]
     MissingGateway(GatewayKey),
-    #[error("{0} is not read; add {namespace} to the cluster's `namespaces`", namespace = .0.namespace)]
+    #[error("{0} is in an unwatched namespace; add {namespace} to the cluster's `namespaces`", namespace = .0.namespace)]
     UnreadGateway(GatewayKey),
     #[error("no listener of {0} accepts this name from this kind of route and this namespace")]
     NoListener(GatewayKey),
@@ -162,7 +162,7 @@ pub enum Reason {
     TooManyPorts { omitted: usize },
     #[error("{records} records; each answer contains {limit} of them, chosen at random (maxPods)")]
     Sampled { records: usize, limit: u16 },
-    #[error("ServiceExport ignored, because only one of it and an older ServiceExport in another cluster is headless")]
+    #[error("ServiceExport ignored, because it conflicts with an older one in another cluster: only one is headless")]
     HeadlessConflict,
     /// ServiceExports of two clusters give a port different numbers. `port` is its name, empty if it has none.
     #[error("number of port {port:?} ignored, because an older ServiceExport in another cluster has a different one")]
@@ -201,7 +201,7 @@ pub enum Reason {
         "the namespace with {0} of its directives was deleted, but they stay in force: end them with `signpost undrain`"
     )]
     LostDirectives(usize),
-    #[error("{count} deleted {kinds} stay until a later list confirms it")]
+    #[error("{count} deleted {kinds} stay in use until a relist confirms their deletion")]
     HeldDeletions { count: usize, kinds: &'static str },
     #[error("{0} services became unready at once, so the cluster comes behind all others: check its nodes")]
     MassUnready(usize),

@@ -211,7 +211,7 @@ impl DistinctClusters {
     pub fn check_source(&mut self, source: Option<ClusterSource>, at: &Key<'_>) -> ClusterSource {
         let Some(source) = source else { return ClusterSource::InCluster };
         if let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
-            at.report(format!("{first} already reads this source; a cluster has only one name"));
+            at.report(format!("{first} already has the same source; list each cluster only once"));
         }
         source
     }

@@ -106,7 +106,7 @@ impl Listeners {
             client_subnet && view.is_internal(),
             "`clientSubnet: true` is not possible with an internal view: all its clients are inside one cluster",
         );
-        let proxy = |text: &str| partial_cidr(text, ", which could then choose their address: list only the proxies");
+        let proxy = |text: &str| partial_cidr(text, ", so anyone could forge a source address: list only the proxies");
         let proxies: Arc<[IpNet]> = at.key("proxyProtocol").values(MAX_CIDRS, "CIDRs", proxy).into();
         let is_protected = at.key("protected").flag().unwrap_or(false);
         let xdp = XdpSettings::read(&at.key("xdp"));

@@ -134,7 +134,7 @@ impl ZoneConfig {
         at.report_if(zones.is_empty(), "at least one zone is needed");
         // The schema `mcs` takes two places in the table of zones.
         let count = zones.len() + zones.iter().filter(|zone| zone.schema == Schema::Mcs).count();
-        at.check_count(count, MAX_ZONES, "zones, with those of the schema mcs twice");
+        at.check_count(count, MAX_ZONES, "zones (each with the schema `mcs` counts as two)");
         zones
     }
 

@@ -44,7 +44,7 @@ pub(super) fn encode<'w, 't: 'w>(words: impl Iterator<Item = &'w Token<'t>>) -> 
         };
         let key = parse_key(name).filter(|_| !word.quoted).ok_or_else(|| {
             let found = shortened(word.raw);
-            format!("{found:?} is not a parameter like alpn=h2; write one without a name here as key123=value")
+            format!("{found:?} is not a parameter like alpn=h2; write unknown keys by number, as in key123=value")
         })?;
         let value = parse_value(value.unwrap_or_default())
             .and_then(|value| encode_value(key, value, name))

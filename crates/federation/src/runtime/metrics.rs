@@ -133,7 +133,7 @@ fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
     let paused = flag(status.paused.is_some());
     add("paused", "1 if nothing is written to the members, for example after a restore.", "", vec![("", paused)])?;
     add("objects", "Objects of the federation API that are propagated.", "", vec![("", status.objects.len() as f64)])?;
-    add("problems", "Pairs of object and cluster with a problem.", "reason", count_problems(status))?;
+    add("problems", "Objects with a problem, counted once per affected cluster.", "reason", count_problems(status))?;
     let clusters = |value: &dyn Fn(&crate::controller::ClusterStatus) -> f64| {
         status.clusters.iter().map(|cluster| (cluster.name.as_str(), value(cluster))).collect()
     };
@@ -142,7 +142,7 @@ fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
     add("cluster_dead", "1 if the majority cannot reach the member.", "cluster", clusters(&|c| flag(c.is_dead)))?;
     add("cluster_objects", "Objects of the federation in the member.", "cluster", clusters(&|c| c.objects as f64))?;
     add("queue_length", "Objects that wait for a request.", "cluster", clusters(&|c| c.queued as f64))?;
-    add("orphans", "Objects without a federated object.", "cluster", clusters(&|c| c.orphans as f64))?;
+    add("orphans", "Copies whose federated original is missing.", "cluster", clusters(&|c| c.orphans as f64))?;
     Ok(registry)
 }
 
