@@ -13,7 +13,6 @@ use signpost_core::model::ClusterId;
 use signpost_core::settings::{self, ClusterSource, Config};
 use signpost_testkit::bulk::{self, Etcd};
 use signpost_testkit::cluster::{Cluster, Controllers, testbed_directory};
-use signpost_testkit::wait_for;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -65,12 +64,14 @@ impl ApiServer {
             cluster.kubectl(&["apply", "-f", directory.to_str().expect("UTF-8")]);
         }
         cluster.install_gateway_crds();
-        // The API server serves new kinds after a short delay.
-        let gateway_kinds = ["gateways", "listenersets", "httproutes", "grpcroutes", "tlsroutes"];
-        for kind in
-            ["serviceloads", "clusterloads", "serviceexports", "serviceimports"].into_iter().chain(gateway_kinds)
-        {
-            wait_for(kind, DEADLINE, || cluster.try_kubectl(&["get", kind, "--all-namespaces"]).map(drop));
+        // A refused watch would count as an error of the source.
+        let custom_kinds: [(&str, &[&str]); 3] = [
+            ("signpost.dev/v1alpha1", &["serviceloads", "clusterloads"]),
+            ("multicluster.x-k8s.io/v1beta1", &["serviceexports", "serviceimports"]),
+            ("gateway.networking.k8s.io/v1", &["gateways", "listenersets", "httproutes", "grpcroutes", "tlsroutes"]),
+        ];
+        for (version, kinds) in custom_kinds {
+            kinds.iter().for_each(|kind| cluster.wait_for_watch_cache(&format!("{version}/{kind}")));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         ApiServer { cluster, runtime }
