@@ -538,7 +538,7 @@ impl Daemon {
             return;
         }
         self.admin_state.readiness.stop();
-        info!(seconds = period.as_secs(), "shutting down: readiness is off, still answering");
+        info!(seconds = period.as_secs(), "shutting down: /readyz now fails, but queries are still answered");
         tokio::select! {
             () = tokio::time::sleep(period) => {}
             () = signals.shutdown.recv() => {}
@@ -570,15 +570,24 @@ impl Daemon {
         // The writer stops after the listeners, so that it logs all queries that they have queued for the
         // log.
         if let Some(writer) = self.query_log_writer.take() {
-            stop_in_time(writer.stop(), "query log not written in time").await;
+            stop_in_time(
+                writer.stop(),
+                "stopping before the query log is completely written, because it takes too long",
+            )
+            .await;
         }
         let all: Vec<Label> = self.sources.names().cloned().collect();
-        stop_in_time(self.sources.stop(&all), "tasks that read clusters not stopped in time").await;
+        stop_in_time(self.sources.stop(&all), "stopping without waiting any longer for the tasks that read clusters")
+            .await;
         if self.replaced_by.is_some() {
             // An unfinished snapshot is not needed, because the successor writes newer ones.
             self.snapshot_task.abort().await;
         } else {
-            stop_in_time(self.snapshot_task.finish(), "last snapshots not written in time").await;
+            stop_in_time(
+                self.snapshot_task.finish(),
+                "stopping before the last snapshots are written, because it takes too long",
+            )
+            .await;
         }
         stop_in_time(self.driver_task.stop(), "driver not stopped in time").await;
         self.location_watcher.stop().await;
@@ -587,7 +596,7 @@ impl Daemon {
         }
         if let Some(admin) = self.admin.take() {
             admin.stop.cancel();
-            stop_in_time(admin.end, "admin server not stopped in time").await;
+            stop_in_time(admin.end, "stopping without waiting any longer for the admin server").await;
         }
         info!("stopped");
     }

@@ -209,19 +209,21 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
             Finding::passed(format!("{plural} are not installed, which is optional: they provide no host names"))
         }
         (Requirement::Hosts, 403) => Finding::warned(format!(
-            "{plural}{scope} may not be listed ({reason}): their host names are missing; apply config/rbac"
+            "no permission to list {plural}{scope} ({reason}): their host names are missing; apply config/rbac"
         )),
         (Requirement::Configured { api }, 404) => Finding::warned(format!(
             "{plural} are not installed ({reason}), but the configuration needs them: install {api}"
         )),
         (Requirement::Directives, 403 | 404) => Finding::warned(format!(
-            "{plural}{scope} may not be listed ({reason}): directives in this cluster have no effect; apply config/rbac"
+            "no permission to list {plural}{scope} ({reason}): directives in this cluster have no effect; apply \
+             config/rbac"
         )),
         (Requirement::Votes, 403 | 404) => Finding::warned(format!(
-            "{plural}{scope} may not be listed ({reason}): the cluster abstains from votes; apply config/rbac"
+            "no permission to list {plural}{scope} ({reason}): the cluster's health votes are stored in them \
+             and cannot be counted; apply config/rbac"
         )),
         (_, 403) => Finding::failed(format!(
-            "{plural}{scope} may not be listed ({reason}): apply config/rbac and bind the account"
+            "no permission to list {plural}{scope} ({reason}): apply config/rbac and bind the account"
         )),
         _ => Finding::failed(format!("{plural}{scope} cannot be listed: {reason}")),
     }

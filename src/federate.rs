@@ -76,7 +76,7 @@ pub fn run(path: &Path) -> Result<(), FederateError> {
         match tokio::time::timeout(STOP_TIMEOUT, &mut process.control_plane).await {
             Ok(ended) => control_plane_result(ended),
             Err(_) => {
-                warn!("control plane not stopped in time");
+                warn!("stopping without waiting any longer for the control plane");
                 Ok(())
             }
         }
@@ -184,7 +184,7 @@ impl Process {
         };
         let clusters = new.clusters.clone();
         if new != (FederateConfig { clusters: clusters.clone(), ..self.config.clone() }) {
-            warn!("changes of other keys than clusters take effect at the next start");
+            warn!("only changes of the key `clusters` were applied, the others take effect at the next start");
         }
         self.config.clusters = clusters;
         self.update_members().await;

@@ -335,7 +335,7 @@ impl Metrics {
             &[(&[("transport", "tcp")], &self.tcp.shared.durations), (&[("transport", "udp")], &udp.durations)],
         )];
         if let Some(clusters) = self.clusters.get() {
-            let help = "Time from taking a cluster update from the queue until all answers contain it.";
+            let help = "Time from the start of processing a change in a cluster until all answers reflect it.";
             histograms.push(encoding::histogram(
                 "signpost_update_duration_seconds",
                 help,
@@ -379,7 +379,8 @@ impl Metrics {
         let help =
             "Responses above the response rate limit, by action: dropped, slipped (sent in a short form) or sent.";
         udp.limited.write(scrape, "signpost_responses_limited_total", "action", help);
-        let help = "Client networks near the response rate limit that were forgotten, because the table was full.";
+        let help = "Client networks that the rate limiter stopped tracking although they were near the limit, \
+                    because its table was full.";
         scrape.counter("signpost_response_limit_evictions_total", help, &[], udp.limit_evictions.load(Relaxed));
         let help = "Answers that the kernel did not accept for sending.";
         scrape.counter("signpost_udp_send_errors_total", help, &[], udp.send_errors.load(Relaxed));
@@ -397,7 +398,7 @@ impl Metrics {
         let location = *lock(&self.location);
         let help = "Client prefixes with a known location.";
         scrape.gauge("signpost_location_prefixes", help, &[], location.prefixes);
-        let help = "Different orderings of the clusters by distance.";
+        let help = "Number of distinct nearest-first orders of the clusters, over all client locations.";
         scrape.gauge("signpost_location_orderings", help, &[], location.orderings);
         let help = "Memory for prefixes and orderings.";
         scrape.gauge("signpost_location_memory_bytes", help, &[], location.memory_bytes);

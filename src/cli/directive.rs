@@ -157,12 +157,15 @@ fn execute(
 fn check_effect(action: DirectiveAction, config: &Config, cluster: &ClusterConfig) -> Result<(), String> {
     match action {
         DirectiveAction::Release if config.health.is_none() => {
-            return Err("there are no probes (key `health`), so there is nothing to release".to_owned());
+            return Err(
+                "probes are off, because the configuration has no key `health`, so `release` would have no effect"
+                    .to_owned(),
+            );
         }
         DirectiveAction::Drain { .. } | DirectiveAction::ForceUp | DirectiveAction::ForceDown
             if cluster.export == ExportRule::Nothing =>
         {
-            return Err("the cluster exports no Services (export: none), so no answer can change".to_owned());
+            return Err("the cluster is configured with `export: none`, so no answer can change".to_owned());
         }
         _ => {}
     }

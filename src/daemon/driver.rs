@@ -219,8 +219,8 @@ impl Driver {
         if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
             self.health_tasks.write_report_metrics(&mut scrape);
             let skipped: u64 = self.handles.iter().map(|handle| handle.status.reports().skipped()).sum();
-            let help = "Leases and health reports ignored because their cluster does not vote or has too many or \
-                too large ones.";
+            let help = "Leases and health reports that were ignored: their cluster does not vote, or they \
+                        exceed a limit on number or size.";
             scrape.counter(
                 "signpost_health_report_objects_rejected_total",
                 help,

@@ -318,7 +318,7 @@ fn read_in_background(config: Arc<Config>) -> Option<oneshot::Receiver<(GeoMap, 
     match std::thread::Builder::new().name("location-files".to_owned()).spawn(work) {
         Ok(_) => Some(result),
         Err(error) => {
-            warn!(error = error.to_string(), "no thread to read the changed location files, retrying");
+            warn!(error = error.to_string(), "cannot start a thread to read the changed location files, retrying");
             None
         }
     }

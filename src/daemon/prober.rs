@@ -52,7 +52,7 @@ impl ProbeCounters {
         let (name, help) = ("signpost_probes_total", "Finished probes by result: good, or the reason of the failure.");
         scrape.counter(name, help, &[("result", "good")], self.succeeded.load(Relaxed));
         self.failed.write(scrape, name, "result", help);
-        let help = "Probes started late because too many have the same destination or run at once, by limit.";
+        let help = "Probes that were delayed by a limit on concurrent probes, by the kind of limit.";
         self.delays.write(scrape, "signpost_probe_delays_total", "limit", help);
         let micros = |total: &AtomicU64| Duration::from_micros(total.load(Relaxed));
         let help = "Total duration of all successful probes in seconds.";

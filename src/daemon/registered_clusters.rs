@@ -47,7 +47,11 @@ pub fn restore_registrations(config: &mut Config, registrations: &Registrations)
     let stored = config.state_directory.as_deref().map(|directory| {
         read(directory).unwrap_or_else(|error| {
             let path = file_path(directory);
-            warn!(path = %path.display(), error = error.to_string(), "stored registrations unusable, starting without them");
+            warn!(
+                path = %path.display(),
+                error = error.to_string(),
+                "the saved list of registered clusters is unusable, starting without it"
+            );
             BTreeMap::new()
         })
     });
@@ -61,7 +65,11 @@ pub fn store_registrations(config: &Config, registrations: &Registrations) {
     let Some(registered) = registrations.without_credentials() else { return };
     if let Err(error) = write(directory, registered) {
         let path = file_path(directory);
-        warn!(path = %path.display(), error = error.to_string(), "registrations cannot be stored, keeping the previous file");
+        warn!(
+            path = %path.display(),
+            error = error.to_string(),
+            "cannot save the list of registered clusters, keeping the previous file"
+        );
     }
 }
 
@@ -101,7 +109,7 @@ pub fn write_registration_metrics(registrations: &Registrations, scrape: &mut Sc
     let Some(counts) = registrations.counts() else { return };
     let help = "Clusters registered by Secrets.";
     scrape.gauge("signpost_registered_clusters", help, &[], counts.registered);
-    let help = "Deletions of cluster Secrets held until a list confirms them.";
+    let help = "Deleted cluster Secrets that stay in use until a new list from the API server confirms their deletion.";
     scrape.gauge("signpost_cluster_secrets_held_deletions", help, &[], counts.held_deletions);
     for (reason, count) in counts.rejected {
         let help = "Secrets that cannot register a cluster, by reason.";

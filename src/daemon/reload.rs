@@ -89,7 +89,10 @@ impl Daemon {
         };
         // The previous content of an unusable file is more useful than new locations of clusters.
         if let Some(error) = location_files.take_unusable_file() {
-            warn!(error = error.to_string(), "discovered clusters and locations not applied, retrying");
+            warn!(
+                error = error.to_string(),
+                "cannot apply the clusters found in Secrets or the regions found on nodes, retrying"
+            );
             self.apply_discovered_at = Some(Instant::now() + DISCOVERY_RETRY_INTERVAL);
             return Ok(());
         }
@@ -164,7 +167,7 @@ impl Daemon {
         self.rebuild_table(loaded, sources).await?;
         self.replace_secrets_watcher(secrets, &config).await;
         if let Err(error) = configure_query_log(&self.query_log, &mut self.query_log_writer, config.query_log) {
-            warn!(error = error.to_string(), "query log thread not started, keeping the previous settings");
+            warn!(error = error.to_string(), "cannot start a thread for the query log, keeping its previous settings");
         }
         self.start_new_listeners(bound)
     }

@@ -132,7 +132,7 @@ impl ReportWriter {
         if !self.report.set_vote(endpoint, up) && !std::mem::replace(&mut self.full_logged, true) {
             tracing::warn!(
                 cluster = %self.config.cluster.name,
-                "too many endpoints for the vote reports, some get no vote from this instance"
+                "too many addresses to fit into this instance's health reports, so it does not vote on all of them"
             );
         }
     }

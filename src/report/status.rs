@@ -353,7 +353,7 @@ impl fmt::Display for HealthSummary {
         write!(f, "{up} up, {suspect} suspect, {down} down, {unknown} unknown (quorum: {quorum})")?;
         let notes = [
             (self.isolated, "probes fail in too many clusters at once, so this instance does not vote"),
-            (self.frozen, "the circuit breaker has paused removals"),
+            (self.frozen, "too many addresses failed at once, so their removal is paused"),
             (self.own_report_counted == Some(false), "other clusters ignore the reports of this instance"),
         ];
         notes.iter().filter(|(on, _)| *on).try_for_each(|(_, note)| write!(f, "; {note}"))
@@ -414,7 +414,7 @@ pub(super) fn describe_kept(reason: KeptReason) -> String {
             format!("it has only {down} of the {needed} votes that a removal needs")
         }
     };
-    format!("behind all working addresses; not removed, because {because}")
+    format!("listed after all working addresses; not removed, because {because}")
 }
 
 #[cfg(test)]

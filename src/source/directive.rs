@@ -52,7 +52,7 @@ pub fn revoked(data: DirectiveData) -> DirectiveData {
 pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
     let field = |key: &str, fault: Fault| fault.at(format!("data.{key}"), data.get(key).map_or("", String::as_str));
     if let Some(key) = data.keys().find(|key| !KEYS.contains(&key.as_str())) {
-        let text = format!("belongs to an unknown key (known: {})", KEYS.join(", "));
+        let text = format!("is the value of an unknown key (known: {})", KEYS.join(", "));
         return Err(field(key, Fault::new(Category::Directive, text)));
     }
     let text = |key: &str| data.get(key).map(String::as_str);

@@ -84,7 +84,8 @@ impl Fault {
         fault(Annotation, "only applies to Services of type LoadBalancer; annotation ignored");
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
-        "belongs to an unknown annotation (known: address, export, hostname, load, probe, ttl, weight); annotation ignored",
+        "is the value of an unknown annotation (known: address, export, hostname, load, probe, ttl, weight); \
+         annotation ignored",
     );
 
     // Directives. The directive is rejected.

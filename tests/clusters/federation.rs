@@ -302,7 +302,8 @@ fn deleted_namespaces_keep_what_others_created() {
         let events = federation.api.try_kubectl(&["get", "events", "--field-selector=reason=NamespaceKept"])?;
         let expected = [
             "cluster-2: keeps the namespace: it contains Ingress local, Role local",
-            "cluster-3: keeps the namespace: it may contain non-federated objects: cannot discover the kinds of \
+            "cluster-3: keeps the namespace: it might contain objects that the federation did not create: \
+             cannot discover the kinds of \
              broken.example.com/v1 (status 503",
         ];
         if expected.iter().all(|text| events.contains(text)) { Ok(()) } else { Err(events) }

@@ -171,7 +171,7 @@ fn without_a_server_the_cluster_is_identified_by_other_means() {
     // The configuration names a kubeconfig whose current context has changed.
     let named = test.kubeconfig(["cluster-1", "cluster-2"], User::Admin);
     let config = test.changed_config(&signpost, &[no_server, no_state, (&reader, &named)]);
-    assert_fails(&config, "drain cluster-2 --no-wait", &["is named after the cluster cluster-1"]);
+    assert_fails(&config, "drain cluster-2 --no-wait", &["has the name of another cluster, cluster-1"]);
     // An account that cannot identify its API server. It does not help that the server has the configured address.
     let stranger = test.kubeconfig(["one", "two"], User::Unprivileged);
     let line = format!("drain cluster-2 --kubeconfig {stranger} --context two");

@@ -197,7 +197,7 @@ fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
     }
     let explained = signpost.run_command(&["explain", &cart]).expect("an explanation");
     assert!(explained.contains("ago; unresponsive"), "{explained}");
-    assert!(explained.contains("cluster unresponsive, last in its band"), "{explained}");
+    assert!(explained.contains("cluster unresponsive, listed after equally near clusters"), "{explained}");
     let shown = signpost.run_command(&["status"]).expect("a status");
     let line = shown.lines().find(|line| line.starts_with("cluster-2 ")).expect("a line");
     assert!(line.contains("synced, unresponsive"), "{shown}");

@@ -126,7 +126,7 @@ fn each_problem_is_reported() {
     for (verdict, part) in [
         ("FAILED", "state: /proc/signpost is not writable"),
         ("passed", "cluster cluster-1: services may be listed"),
-        ("FAILED", "cluster cluster-2: services may not be listed (status 403"),
+        ("FAILED", "cluster cluster-2: no permission to list services (status 403"),
         ("passed", "cluster cluster-2: endpointslices may be listed"),
         ("FAILED", "cluster cluster-3: its API server does not answer"),
         ("FAILED", "server: cluster-2 is not synced"),

@@ -249,7 +249,10 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
         (&["drain", "cluster-1/m/web"], "no cluster exports a Service in the namespace m, only in n"),
         (&["drain", "cluster-1/n/rare"], "cluster-1 exports no Service n/rare, only cluster-2"),
         (&["force-down", "cluster-2/n/inside"], "cluster-2 has the Service n/inside, but does not export it: its type"),
-        (&["release", "cluster-1"], "there are no probes (key `health`), so there is nothing to release"),
+        (
+            &["release", "cluster-1"],
+            "probes are off, because the configuration has no key `health`, so `release` would have no effect",
+        ),
         (&["undrain", "cluster-1", "--release"], "there is no directive to delete"),
         (&["undrain", "cluster-1/n/web"], "there is no directive to delete"),
     ] {
@@ -311,6 +314,6 @@ fn a_cluster_without_services_can_be_released() {
     let released = test_bed.signpost.run_command(&["release", "cluster-2"]).expect("a successful release");
     assert!(released.contains(" (active); to undo: signpost undrain cluster-2 --release"), "{released}");
     let error = test_bed.signpost.run_command(&["drain", "cluster-2"]).expect_err("there is nothing to drain");
-    assert!(error.contains("exports no Services (export: none)"), "{error}");
+    assert!(error.contains("is configured with `export: none`"), "{error}");
     test_bed.run_command(&["undrain", "cluster-2", "--release"]);
 }

@@ -185,7 +185,7 @@ fn the_reason_for_a_missing_address_is_shown() {
             let (_, text, errors) = explain(&server, &[&[question.as_str()], offline].concat());
             assert!(text.contains(&format!("{prefix}{reason}")), "{name}, {offline:?}: {text}{errors}");
             // The configuration shows that cluster-3 cannot have the service.
-            assert_eq!(text.contains("unexported cluster-3: the cluster's `namespaces`"), !is_exported, "{text}");
+            assert_eq!(text.contains("unexported cluster-3: this namespace is not listed"), !is_exported, "{text}");
         }
         let (_, text) = server.admin(&format!("/services?search={name}.apps")).expect("the admin server answers");
         let json: serde_json::Value = serde_json::from_str(&text).expect("JSON");

@@ -162,7 +162,7 @@ fn an_unreachable_backend_is_omitted_until_it_returns() {
 
     // If probes fail in two of three clusters, this instance is more likely to be cut off itself.
     test_bed.kill(3);
-    test_bed.expect_log("abstaining because this instance may be cut off");
+    test_bed.expect_log("may have lost its network and stops voting");
     test_bed.expect_clusters("only the working cluster is nearest", REMOVAL_TIMEOUT, &[1]);
     assert_holds("the third cluster is not removed", Duration::from_secs(4), || {
         check_equal(third_octets(&test_bed.dig(internal, "web.n")?), BTreeSet::from([0, 3]))

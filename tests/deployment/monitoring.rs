@@ -164,7 +164,7 @@ fn metrics_and_alerts_of_the_federation_are_documented() {
     let code = source.split("#[cfg(test)]").next().expect("the code comes before the tests");
     let counters =
         code.split('"').filter(|literal| literal.starts_with("signpost_federate_") && !literal.contains('{'));
-    let gauges = code.split("add(\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let gauges = code.split(" add(").skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
     let exported: BTreeSet<String> =
         counters.map(str::to_owned).chain(gauges.map(|name| format!("signpost_federate_{name}"))).collect();
     assert!(exported.len() > 10, "{exported:?}");

@@ -423,12 +423,15 @@ impl Control {
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
         let DirectiveChanges { changed_subjects, shifted_clusters, lost, exceeded_limit: _ } = changes;
         for (cluster, key) in lost {
-            let text = format!("the ConfigMap {key} is gone with its namespace, its directive stays in force");
+            let text = format!(
+                "the ConfigMap {key} was deleted together with its namespace, but its directive stays in force"
+            );
             self.notify(ChangeKind::Directive, cluster, None, text);
             warn!(
                 cluster = %self.cluster_name(cluster),
                 directive = %key,
-                "ConfigMap gone with its namespace, its directive stays in force until `signpost undrain` or its end time"
+                "ConfigMap was deleted together with its namespace, but its directive stays in force until \
+                 `signpost undrain` or its end time"
             );
         }
         for cluster in shifted_clusters {
@@ -498,7 +501,9 @@ impl Control {
         let DirectiveEffect { drained, forced_health, short_ttl, breaker_released, .. } =
             self.overrides.directives.effect(subject);
         let effect = match (forced_health, drained, short_ttl) {
-            _ if breaker_released => "has its circuit breaker overridden: answers omit all addresses that are down",
+            _ if breaker_released => {
+                "has a `release` directive: answers omit all addresses that are down, even if many failed at once"
+            }
             (Some(Health::Down), ..) => "is forced down",
             (Some(_), ..) => "is forced up",
             (None, true, _) => "is drained",
@@ -593,12 +598,16 @@ impl Control {
             warn!(
                 cluster = %name,
                 services = held,
-                "most services unready within 60 s, keeping them in answers behind all other clusters"
+                "most services became unready within 60 s, keeping this cluster's addresses in the answers but \
+                 listing them last"
             );
-            "lost most ready services at once: they stay in the answers, behind all other clusters"
+            "reports most services as unready at once: its addresses stay in the answers, but are listed last"
         } else {
-            info!(cluster = %name, "mass loss of readiness ended, unready services are omitted again");
-            "has its normal rank again, and unready services are omitted"
+            info!(
+                cluster = %name,
+                "cluster is no longer listed last, and its unready services are omitted from answers again"
+            );
+            "is no longer listed last, and its unready services are omitted from answers again"
         };
         self.notify(ChangeKind::Cluster, cluster, None, change);
     }
@@ -617,7 +626,8 @@ impl Control {
             if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
                 new.insert(self.now);
                 let text = format!(
-                    "mass deletion: keeping {} until a relist confirms the deletion",
+                    "deleted most objects at once: {} stay in use until a new list from the API server confirms \
+                     the deletion",
                     count_of(held.count, held.kind.name())
                 );
                 self.notify(ChangeKind::Cluster, held.cluster, None, text);
@@ -625,7 +635,8 @@ impl Control {
                     cluster = %self.cluster_name(held.cluster),
                     kind = held.kind.label(),
                     held = held.count,
-                    "more than half of the objects deleted within 60 s, holding deletions until a list confirms them"
+                    "more than half of the objects deleted within 60 s, still using them until a new list from \
+                     the API server confirms the deletions"
                 );
             }
             let state = &mut self.clusters[held.cluster.index()];

@@ -163,7 +163,7 @@ pub enum ZoneFileFault {
     BadName { text: String, why: String },
     #[error("the first record has no owner; begin its line with a name, or with @ for the zone itself")]
     NoOwner,
-    #[error("{owner} is not in the zone {zone}; remove the record, or add a final dot or take one away")]
+    #[error("{owner} is not in the zone {zone}; remove the record, or check the final dot of its name")]
     OutsideZone { owner: Name, zone: Name },
     #[error("{owner} is not in the zone {zone}, because $ORIGIN is {origin}; remove $ORIGIN or correct it")]
     ForeignOrigin { owner: Name, zone: Name, origin: Name },

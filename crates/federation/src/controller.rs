@@ -1031,7 +1031,9 @@ impl Controller {
         if let Some(kind) = Kind::ALL.into_iter().find(|kind| !cluster.is_listed(*kind)) {
             // The Namespace may contain objects of this kind, perhaps because the list is forbidden.
             let is_late = cluster.unavailable_since(kind).is_some_and(|since| now >= since + self.settings.dead_after);
-            let reason = || format!("it may contain non-federated objects: cannot list {}", kind.plural());
+            let reason = || {
+                format!("it might contain objects that the federation did not create: cannot list {}", kind.plural())
+            };
             return if is_late { keep(reason()) } else { Step::Wait };
         }
         let mut contained = cluster.objects_in(&object.key.name).peekable();
@@ -1042,7 +1044,10 @@ impl Controller {
                 !is_known && !object.is_deleted && self.matching_tombstone(name, Some(object)).is_none()
             };
             return contained.find(is_orphan).map_or(Step::Wait, |orphan| {
-                keep(format!("it contains {}, a copy whose federated object is missing", orphan.key))
+                keep(format!(
+                    "it contains {}, a copy of an object that no longer exists in the federation API",
+                    orphan.key
+                ))
             });
         }
         match cluster.progress.get(&object.key).and_then(|progress| progress.content.as_ref()) {
@@ -1082,7 +1087,7 @@ impl Controller {
         if let Some(mark) = object.mark.as_ref().filter(|_| is_copy && !has_current_template)
             && mark.source_revision > self.guard.stamp(federated.revision)
         {
-            let message = "the object was made from a newer version than that of the federation API; to overwrite it, \
+            let message = "the copy in the cluster is newer than the object in the federation API; to overwrite it, \
                            change the federated object";
             return Step::problem("NewerInMember", message);
         }

@@ -85,8 +85,8 @@ impl NamespaceContent {
     /// Returns the reason to keep the namespace, or `None` if its deletion loses nothing.
     pub fn reason_to_keep(&self) -> Option<String> {
         let found = (!self.foreign.is_empty()).then(|| format!("it contains {}", self.foreign.join(", ")));
-        let gaps =
-            (!self.gaps.is_empty()).then(|| format!("it may contain non-federated objects: {}", self.gaps.join(", ")));
+        let gaps = (!self.gaps.is_empty())
+            .then(|| format!("it might contain objects that the federation did not create: {}", self.gaps.join(", ")));
         found.into_iter().chain(gaps).reduce(|found, gaps| format!("{found}; {gaps}"))
     }
 }

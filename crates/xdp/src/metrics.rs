@@ -71,7 +71,8 @@ impl XdpMetrics {
             ("rx_invalid", XdpCounter::RxInvalid),
             ("tx_invalid", XdpCounter::TxInvalid),
         ] {
-            let help = "Frames that were dropped between the XDP program and the answering of queries.";
+            let help =
+                "Frames that the XDP program passed to Signpost, but that were dropped before they were answered.";
             scrape.counter("signpost_xdp_dropped_total", help, &[interface, ("reason", reason)], count(counter));
         }
     }

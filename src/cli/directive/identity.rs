@@ -93,7 +93,10 @@ pub async fn verify(
         // Only the configuration defines the cluster, so there is no other UID to compare with.
         return match context.and_then(|context| context.other_namesake(name, &config.clusters)) {
             None => Ok(api),
-            Some(other) => Err(describe_unknown_uid(cluster, &format!("{subject} is named after the cluster {other}"))),
+            Some(other) => Err(describe_unknown_uid(
+                cluster,
+                &format!("{subject} has the name of another cluster, {other}, and may lead there"),
+            )),
         };
     }
     // The address of a server proves nothing: behind an access proxy, the credentials select the cluster.

@@ -94,9 +94,11 @@ fn export_rule(cluster: &ClusterConfig, service: &ServiceKey) -> String {
         return format!("the key `namespaces` of the cluster excludes {}", service.namespace);
     }
     match cluster.export {
-        ExportRule::LoadBalancer => "its type is not LoadBalancer (export: loadBalancer)",
-        ExportRule::Annotated => "it lacks the annotation signpost.dev/export: \"true\" (export: annotated)",
-        ExportRule::ServiceExport => "it has no ServiceExport (export: serviceExport)",
+        ExportRule::LoadBalancer => "its type is not LoadBalancer, which the setting `export: loadBalancer` requires",
+        ExportRule::Annotated => {
+            "it lacks the annotation signpost.dev/export: \"true\", which the setting `export: annotated` requires"
+        }
+        ExportRule::ServiceExport => "it has no ServiceExport, which the setting `export: serviceExport` requires",
         ExportRule::All => "`signpost explain` shows the reason",
         ExportRule::Nothing => "export: none",
     }

@@ -62,7 +62,7 @@ fn each_invalid_configuration_has_the_expected_errors() {
                 VALID,
                 "clusters: [{name: c1, inCluster: true}, {name: c1, kubeconfig: {file: kubeconfig, context: x}}]\n",
             ],
-            "3:48: clusters[1].name: the cluster \"c1\" is already clusters[0]",
+            "3:48: clusters[1].name: the cluster \"c1\" is listed twice, first as clusters[0]",
         ),
         (
             &[VALID, "clusters: [{name: c1, inCluster: true, labels: {a/b/c: x}}]\n"],

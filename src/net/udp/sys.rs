@@ -245,7 +245,7 @@ impl DatagramBatch for Batch {
 
     #[inline]
     fn buffer(&mut self, index: usize) -> &mut [u8; SLOT_SIZE] {
-        assert!(index < self.received, "the index refers to a received datagram");
+        assert!(index < self.received, "the index must refer to a received datagram");
         // SAFETY: `index` is within the array, all of which is initialised. The returned slice borrows one
         // slot for as long as `self` is borrowed.
         unsafe { &mut (*self.storage.as_ptr()).slots[index].octets }
@@ -254,7 +254,7 @@ impl DatagramBatch for Batch {
     // Inlined, because the result would otherwise be returned in memory.
     #[inline(always)]
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>> {
-        assert!(index < self.received, "the index refers to a received datagram");
+        assert!(index < self.received, "the index must refer to a received datagram");
         let s = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and the kernel wrote this entry. The returned slice borrows
         // one slot for as long as `self` is borrowed.
@@ -273,7 +273,7 @@ impl DatagramBatch for Batch {
 
     #[inline(always)]
     fn admit_ipv4(&self, index: usize) -> Option<Admitted<'_, Ipv4Addr>> {
-        assert!(index < self.received, "the index refers to a received datagram");
+        assert!(index < self.received, "the index must refer to a received datagram");
         let s = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and the kernel wrote this entry; as in `source`, the address
         // may be read as either member. The slot is borrowed for as long as `self` is.
@@ -291,7 +291,7 @@ impl DatagramBatch for Batch {
 
     #[inline]
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize) {
-        assert!(index < self.received && length <= SLOT_SIZE, "the index refers to a received datagram");
+        assert!(index < self.received && length <= SLOT_SIZE, "the index must refer to a received datagram");
         let s = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and no reference into them is alive. Both members of the union are
         // plain integers. The length of the larger one is valid for both families: the kernel reads as much as the
@@ -318,7 +318,7 @@ impl DatagramBatch for Batch {
     }
 
     fn discard(&mut self, index: usize) {
-        assert!(index < self.received, "the index refers to a received datagram");
+        assert!(index < self.received, "the index must refer to a received datagram");
         // SAFETY: as in `replace`.
         unsafe { (*self.storage.as_ptr()).receive[index].msg_hdr.msg_namelen = 0 };
     }
@@ -327,7 +327,7 @@ impl DatagramBatch for Batch {
     fn reply(&mut self, index: usize, length: usize) {
         assert!(
             index < self.received && self.queued < BATCH && length <= SLOT_SIZE,
-            "an answer is written over its query"
+            "an answer must fit into the buffer of a received query"
         );
         let s = self.storage.as_ptr();
         // SAFETY: `index` and `queued` are within the arrays; the pointers derive from `s`; no reference is alive.

@@ -329,7 +329,7 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unread
         reasons.push("suspect, last in its band".to_owned());
     }
     if view.unresponsive {
-        reasons.push("cluster unresponsive, last in its band".to_owned());
+        reasons.push("cluster unresponsive, listed after equally near clusters".to_owned());
     }
     reasons.join("; ")
 }

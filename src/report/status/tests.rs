@@ -147,7 +147,8 @@ fn the_table_shows_clusters_and_problems() {
 signpost 1, up 2 h, ready
 zones      z. (federation); 4 names of services and namespaces
 listeners  127.0.0.1:53 external
-health     1 up, 3 suspect, 4 down, 2 unknown (quorum: majority); the circuit breaker has paused removals; other clusters ignore the \
+health     1 up, 3 suspect, 4 down, 2 unknown (quorum: majority); too many addresses failed at once, so their \
+removal is paused; other clusters ignore the \
                         reports of this instance
 warning    the distance to a is unknown
 problem    a load balancer's host name cannot be resolved

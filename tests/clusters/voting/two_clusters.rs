@@ -110,7 +110,7 @@ fn fail_over(decides_alone: bool, reason: &str) {
 fn clients_get_the_working_cluster_by_majority() {
     fail_over(
         false,
-        "behind all working addresses; not removed, because it has only 1 of the 2 votes that a removal needs",
+        "listed after all working addresses; not removed, because it has only 1 of the 2 votes that a removal needs",
     );
 }
 

@@ -89,7 +89,7 @@ async fn diagnose_only_warns_about_missing_permissions() {
     for (level, start) in [
         (FindingLevel::Passed, "gateways may be listed"),
         (FindingLevel::Passed, "httproutes are not installed"),
-        (FindingLevel::Warned, "ingresses may not be listed"),
+        (FindingLevel::Warned, "no permission to list ingresses"),
     ] {
         assert!(findings.iter().any(|found| found.level == level && found.text.starts_with(start)), "{findings:#?}");
     }

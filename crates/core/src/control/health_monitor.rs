@@ -111,7 +111,7 @@ impl HealthMonitor {
         let Some(vote_counter) = self.tracker.vote_counter() else { return };
         let (voters, needed) = (vote_counter.voters().count(), vote_counter.quorum().removal_threshold());
         if needed > voters {
-            warn!(voters, needed, "too few voters to remove addresses, the votes have no effect");
+            warn!(voters, needed, "too few clusters vote on health, so no failed address can be removed from answers");
         }
         if let QuorumConfig::Majority(MajorityConfig { own_cluster: None, .. }) = &health.quorum {
             info!("this instance counts votes but does not vote: set health.cluster to its cluster to change that");
@@ -266,23 +266,27 @@ impl HealthMonitor {
             }
             if rewrite_report {
                 let cluster = &reporter.settings.cluster.name;
-                info!(%cluster, "the API server returned other votes than this instance wrote, writing them again");
+                info!(
+                    %cluster,
+                    "the votes in the API server differ from those that this instance wrote, writing them again"
+                );
                 self.actions.push(Action::WriteReport(VoteUpdate::Republish));
             }
         }
         self.record_changes(&changed);
         let (isolated, frozen) = (self.tracker.is_isolated(), self.tracker.is_frozen());
         match (std::mem::replace(&mut self.isolated, isolated), isolated) {
-            (false, true) => {
-                self.record_problem("probes fail in too many clusters, abstaining because this instance may be cut off")
-            }
+            (false, true) => self.record_problem(
+                "probes fail in too many clusters, so this instance may have lost its \
+                                     network and stops voting on health",
+            ),
             (true, false) => self.record_recovery("probes reach enough clusters, voting again"),
             (false, false) | (true, true) => {}
         }
         match (std::mem::replace(&mut self.frozen, frozen), frozen) {
-            (false, true) => {
-                self.record_problem("too many addresses went down at once, removing no more for 10 minutes")
-            }
+            (false, true) => self.record_problem(
+                "too many addresses went down at once, no more are removed from answers for 10 minutes",
+            ),
             (true, false) => self.record_recovery("resuming the removal of addresses that are down"),
             (false, false) | (true, true) => {}
         }

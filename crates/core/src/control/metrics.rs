@@ -10,16 +10,17 @@ use crate::model::{Category, Moment};
 
 /// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
-    let help = "Names of services and namespaces in the answer table.";
+    let help = "Number of DNS names that are served for services and namespaces.";
     scrape.gauge("signpost_table_names", help, &[], control.publisher.name_count());
     for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
         let help = "Names and addresses of services omitted from answers, by reason.";
         scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));
     }
     let SheddingCounts { shedding, overloaded } = control.loads().counts();
-    let help = "Cluster backends that shed clients to other clusters because of load.";
+    let help =
+        "Services that send some clients to other clusters because of high load, counted once per loaded cluster.";
     scrape.gauge("signpost_backends_shedding", help, &[], shedding);
-    let help = "Overloaded cluster backends, which answers list last.";
+    let help = "Overloaded services, counted once per cluster. Answers list such a cluster last.";
     scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
     let help = "Load balancer hostnames whose last lookup failed for IPv4, IPv6 or both.";
     scrape.gauge("signpost_hostnames_unresolved", help, &[], control.hostnames().unresolved_count());
@@ -30,7 +31,7 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     for TrackedDirective { cluster, directive, phase, is_lost, .. } in control.directives().tracked(now) {
         let (cluster, action, phase) =
             (control.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
-        let help = "Operators' directives by cluster, action and phase.";
+        let help = "Directives (orders of operators, such as a drain) by cluster, action and phase.";
         scrape.gauge("signpost_directives", help, &[("cluster", cluster), ("action", action), ("phase", phase)], 1_u64);
         let help = "Directives that stay in force although their namespace was deleted.";
         scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
@@ -65,7 +66,7 @@ fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
     }
     for held in control.index.held_deletions() {
         let labels = &[("cluster", control.cluster_name(held.cluster).as_str()), ("kind", held.kind.label())];
-        let help = "Deletions held until a list confirms them.";
+        let help = "Deleted objects that stay in use until a new list from the API server confirms their deletion.";
         scrape.gauge("signpost_cluster_held_deletions", help, labels, held.count);
     }
 }
@@ -79,11 +80,11 @@ impl HealthMonitor {
             scrape.gauge("signpost_health_endpoints", help, &[("health", health)], count);
         }
         for (to, count) in ["fine", "unreached", "disputed", "suspect", "down"].into_iter().zip(tracker.transitions()) {
-            let help = "Health changes of external endpoints, by new health.";
+            let help = "Changes of the health of load balancer addresses, by the new state.";
             scrape.counter("signpost_health_transitions_total", help, &[("to", to)], count);
         }
         for (vote, count) in ["up", "down", "abstain"].into_iter().zip(tracker.own_vote_counts()) {
-            let help = "Probed external endpoints by this instance's own vote.";
+            let help = "Load balancer addresses that this instance probes, by its own result.";
             scrape.gauge("signpost_health_own_votes", help, &[("vote", vote)], count);
         }
         let help = "1 while this instance abstains from voting, because too many of its probes fail at the same time.";
@@ -92,23 +93,24 @@ impl HealthMonitor {
         scrape.gauge("signpost_health_frozen", help, &[], tracker.is_frozen());
         let help = "Addresses excluded from probing; they are served as if they were up.";
         scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses());
-        let help = "Changed votes on endpoints that this instance does not know.";
+        let help = "Changes of health votes that concern an address that this instance does not know.";
         scrape.counter("signpost_health_unknown_endpoint_votes_total", help, &[], tracker.unknown_endpoint_votes());
         if let Some(is_counted) = self.is_own_report_counted() {
-            let help = "1 while this instance can read its own health report back and the report counts.";
+            let help = "1 while the health votes that this instance writes to its API server can be read back \
+                        and are counted.";
             scrape.gauge("signpost_health_own_report_counted", help, &[], is_counted);
         }
         for voter in self.voters() {
             let cluster = voter.cluster.as_str();
-            let help = "Instances in a voting cluster whose health reports count.";
+            let help = "Number of Signpost instances in a cluster that take part in health votes.";
             scrape.gauge("signpost_health_voter_replicas", help, &[("cluster", cluster)], voter.counted);
             if let Some(at) = voter.last_heartbeat {
-                let help = "Seconds since the last new heartbeat of a voting cluster.";
+                let help = "Seconds since a Signpost instance in a voting cluster last renewed its Lease.";
                 scrape.gauge("signpost_health_voter_heartbeat_age_seconds", help, &[("cluster", cluster)], now - at);
             }
             for (reason, count) in IgnoreReason::ALL.into_iter().zip(voter.ignored) {
                 let labels = &[("cluster", cluster), ("reason", reason.label())];
-                let help = "Instances in a voting cluster whose health reports are ignored, by reason.";
+                let help = "Number of Signpost instances in a cluster that are excluded from health votes, by reason.";
                 scrape.gauge("signpost_health_voter_replicas_ignored", help, labels, count);
             }
         }

@@ -102,7 +102,7 @@ impl NoteLog {
         if *count == MAX_SERVICES + 1 && !is_harmless {
             warn!(
                 limit = MAX_SERVICES,
-                "too many services with omitted names, not logging further ones for up to 60 s"
+                "too many warnings about names that are left out of the answers, logging no more of them for up to 60 s"
             );
         }
         *count <= MAX_SERVICES

@@ -90,7 +90,7 @@ pub enum Reason {
     ExternalName,
     #[error("the Service is being deleted")]
     BeingDeleted,
-    #[error("the cluster's `namespaces` does not contain this namespace")]
+    #[error("this namespace is not listed in the cluster's key `namespaces`")]
     OtherNamespace,
     #[error("the Service is invalid: {0}")]
     InvalidService(Box<Reason>),
@@ -104,7 +104,7 @@ pub enum Reason {
     UnresolvedLoadBalancer { names: String },
     #[error("the host name {names} of {object} is not resolved")]
     UnresolvedGateway { names: String, object: String },
-    #[error("{address} is only for clients inside clusters (insideIngressCidrs)")]
+    #[error("{address} is only for clients inside clusters, because it is in the cluster's `insideIngressCidrs`")]
     OnlyInsideClusters { address: IpAddr },
     /// The load balancer is omitted, because none of its addresses is in the configured ranges. `address` is the first.
     #[error("{address} is withheld, because {}", missing_range(*is_special_purpose))]
@@ -201,9 +201,9 @@ pub enum Reason {
         "the namespace with {0} of its directives was deleted, but they stay in force: end them with `signpost undrain`"
     )]
     LostDirectives(usize),
-    #[error("{count} deleted {kinds} stay in use until a relist confirms their deletion")]
+    #[error("{count} deleted {kinds} stay in use until a new list from the API server confirms their deletion")]
     HeldDeletions { count: usize, kinds: &'static str },
-    #[error("{0} services became unready at once, so the cluster comes behind all others: check its nodes")]
+    #[error("{0} services became unready at once, so answers list the cluster last: check its nodes")]
     MassUnready(usize),
 }
 

@@ -79,19 +79,19 @@ pub enum ProbeSpecError {
     DuplicateSetting,
     #[error("has a port that is not a TCP port of the Service")]
     Port,
-    #[error("has a path that does not start with / or is not at most 256 URL characters")]
+    #[error("has an invalid path: it must start with / and have at most 256 URL characters")]
     Path,
     #[error("has a host that is not a host name with a domain")]
     Host,
     #[error("has a status that is not a number from 100 to 599 or a range such as 200-399")]
     Status,
-    #[error("has a service that is not at most 256 visible ASCII characters")]
+    #[error("has a gRPC service name with more than 256 characters, or with others than visible ASCII")]
     Service,
     #[error("has an interval outside the range from 1s to 300s")]
     Interval,
     #[error("has a timeout outside the range from 100ms to 10s or above its interval")]
     Timeout,
-    #[error("has a fall or rise outside the range from 1 to 100")]
+    #[error("has a `fall` or `rise` outside the range from 1 to 100")]
     Threshold,
 }
 

@@ -201,7 +201,7 @@ impl DistinctClusters {
         if let Some(text) = name.text()
             && let Some(first) = earlier_use(&mut self.names, text.to_owned(), &at.path)
         {
-            name.report(format!("the cluster {} is already {first}", quoted(text)));
+            name.report(format!("the cluster {} is listed twice, first as {first}", quoted(text)));
         }
         name.parse(Label::parse).unwrap_or_else(default_label)
     }

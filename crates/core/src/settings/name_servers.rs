@@ -36,7 +36,7 @@ impl NameServer {
             let host_name = |text| zone_name(text).map_err(|_| is_not(text, "a host name, as in ns1.example.com"));
             let (key, name) = (at.key("name"), at.required("name").parse(host_name)?);
             if let Some(first) = earlier_use(&mut names, name.clone(), &at.path) {
-                key.report(format!("the name server {name} is already {first}"));
+                key.report(format!("the name server {name} is listed twice, first as {first}"));
             }
             if let Some(zone) = zones.iter().find(|zone| zone.file.is_none() && name.is_at_or_below(&zone.name)) {
                 let message = format_args!("{name} is in the zone {}, so it needs `addresses`", zone.name);

@@ -127,7 +127,7 @@ impl ZoneConfig {
             let zone = ZoneConfig::read(&at, clusters);
             if let Some(first) = earlier_use(&mut names, zone.name.clone(), &at.path) {
                 let is_valid = zone.name.label_count() > 0;
-                at.key("name").report_if(is_valid, format!("the zone {} is already {first}", zone.name));
+                at.key("name").report_if(is_valid, format!("the zone {} is listed twice, first as {first}", zone.name));
             }
             zones.push(zone);
         }
@@ -213,7 +213,7 @@ impl ZoneConfig {
             let Some(key) = key else { continue };
             if let Some(first) = keys.insert(key.clone(), i) {
                 let name = at.key("host").if_set().unwrap_or(at.key("name"));
-                at.shown_at(&name).report(format!("the service {key} is already services[{first}]"));
+                at.shown_at(&name).report(format!("the service {key} is listed twice, first as services[{first}]"));
             }
             services.insert(key, service);
         }
@@ -268,7 +268,7 @@ impl Modes {
         let (external, internal) = (mode("externalMode", defaults.external), mode("internalMode", defaults.internal));
         at.key("spare").report_if(
             at.key("spare").is_set() && external != nearest && internal != nearest,
-            "`spare` applies only to the mode `nearest`, which neither externalMode nor internalMode has",
+            "`spare` applies only to the mode `nearest`, but neither externalMode nor internalMode is set to it",
         );
         Modes { external, internal, spare }
     }

@@ -132,17 +132,47 @@ fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
     add("leader", "1 if this instance leads.", "", vec![("", flag(status.is_leader))])?;
     let paused = flag(status.paused.is_some());
     add("paused", "1 if nothing is written to the members, for example after a restore.", "", vec![("", paused)])?;
-    add("objects", "Objects of the federation API that are propagated.", "", vec![("", status.objects.len() as f64)])?;
+    add(
+        "objects",
+        "Objects in the federation API that are copied to member clusters.",
+        "",
+        vec![("", status.objects.len() as f64)],
+    )?;
     add("problems", "Objects with a problem, counted once per affected cluster.", "reason", count_problems(status))?;
     let clusters = |value: &dyn Fn(&crate::controller::ClusterStatus) -> f64| {
         status.clusters.iter().map(|cluster| (cluster.name.as_str(), value(cluster))).collect()
     };
-    add("cluster_synced", "1 if all lists of the member were read.", "cluster", clusters(&|c| flag(c.is_synced)))?;
+    add(
+        "cluster_synced",
+        "1 once all objects of the member cluster have been listed.",
+        "cluster",
+        clusters(&|c| flag(c.is_synced)),
+    )?;
     add("cluster_reachable", "1 if the API server responds.", "cluster", clusters(&|c| flag(c.is_reachable)))?;
-    add("cluster_dead", "1 if the majority cannot reach the member.", "cluster", clusters(&|c| flag(c.is_dead)))?;
-    add("cluster_objects", "Objects of the federation in the member.", "cluster", clusters(&|c| c.objects as f64))?;
-    add("queue_length", "Objects that wait for a request.", "cluster", clusters(&|c| c.queued as f64))?;
-    add("orphans", "Copies whose federated original is missing.", "cluster", clusters(&|c| c.orphans as f64))?;
+    add(
+        "cluster_dead",
+        "1 if most instances of `signpost federate` cannot reach the member cluster.",
+        "cluster",
+        clusters(&|c| flag(c.is_dead)),
+    )?;
+    add(
+        "cluster_objects",
+        "Copies of federated objects that exist in the member cluster.",
+        "cluster",
+        clusters(&|c| c.objects as f64),
+    )?;
+    add(
+        "queue_length",
+        "Objects that are waiting to be written to an API server.",
+        "cluster",
+        clusters(&|c| c.queued as f64),
+    )?;
+    add(
+        "orphans",
+        "Copies in the member cluster whose original no longer exists in the federation API.",
+        "cluster",
+        clusters(&|c| c.orphans as f64),
+    )?;
     Ok(registry)
 }
 

@@ -127,7 +127,7 @@ pub async fn run(
                     delete_old(&leases, &instances).await;
                 }
             }
-            Err(error) => tracing::debug!(error, "cannot exchange votes on dead clusters"),
+            Err(error) => tracing::debug!(error, "cannot read or write the votes on which clusters are unreachable"),
         }
         let now_dead = dead_clusters(settings.dead_after, &own, &instances.votes(Instant::now()), &dead);
         for cluster in now_dead.symmetric_difference(&dead) {
