@@ -318,9 +318,7 @@ impl Driver {
                     self.restore(id, snapshot);
                     continue;
                 }
-                Ok(Ok(Some(_))) => {
-                    "was written before the cluster's export, namespaces or source setting changed".to_owned()
-                }
+                Ok(Ok(Some(_))) => "is outdated: the cluster's source, `export` or `namespaces` has changed".to_owned(),
                 Ok(Err(unusable)) => unusable.to_string(),
                 Err(panic) => panic.to_string(),
             };

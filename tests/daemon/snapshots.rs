@@ -303,7 +303,7 @@ fn a_snapshot_that_contradicts_the_configuration_is_ignored() {
     let log = signpost.log();
     for expected in [
         "cluster-2.snapshot error=\"belongs to cluster cluster-1\"",
-        "cluster-3.snapshot error=\"was written before the cluster's export, namespaces or source setting changed\"",
+        "cluster-3.snapshot error=\"is outdated: the cluster's source, `export` or `namespaces` has changed\"",
     ] {
         assert!(log.contains(expected), "{log}");
     }

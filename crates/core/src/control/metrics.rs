@@ -17,8 +17,7 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));
     }
     let SheddingCounts { shedding, overloaded } = control.loads().counts();
-    let help =
-        "Services that send some clients to other clusters because of high load, counted once per loaded cluster.";
+    let help = "Pairs of service and cluster whose load is so high that some clients are sent to other clusters.";
     scrape.gauge("signpost_backends_shedding", help, &[], shedding);
     let help = "Overloaded services, counted once per cluster. Answers list such a cluster last.";
     scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
