@@ -319,7 +319,7 @@ impl HealthMonitor {
             self.notify(Some(endpoint.cluster.clone()), text);
         }
         if let Some(more) = changed.len().checked_sub(MAX_NAMED_ENDPOINTS).filter(|more| *more > 0) {
-            let text = format!("{} changed at the same time", count_of(more, "more address"));
+            let text = format!("the health of {} has also changed", count_of(more, "more address"));
             self.notify(None, text);
         }
     }

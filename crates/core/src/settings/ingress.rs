@@ -101,8 +101,8 @@ fn special_cidr(text: &str) -> Result<IpNet, String> {
         // addresses between them are.
         None if is_special_purpose(cidr.network()) && is_special_purpose(cidr.broadcast()) => Ok(cidr),
         None => Err(format!(
-            "{cidr} contains globally routable addresses, which are published without being declared: declare only \
-             special-purpose ranges (RFC 6890) such as 10.0.0.0/8"
+            "{cidr} contains public addresses, which need no entry here: list only special-purpose ranges \
+             (RFC 6890) such as 10.0.0.0/8"
         )),
     }
 }
@@ -145,7 +145,7 @@ mod tests {
             assert!(error(special_cidr(&range.to_string())).contains(expected), "{range}");
         }
         for global in ["1.0.0.0/8", "8.8.8.8/32", "2001:4860::/32", "2600::/12"] {
-            assert!(error(special_cidr(global)).contains("globally routable"), "{global}");
+            assert!(error(special_cidr(global)).contains("public addresses"), "{global}");
             assert!(global_cidr(global).is_ok(), "{global}");
         }
         for special in ["10.0.0.0/8", "fd00::/8", "192.168.1.0/24"] {
