@@ -307,9 +307,9 @@ limits:
   # been idle longest is closed for a new one. As many connections of proxies can wait for their PROXY header
   # in addition. A change needs a restart.
   tcpConnections: 1024
-  # Maximum number of open TCP connections per client. A client is an address on listeners with an internal
-  # view, else a /24 (IPv4) or /56 (IPv6) network. 1 to tcpConnections. Default: 32, or tcpConnections if that
-  # is lower. A change needs a restart.
+  # Maximum number of open TCP connections per external client, which is a /24 (IPv4) or /56 (IPv6) network.
+  # Each address inside a cluster may use half of tcpConnections if that is more. 1 to tcpConnections. Default:
+  # 32, or tcpConnections if that is lower. A change needs a restart.
   tcpConnectionsPerClient: 32
   # Idle time after which a TCP connection is closed. 1s to 1h. Default: 10s. On listeners with an internal view,
   # whose clients are resolvers that reuse connections, it is always 30s.

@@ -11,6 +11,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+/// Minimum time between two warnings about refused connections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Table of all open TCP connections. Clones share the same table.
 #[derive(Clone)]
 pub struct Connections(Arc<ConnectionTable>);
@@ -18,6 +21,8 @@ pub struct Connections(Arc<ConnectionTable>);
 struct ConnectionTable {
     limit: usize,
     per_client: u32,
+    /// Limit for each [`ClientKey::Address`].
+    per_resolver: u32,
     start: Instant,
     state: Mutex<ConnectionState>,
     crowded: watch::Sender<bool>,
@@ -31,6 +36,8 @@ struct ConnectionState {
     clients: HashMap<ClientKey, u32>,
     /// Connections of proxies that wait for their PROXY header, oldest first.
     pending: BTreeMap<u64, Arc<OpenConnection>>,
+    /// Time of the last warning about a resolver that has reached its limit.
+    last_warning: Option<Instant>,
 }
 
 struct OpenConnection {
@@ -42,9 +49,10 @@ struct OpenConnection {
 /// Identity of a client for the per-client limit of TCP connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ClientKey {
-    /// Single address. Used on internal listeners, where each resolver has its own address.
+    /// Address of a resolver inside a cluster. It may use half of all connections, because CoreDNS needs one for each query
+    /// in flight, and returns SERVFAIL if a new one is closed.
     Address(IpAddr),
-    /// [Network](super::network_of) of the address. Used on external listeners, because a client with one address of
+    /// [Network](super::network_of) of the address. Used for external clients, because a client with one address of
     /// the network usually controls all of them.
     Network(IpNet),
     /// Connection from a proxy whose PROXY header has no client address. The per-client limit does not apply, because a
@@ -61,11 +69,12 @@ pub struct ConnectionPermit {
 }
 
 impl Connections {
-    /// Creates a table with a limit for all connections together and one for each [`ClientKey`]. Both are at least 1.
+    /// Creates a table with a limit for all connections together and one for each external client. Both are at least 1.
     pub fn new(limit: u32, per_client: u32) -> Connections {
         Connections(Arc::new(ConnectionTable {
             limit: usize::try_from(limit).unwrap_or(usize::MAX).max(1),
             per_client: per_client.max(1),
+            per_resolver: per_client.max(limit / 2).max(1),
             start: Instant::now(),
             state: Mutex::default(),
             crowded: watch::Sender::new(false),
@@ -76,7 +85,7 @@ impl Connections {
     /// connection that has been idle longest is closed.
     pub fn admit(&self, client: ClientKey) -> Option<ConnectionPermit> {
         let mut state = self.0.lock();
-        if self.0.has_reached_limit(&state, client) {
+        if self.0.refuses(&mut state, client) {
             return None;
         }
         let permit = self.new_permit(&mut state);
@@ -124,8 +133,25 @@ impl ConnectionTable {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn has_reached_limit(&self, state: &ConnectionState, client: ClientKey) -> bool {
-        client != ClientKey::Proxy && state.clients.get(&client).is_some_and(|count| *count >= self.per_client)
+    /// Reports whether the client has reached its limit. Warns if it is a resolver, whose own clients then get errors.
+    fn refuses(&self, state: &mut ConnectionState, client: ClientKey) -> bool {
+        let open = state.clients.get(&client).copied().unwrap_or(0);
+        match client {
+            ClientKey::Proxy => false,
+            ClientKey::Network(_) => open >= self.per_client,
+            ClientKey::Address(_) if open < self.per_resolver => false,
+            ClientKey::Address(address) => {
+                if state.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+                    state.last_warning = Some(Instant::now());
+                    tracing::warn!(
+                        client = %address,
+                        open,
+                        "a resolver has too many TCP connections, closing its new ones: raise limits.tcpConnections"
+                    );
+                }
+                true
+            }
+        }
     }
 
     /// Counts a connection for its client, and makes room for it if the table is full.
@@ -190,7 +216,7 @@ impl ConnectionPermit {
     /// its limit.
     pub fn set_client(&self, client: ClientKey) -> bool {
         let mut state = self.table.lock();
-        if self.table.has_reached_limit(&state, client) {
+        if self.table.refuses(&mut state, client) {
             return false;
         }
         // An evicted connection is not counted any more.
@@ -237,7 +263,7 @@ mod tests {
     use super::*;
 
     fn key(last: u8) -> ClientKey {
-        ClientKey::Address(IpAddr::from([192, 0, 2, last]))
+        ClientKey::Network(crate::net::network_of(IpAddr::from([192, 0, last, 1])))
     }
 
     fn is_evicted(permit: &ConnectionPermit) -> bool {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use signpost_core::model::{ListenerPolicy, ViewRule};
+use signpost_core::model::{ListenerPolicy, View, ViewRule};
 use signpost_core::settings::Limits;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::connection::TcpConnection;
+use self::responders::PooledResponder;
 pub use self::responders::ResponderPool;
 use crate::metrics::{CloseReason, Metrics};
 use crate::net::connections::{ClientKey, Connections};
@@ -161,10 +162,11 @@ fn report_panic(ended: Result<(), tokio::task::JoinError>) {
 
 /// Returns the identity under which this client's connections count towards the per-client limit.
 fn client_key(service: &TcpService, client: IpAddr) -> ClientKey {
-    if service.policy.view.is_internal() {
-        ClientKey::Address(client)
-    } else {
-        ClientKey::Network(super::network_of(client))
+    let view =
+        |pooled: &mut PooledResponder| pooled.reader.with(|table| table.view(service.policy.view, &client, false));
+    match service.responders.with_responder(view) {
+        View::Internal(_) => ClientKey::Address(client),
+        View::External => ClientKey::Network(super::network_of(client)),
     }
 }
 

@@ -1,8 +1,9 @@
-//! Answers of listeners while reloads change the order of the clusters.
+//! Views of listeners: their answers while reloads change the order of the clusters, and their limits.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::UdpSocket;
+use std::io::{Read, Write};
+use std::net::{TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -123,5 +124,40 @@ struct StopOnDrop<'a>(&'a AtomicBool);
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Sends one query on each of `count` simultaneous connections, like CoreDNS with `force_tcp`. Returns the number of answers.
+fn burst(port: u16, count: u16) -> usize {
+    let open = |id| {
+        let mut stream = TcpStream::connect(loopback(port)).expect("the kernel accepts the connection");
+        stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+        let query = encode_query(id, SERVICE, RecordType::A);
+        // The server may already have closed the connection. The read below then fails.
+        let _ = stream.write_all(&[&(query.len() as u16).to_be_bytes()[..], &query].concat());
+        stream
+    };
+    let streams: Vec<TcpStream> = (0..count).map(open).collect();
+    streams.iter().filter(|stream| Read::read_exact(&mut &**stream, &mut [0; 2]).is_ok()).count()
+}
+
+#[test]
+fn a_resolver_inside_a_cluster_may_use_half_of_all_tcp_connections() {
+    for (view, client_cidr, expected) in [
+        ("{internal: cluster-1}", "10.1.0.0/16", 100),
+        ("bySource", "127.0.0.0/8", 100),
+        ("bySource", "10.1.0.0/16", 32),
+    ] {
+        let demo = demo();
+        demo.edit_config("view: {internal: cluster-1}", &format!("view: {view}"));
+        demo.edit_config("demo/cluster-1,", &format!("demo/cluster-1, clientCidrs: [{client_cidr}],"));
+        demo.write_config(&format!("{}limits: {{tcpConnections: 200, tcpIdle: 60s}}\n", demo.read_config()));
+        let server = DemoServer::start(demo, &[]);
+        assert_eq!(burst(server.ports.external, 110), expected, "{view}, {client_cidr}");
+        if expected == 100 {
+            wait_for("one warning", DEADLINE, || {
+                server.find_log_line(&["too many TCP connections", "client=127.0.0.1"])
+            });
+        }
     }
 }

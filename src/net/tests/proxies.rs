@@ -158,10 +158,10 @@ async fn query_through_proxy(server: SocketAddr, client: &str, id: u16) -> TcpSt
 async fn connections_are_limited_per_client_of_a_proxy() {
     let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, 1));
     let connect = |client, id| query_through_proxy(server.address, client, id);
-    let mut first = connect("192.0.2.7", 1).await;
+    let mut first = connect("198.51.100.7", 1).await;
     assert_answers(&read_answer(&mut first).await, 1);
-    // On this listener, a /24 network counts as one client.
-    let mut neighbour = connect("192.0.2.8", 2).await;
+    // Outside the clusters, a /24 network counts as one client.
+    let mut neighbour = connect("198.51.100.8", 2).await;
     assert_closed(&mut neighbour).await;
     server.wait_until_closed(CloseReason::ClientLimit, 1).await;
     let mut other = connect("203.0.113.7", 3).await;

@@ -184,8 +184,8 @@ pub struct Limits {
     pub udp_receive_buffer: u32,
     /// Maximum number of open TCP connections.
     pub tcp_connections: u32,
-    /// Maximum number of open TCP connections per client. On external listeners, a /24 or /56 network counts
-    /// as one client, on internal listeners a single address.
+    /// Maximum number of open TCP connections per external client, which is a /24 or /56 network. An address inside a
+    /// cluster may use half of `tcp_connections` if that is more.
     pub tcp_connections_per_client: u32,
     /// Idle time after which a connection is closed, on listeners with the view `external` or `bySource`.
     pub tcp_idle: Duration,
