@@ -54,28 +54,28 @@ federations:
       - case: SRV at the service name contains all ports
         query: cart.shop SRV
         answer: |
-          cart.shop 180 SRV 0 65500 80 c1.cart.shop
-          cart.shop 180 SRV 0 65500 53 c1.cart.shop
-          cart.shop 180 SRV 0 65500 8000 c2.cart.shop
+          cart.shop 180 SRV 0 256 80 c1.cart.shop
+          cart.shop 180 SRV 0 256 53 c1.cart.shop
+          cart.shop 180 SRV 0 256 8000 c2.cart.shop
         additional: |
           c1.cart.shop 180 A 8.8.1.1
           c2.cart.shop 180 A 8.8.2.1
       - case: SRV of a named port contains each cluster's port number
         query: _http._tcp.cart.shop SRV
         answer: |
-          _http._tcp.cart.shop 180 SRV 0 65500 80 c1.cart.shop
-          _http._tcp.cart.shop 180 SRV 0 65500 8000 c2.cart.shop
+          _http._tcp.cart.shop 180 SRV 0 256 80 c1.cart.shop
+          _http._tcp.cart.shop 180 SRV 0 256 8000 c2.cart.shop
         additional: |
           c1.cart.shop 180 A 8.8.1.1
           c2.cart.shop 180 A 8.8.2.1
-      - {case: SRV of a port that only one cluster has, query: _dns._udp.cart.shop SRV, answer: _dns._udp.cart.shop 180 SRV 0 65500 53 c1.cart.shop, additional: c1.cart.shop 180 A 8.8.1.1}
+      - {case: SRV of a port that only one cluster has, query: _dns._udp.cart.shop SRV, answer: _dns._udp.cart.shop 180 SRV 0 256 53 c1.cart.shop, additional: c1.cart.shop 180 A 8.8.1.1}
       - {case: a port does not exist with another protocol, query: _dns._tcp.cart.shop SRV, rcode: NXDOMAIN, authority: &nx "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 180"}
       - {case: a port name has no addresses, query: _http._tcp.cart.shop A, authority: *nodata}
       - {case: a protocol with a port is an empty non-terminal, query: _tcp.cart.shop A, authority: *nodata}
       - {case: each protocol with a port is an empty non-terminal, query: _udp.cart.shop SRV, authority: *nodata}
       - {case: a protocol without a port does not exist, query: _sctp.cart.shop SRV, rcode: NXDOMAIN, authority: *nx}
       - {case: a protocol exists only below services that use it, query: _udp.one.shop SRV, rcode: NXDOMAIN, authority: *nx}
-      - {case: an unnamed port appears at the service name with the port of the Service, query: one.shop SRV, answer: one.shop 180 SRV 0 65500 443 c1.one.shop, additional: c1.one.shop 180 A 8.8.1.2}
+      - {case: an unnamed port appears at the service name with the port of the Service, query: one.shop SRV, answer: one.shop 180 SRV 0 256 443 c1.one.shop, additional: c1.one.shop 180 A 8.8.1.2}
       - {case: an unnamed port creates no name below the service, query: _tcp.one.shop SRV, rcode: NXDOMAIN, authority: *nx}
       - {case: the backend in one cluster, query: c2.cart.shop A, answer: c2.cart.shop 180 A 8.8.2.1}
       - {case: clients inside the cluster get the clusterIP of its backend, query: c1.cart.shop A, view: c1, answer: c1.cart.shop 180 A 10.1.0.1}
@@ -117,7 +117,7 @@ federations:
       - {case: static data replaces a service name, query: web.occupied A, answer: web.occupied 3600 A 192.0.2.81}
       - {case: static data replaces all types of a service name, query: web.occupied SRV, authority: *nodata}
       - {case: a cluster's backend exists below a replaced service name, query: c1.web.occupied A, answer: c1.web.occupied 180 A 8.8.1.6}
-      - {case: a port exists below a replaced service name, query: _http._tcp.web.occupied SRV, answer: _http._tcp.web.occupied 180 SRV 0 65500 80 c1.web.occupied, additional: c1.web.occupied 180 A 8.8.1.6}
+      - {case: a port exists below a replaced service name, query: _http._tcp.web.occupied SRV, answer: _http._tcp.web.occupied 180 SRV 0 256 80 c1.web.occupied, additional: c1.web.occupied 180 A 8.8.1.6}
       - {case: a service next to a static delegation in the same namespace, query: svc.cut A, answer: svc.cut 180 A 8.8.1.8}
       - {case: static data at the name of a namespace, query: both A, answer: both 3600 A 192.0.2.82}
       - {case: a service in a namespace whose name has static data, query: svc.both A, answer: svc.both 180 A 8.8.1.10}

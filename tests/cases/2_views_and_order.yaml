@@ -40,12 +40,12 @@ federations:
         query: _http._tcp.s.n SRV
         view: c2
         answer: |
-          _http._tcp.s.n 30 SRV 0 65500 80 c2.s.n
+          _http._tcp.s.n 30 SRV 0 256 80 c2.s.n
           --
-          _http._tcp.s.n 30 SRV 10 65500 80 c1.s.n
-          _http._tcp.s.n 30 SRV 10 65500 80 c3.s.n
+          _http._tcp.s.n 30 SRV 10 256 80 c1.s.n
+          _http._tcp.s.n 30 SRV 10 256 80 c3.s.n
           --
-          _http._tcp.s.n 30 SRV 20 65500 80 c4.s.n
+          _http._tcp.s.n 30 SRV 20 256 80 c4.s.n
         additional: |
           c1.s.n 30 A 8.8.1.1
           c2.s.n 30 A 10.2.0.1
@@ -77,11 +77,11 @@ federations:
         query: _http._tcp.s.n SRV
         view: c4
         answer: |
-          _http._tcp.s.n 30 SRV 0 65500 80 c4.s.n
+          _http._tcp.s.n 30 SRV 0 256 80 c4.s.n
           --
-          _http._tcp.s.n 30 SRV 10 65500 80 c1.s.n
-          _http._tcp.s.n 30 SRV 10 65500 80 c2.s.n
-          _http._tcp.s.n 30 SRV 10 65500 80 c3.s.n
+          _http._tcp.s.n 30 SRV 10 256 80 c1.s.n
+          _http._tcp.s.n 30 SRV 10 256 80 c2.s.n
+          _http._tcp.s.n 30 SRV 10 256 80 c3.s.n
         additional: |
           c1.s.n 30 A 8.8.1.1
           c2.s.n 30 A 8.8.2.1
@@ -157,7 +157,7 @@ federations:
       - {case: an unready cluster is omitted for its own clients, query: some.n A, view: c1, answer: some.n 30 A 8.8.2.1}
       - {case: the name of a single backend ignores readiness, query: c1.some.n A, answer: c1.some.n 30 A 8.8.1.1}
       - {case: the name of a single backend ignores readiness inside the cluster, query: c1.some.n A, view: c1, answer: c1.some.n 30 A 10.1.0.1}
-      - {case: SRV omits the same clusters, query: _http._tcp.some.n SRV, answer: _http._tcp.some.n 30 SRV 0 65500 80 c2.some.n, additional: c2.some.n 30 A 8.8.2.1}
+      - {case: SRV omits the same clusters, query: _http._tcp.some.n SRV, answer: _http._tcp.some.n 30 SRV 0 256 80 c2.some.n, additional: c2.some.n 30 A 8.8.2.1}
       - {case: all clusters are returned if none is ready, query: none.n A, answer: "none.n 30 A 8.8.1.2\nnone.n 30 A 8.8.2.2"}
       - {case: the unready own cluster comes first if no cluster is ready, query: none.n A, view: c1, answer: "none.n 30 A 10.1.0.2\n--\nnone.n 30 A 8.8.2.2"}
       - {case: an endpoint that is ready but not serving does not make its cluster ready, query: draining.n A, answer: draining.n 30 A 8.8.2.3}
@@ -250,7 +250,7 @@ federations:
       - case: special-purpose addresses need ingressCidrs, and a shared address appears once
         query: s.n A
         answer: "s.n 30 A 10.20.0.1\ns.n 30 A 8.8.1.1"
-      - {case: SRV contains each cluster with a shared address, query: _http._tcp.s.n SRV, answer: "_http._tcp.s.n 30 SRV 0 65500 80 c1.s.n\n_http._tcp.s.n 30 SRV 0 65500 80 c2.s.n", additional: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 8.8.1.1\nc2.s.n 30 A 8.8.1.1"}
+      - {case: SRV contains each cluster with a shared address, query: _http._tcp.s.n SRV, answer: "_http._tcp.s.n 30 SRV 0 256 80 c1.s.n\n_http._tcp.s.n 30 SRV 0 256 80 c2.s.n", additional: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 8.8.1.1\nc2.s.n 30 A 8.8.1.1"}
       - {case: a service with invisible addresses only has no address yet, query: private.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: invisible addresses are hidden from other clusters, query: private.n A, view: c1, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: clients inside the cluster get the clusterIP, query: private.n A, view: c2, answer: private.n 30 A 10.2.0.2}
@@ -273,7 +273,7 @@ federations:
       - {case: clients in other clusters also get addresses in insideIngressCidrs, query: s.n A, view: c2, answer: "s.n 30 A 10.20.0.1\ns.n 30 A 10.20.9.1\ns.n 30 A 192.168.0.1\ns.n 30 A 8.8.1.1"}
       - {case: clients inside the cluster get the clusterIP alone, query: s.n A, view: c1, answer: s.n 30 A 10.1.0.1}
       - {case: the name of a single backend for external clients, query: c1.s.n A, answer: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 8.8.1.1"}
-      - {case: SRV contains one record per cluster, query: _http._tcp.s.n SRV, view: c2, answer: "_http._tcp.s.n 30 SRV 0 65500 80 c1.s.n", additional: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 10.20.9.1\nc1.s.n 30 A 192.168.0.1\nc1.s.n 30 A 8.8.1.1"}
+      - {case: SRV contains one record per cluster, query: _http._tcp.s.n SRV, view: c2, answer: "_http._tcp.s.n 30 SRV 0 256 80 c1.s.n", additional: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 10.20.9.1\nc1.s.n 30 A 192.168.0.1\nc1.s.n 30 A 8.8.1.1"}
       - {case: a service with insideIngressCidrs addresses only has no address outside, query: hidden.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: a service with insideIngressCidrs addresses only has them inside, query: hidden.n A, view: c2, answer: "hidden.n 30 A 10.2.0.2\n--\nhidden.n 30 A 192.168.0.2"}
       - {case: global addresses outside globalIngressCidrs are hidden, query: foreign.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}

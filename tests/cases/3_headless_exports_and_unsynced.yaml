@@ -29,8 +29,8 @@ federations:
         query: _sql._tcp.db.n SRV
         view: c1
         answer: |
-          _sql._tcp.db.n 60 SRV 0 65500 15432 db-0.c1.db.n
-          _sql._tcp.db.n 60 SRV 0 65500 15432 10-101-0-2.c1.db.n
+          _sql._tcp.db.n 60 SRV 0 256 15432 db-0.c1.db.n
+          _sql._tcp.db.n 60 SRV 0 256 15432 10-101-0-2.c1.db.n
         additional: |
           db-0.c1.db.n 60 A 10.101.0.1
           10-101-0-2.c1.db.n 60 A 10.101.0.2

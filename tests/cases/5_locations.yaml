@@ -40,7 +40,7 @@ federations:
       - case: SRV priorities rise by 10 for each band
         query: _http._tcp.s.n SRV
         client: 192.0.2.7
-        answer: "_http._tcp.s.n 30 SRV 0 65500 80 us-a.s.n\n_http._tcp.s.n 30 SRV 0 65500 80 us-b.s.n\n--\n_http._tcp.s.n 30 SRV 10 65500 80 ireland.s.n\n--\n_http._tcp.s.n 30 SRV 20 65500 80 tokyo.s.n"
+        answer: "_http._tcp.s.n 30 SRV 0 256 80 us-a.s.n\n_http._tcp.s.n 30 SRV 0 256 80 us-b.s.n\n--\n_http._tcp.s.n 30 SRV 10 256 80 ireland.s.n\n--\n_http._tcp.s.n 30 SRV 20 256 80 tokyo.s.n"
         additional: "ireland.s.n 30 A 8.8.3.1\ntokyo.s.n 30 A 8.8.4.1\nus-a.s.n 30 A 8.8.1.1\nus-b.s.n 30 A 8.8.2.1"
       - {case: the name of a single backend ignores the location, query: tokyo.s.n A, client: 192.0.2.7, answer: tokyo.s.n 30 A 8.8.4.1}
 
@@ -58,7 +58,7 @@ federations:
         query: _http._tcp.s.n SRV
         subnet: 198.19.7.0/24
         scope: 16
-        answer: "_http._tcp.s.n 30 SRV 0 65500 80 ireland.s.n\n--\n_http._tcp.s.n 30 SRV 10 65500 80 us-a.s.n\n_http._tcp.s.n 30 SRV 10 65500 80 us-b.s.n\n--\n_http._tcp.s.n 30 SRV 20 65500 80 tokyo.s.n"
+        answer: "_http._tcp.s.n 30 SRV 0 256 80 ireland.s.n\n--\n_http._tcp.s.n 30 SRV 10 256 80 us-a.s.n\n_http._tcp.s.n 30 SRV 10 256 80 us-b.s.n\n--\n_http._tcp.s.n 30 SRV 20 256 80 tokyo.s.n"
         additional: "ireland.s.n 30 A 8.8.3.1\ntokyo.s.n 30 A 8.8.4.1\nus-a.s.n 30 A 8.8.1.1\nus-b.s.n 30 A 8.8.2.1"
       - {case: the name of a single backend has scope 0, query: tokyo.s.n A, subnet: 192.0.2.0/24, answer: tokyo.s.n 30 A 8.8.4.1}
       - {case: NODATA has scope 0, query: s.n AAAA, subnet: 192.0.2.0/24, authority: &nodata "@ 30 SOA ns1 hostmaster 1 7200 900 1209600 30"}

@@ -71,15 +71,15 @@ federations:
       - {case: 2.3.1 a service without a ServiceExport does not exist, query: local.test.svc A, view: cluster-a, rcode: NXDOMAIN, authority: *nx}
       - {case: 2.3.1 a service whose ServiceExport is being deleted does not exist, query: going.test.svc A, view: cluster-a, rcode: NXDOMAIN, authority: *nx}
       - {case: 2.3.1 a ServiceExport without a Service does not exist, query: without-a-service.test.svc A, view: cluster-a, rcode: NXDOMAIN, authority: *nx}
-      - {case: 2.3.2 SRV of a named port, query: _https._tcp.myservice.test.svc SRV, view: cluster-a, answer: "_https._tcp.myservice.test.svc 30 SRV 0 65500 443 myservice.test.svc"}
+      - {case: 2.3.2 SRV of a named port, query: _https._tcp.myservice.test.svc SRV, view: cluster-a, answer: "_https._tcp.myservice.test.svc 30 SRV 0 256 443 myservice.test.svc"}
       - case: SRV at the service name has all named ports, as with CoreDNS and in the conformance suite
         query: myservice.test.svc SRV
         view: cluster-a
         answer: |
-          myservice.test.svc 30 SRV 0 65500 443 myservice.test.svc
-          myservice.test.svc 30 SRV 0 65500 53 myservice.test.svc
-      - {case: 2.3.2 SRV of a UDP port, query: _dns._udp.myservice.test.svc SRV, view: cluster-a, answer: "_dns._udp.myservice.test.svc 30 SRV 0 65500 53 myservice.test.svc"}
-      - {case: 2.3.2 SRV of a ServiceImport, query: _https._tcp.elsewhere.test.svc SRV, view: cluster-c, answer: "_https._tcp.elsewhere.test.svc 30 SRV 0 65500 8443 elsewhere.test.svc"}
+          myservice.test.svc 30 SRV 0 256 443 myservice.test.svc
+          myservice.test.svc 30 SRV 0 256 53 myservice.test.svc
+      - {case: 2.3.2 SRV of a UDP port, query: _dns._udp.myservice.test.svc SRV, view: cluster-a, answer: "_dns._udp.myservice.test.svc 30 SRV 0 256 53 myservice.test.svc"}
+      - {case: 2.3.2 SRV of a ServiceImport, query: _https._tcp.elsewhere.test.svc SRV, view: cluster-c, answer: "_https._tcp.elsewhere.test.svc 30 SRV 0 256 8443 elsewhere.test.svc"}
       - {case: 2.3.2 an unknown port does not exist, query: _http._tcp.myservice.test.svc SRV, view: cluster-a, rcode: NXDOMAIN, authority: *nx}
       - {case: 2.3.2 a protocol with a port is an empty non-terminal, query: _tcp.myservice.test.svc SRV, view: cluster-a, authority: &no "@ 30 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: 2.3.2 an unnamed port has no SRV record, query: unnamed.test.svc SRV, view: cluster-a, authority: *no}
@@ -105,10 +105,10 @@ federations:
         query: _https._tcp.headless.test.svc SRV
         view: cluster-b
         answer: |
-          _https._tcp.headless.test.svc 30 SRV 0 65500 8443 my-pet-1.cluster-b.headless.test.svc
-          _https._tcp.headless.test.svc 30 SRV 10 65500 8443 10-3-0-103.cluster-a.headless.test.svc
-          _https._tcp.headless.test.svc 30 SRV 10 65500 8443 my-pet-1.cluster-a.headless.test.svc
-          _https._tcp.headless.test.svc 30 SRV 10 65500 8443 my-pet-2.cluster-a.headless.test.svc
+          _https._tcp.headless.test.svc 30 SRV 0 256 8443 my-pet-1.cluster-b.headless.test.svc
+          _https._tcp.headless.test.svc 30 SRV 10 256 8443 10-3-0-103.cluster-a.headless.test.svc
+          _https._tcp.headless.test.svc 30 SRV 10 256 8443 my-pet-1.cluster-a.headless.test.svc
+          _https._tcp.headless.test.svc 30 SRV 10 256 8443 my-pet-2.cluster-a.headless.test.svc
         additional: |
           my-pet-1.cluster-b.headless.test.svc 30 A 10.4.0.100
           10-3-0-103.cluster-a.headless.test.svc 30 A 10.3.0.103
@@ -161,10 +161,10 @@ federations:
           ---
           {apiVersion: multicluster.x-k8s.io/v1alpha1, kind: ServiceExport, metadata: {name: type, namespace: n, creationTimestamp: '2026-05-01T00:00:01Z'}}
     cases:
-      - {case: the oldest export decides about a port of the same name, query: _http._tcp.ports.n.svc SRV, view: newer, answer: "_http._tcp.ports.n.svc 30 SRV 0 65500 80 ports.n.svc"}
-      - {case: a named port has an SRV record at the service name although an older export has its number without a name, query: names.n.svc SRV, view: older, answer: "names.n.svc 30 SRV 0 65500 80 names.n.svc"}
-      - {case: the service has the ports of all clusters, query: _more._tcp.ports.n.svc SRV, view: older, answer: "_more._tcp.ports.n.svc 30 SRV 0 65500 81 ports.n.svc"}
-      - {case: the service has the ports of the older export in the newer cluster, query: _admin._tcp.ports.n.svc SRV, view: newer, answer: "_admin._tcp.ports.n.svc 30 SRV 0 65500 9000 ports.n.svc"}
+      - {case: the oldest export decides about a port of the same name, query: _http._tcp.ports.n.svc SRV, view: newer, answer: "_http._tcp.ports.n.svc 30 SRV 0 256 80 ports.n.svc"}
+      - {case: a named port has an SRV record at the service name although an older export has its number without a name, query: names.n.svc SRV, view: older, answer: "names.n.svc 30 SRV 0 256 80 names.n.svc"}
+      - {case: the service has the ports of all clusters, query: _more._tcp.ports.n.svc SRV, view: older, answer: "_more._tcp.ports.n.svc 30 SRV 0 256 81 ports.n.svc"}
+      - {case: the service has the ports of the older export in the newer cluster, query: _admin._tcp.ports.n.svc SRV, view: newer, answer: "_admin._tcp.ports.n.svc 30 SRV 0 256 9000 ports.n.svc"}
       - {case: clients of each cluster get its own backend first, query: ports.n.svc A, view: newer, answer: "ports.n.svc 30 A 10.2.0.1\n--\nports.n.svc 30 A 104.16.1.1"}
       - {case: the oldest export decides whether the service is headless, query: type.n.svc A, view: newer, answer: "type.n.svc 30 A 10.3.0.1"}
       - {case: static data replaces the version of the schema, query: dns-version TXT, view: older, answer: 'dns-version 60 TXT "2.0.0"'}

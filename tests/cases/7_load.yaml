@@ -49,11 +49,11 @@ federations:
         query: _http._tcp.annotated.n SRV
         view: full
         answer: |
-          _http._tcp.annotated.n 30 SRV 0 65500 80 near.annotated.n
+          _http._tcp.annotated.n 30 SRV 0 25600 80 near.annotated.n
           --
-          _http._tcp.annotated.n 30 SRV 10 65500 80 far.annotated.n
+          _http._tcp.annotated.n 30 SRV 10 25600 80 far.annotated.n
           --
-          _http._tcp.annotated.n 30 SRV 20 655 80 full.annotated.n
+          _http._tcp.annotated.n 30 SRV 20 256 80 full.annotated.n
         additional: |
           near.annotated.n 30 A 104.16.2.1
           far.annotated.n 30 A 104.16.3.1

@@ -33,10 +33,10 @@ federations:
       - {case: a down address is omitted for clients in other clusters, query: web.n A, view: b, answer: "web.n 30 A 10.2.0.1\n--\nweb.n 30 A 104.16.3.1"}
       - {case: health does not affect the clusterIP, query: web.n A, view: a, answer: "web.n 30 A 10.1.0.1\n--\nweb.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.3.1"}
       - {case: the name of a single backend ignores health, query: a.web.n A, answer: a.web.n 30 A 104.16.1.1}
-      - {case: a cluster whose addresses are down is omitted from SRV, query: _http._tcp.web.n SRV, view: c, answer: "_http._tcp.web.n 30 SRV 0 65500 80 c.web.n\n--\n_http._tcp.web.n 30 SRV 10 65500 80 b.web.n", additional: "c.web.n 30 A 10.3.0.1\nb.web.n 30 A 104.16.2.1"}
+      - {case: a cluster whose addresses are down is omitted from SRV, query: _http._tcp.web.n SRV, view: c, answer: "_http._tcp.web.n 30 SRV 0 256 80 c.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 b.web.n", additional: "c.web.n 30 A 10.3.0.1\nb.web.n 30 A 104.16.2.1"}
       - {case: another address of the same cluster is returned, query: two.n A, answer: "two.n 30 A 104.16.1.3\ntwo.n 30 A 104.16.2.2"}
       - {case: all addresses are returned for at most 5 s if all are down, query: all.n A, answer: "all.n 5 A 104.16.1.5\nall.n 5 A 104.16.2.5"}
-      - {case: SRV contains all clusters for at most 5 s if all are down, query: _http._tcp.all.n SRV, view: c, answer: "_http._tcp.all.n 5 SRV 0 65500 80 a.all.n\n_http._tcp.all.n 5 SRV 0 65500 80 b.all.n", additional: "a.all.n 5 A 104.16.1.5\nb.all.n 5 A 104.16.2.5"}
+      - {case: SRV contains all clusters for at most 5 s if all are down, query: _http._tcp.all.n SRV, view: c, answer: "_http._tcp.all.n 5 SRV 0 256 80 a.all.n\n_http._tcp.all.n 5 SRV 0 256 80 b.all.n", additional: "a.all.n 5 A 104.16.1.5\nb.all.n 5 A 104.16.2.5"}
       - {case: a down cluster and a drained cluster are both returned if no other is available, query: drained.n A, answer: "drained.n 5 A 104.16.1.6\ndrained.n 5 A 104.16.2.6"}
   - federation: addresses that another cluster reaches
     disputed: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4']
@@ -69,7 +69,7 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: other, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.4.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.4.1'}]}}}
     cases:
       - {case: a disputed address is last in its band, query: web.n A, view: d, answer: "web.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.1.1\n--\nweb.n 30 A 104.16.3.1"}
-      - {case: the SRV priority of a disputed target is 1 higher, query: _http._tcp.web.n SRV, view: d, answer: "_http._tcp.web.n 30 SRV 0 65500 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 1 65500 80 a.web.n\n--\n_http._tcp.web.n 30 SRV 10 65500 80 c.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1\nc.web.n 30 A 104.16.3.1"}
+      - {case: the SRV priority of a disputed target is 1 higher, query: _http._tcp.web.n SRV, view: d, answer: "_http._tcp.web.n 30 SRV 0 256 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 1 256 80 a.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 c.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1\nc.web.n 30 A 104.16.3.1"}
       - {case: the address of the same cluster that is not disputed comes first, query: two.n A, view: d, answer: "two.n 30 A 104.16.1.3\ntwo.n 30 A 104.16.2.2\ntwo.n 30 A 104.16.2.3\n--\ntwo.n 30 A 104.16.1.2"}
       - {case: a disputed address is last for external clients, query: web.n A, answer: "web.n 30 A 104.16.2.1\nweb.n 30 A 104.16.3.1\n--\nweb.n 30 A 104.16.1.1"}
   - federation: internalMode nearest with disputed addresses
@@ -136,7 +136,7 @@ federations:
       - {case: a suspect address comes after all bands, query: web.n A, view: d, answer: "web.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.1.1"}
       - {case: a suspect address comes last although its cluster has another one, query: two.n A, view: d, answer: "two.n 30 A 104.16.1.3\n--\ntwo.n 30 A 104.16.2.2\n--\ntwo.n 30 A 104.16.1.2"}
       - {case: suspect addresses keep the order of their bands, query: all.n A, view: d, answer: "all.n 30 A 104.16.1.4\n--\nall.n 30 A 104.16.2.4"}
-      - {case: a suspect target has the last SRV priority, query: _http._tcp.web.n SRV, view: d, answer: "_http._tcp.web.n 30 SRV 0 65500 443 b.web.n\n--\n_http._tcp.web.n 30 SRV 11 65500 443 a.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
+      - {case: a suspect target has the last SRV priority, query: _http._tcp.web.n SRV, view: d, answer: "_http._tcp.web.n 30 SRV 0 256 443 b.web.n\n--\n_http._tcp.web.n 30 SRV 11 256 443 a.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
       - {case: load does not move clients to a suspect address, query: busy.n A, view: d, answer: "busy.n 30 A 104.16.2.5\n--\nbusy.n 30 A 104.16.1.5"}
   - federation: internalMode nearest with addresses that nobody reaches
     zone: "internalMode: nearest"
@@ -208,5 +208,5 @@ federations:
       - {case: an unresponsive cluster comes first for its own clients, query: web.n A, view: a, answer: "web.n 30 A 10.1.0.1\n--\nweb.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.3.1"}
       - {case: an unresponsive cluster comes after disputed addresses, query: two.n A, view: c, answer: "two.n 30 A 104.16.2.3\n--\ntwo.n 30 A 104.16.2.2\n--\ntwo.n 30 A 104.16.1.2\ntwo.n 30 A 104.16.1.3"}
       - {case: an unresponsive cluster comes before the next band, query: only.n A, view: b, answer: "only.n 30 A 104.16.1.4\n--\nonly.n 30 A 104.16.3.4"}
-      - {case: the SRV priority of an unresponsive cluster is 2 higher, query: _http._tcp.web.n SRV, view: c, answer: "_http._tcp.web.n 30 SRV 0 65500 80 c.web.n\n--\n_http._tcp.web.n 30 SRV 10 65500 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 12 65500 80 a.web.n", additional: "c.web.n 30 A 10.3.0.1\nb.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
+      - {case: the SRV priority of an unresponsive cluster is 2 higher, query: _http._tcp.web.n SRV, view: c, answer: "_http._tcp.web.n 30 SRV 0 256 80 c.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 12 256 80 a.web.n", additional: "c.web.n 30 A 10.3.0.1\nb.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
       - {case: the name of a single backend ignores missing events of the API server, query: a.web.n A, answer: a.web.n 30 A 104.16.1.1}

@@ -27,7 +27,7 @@ federations:
     cases:
       - {case: a Service without selector and EndpointSlice is not ready, query: postgres.n A, answer: postgres.n 30 A 104.16.2.1}
       - {case: the same applies to the clients of its cluster, query: postgres.n A, view: a, answer: postgres.n 30 A 104.16.2.1}
-      - {case: SRV records omit the cluster, query: _postgresql._tcp.postgres.n SRV, answer: _postgresql._tcp.postgres.n 30 SRV 0 65500 5432 b.postgres.n, additional: b.postgres.n 30 A 104.16.2.1}
+      - {case: SRV records omit the cluster, query: _postgresql._tcp.postgres.n SRV, answer: _postgresql._tcp.postgres.n 30 SRV 0 256 5432 b.postgres.n, additional: b.postgres.n 30 A 104.16.2.1}
       - {case: a Service with a selector is not ready after 30 s without EndpointSlices, query: selected.n A, answer: selected.n 30 A 104.16.2.2}
       - {case: all clusters are returned if none has an EndpointSlice, query: nowhere.n A, answer: "nowhere.n 30 A 104.16.1.3\nnowhere.n 30 A 104.16.2.3"}
   - federation: EndpointSlices without the ports of their Service
@@ -83,12 +83,12 @@ federations:
     cases:
       - {case: a cluster is omitted if its endpoints have no port, query: web.n A, answer: "web.n 30 A 104.16.2.1"}
       - {case: a cluster that serves one of two ports stays in the answer, query: two.n A, answer: "two.n 30 A 104.16.1.2\ntwo.n 30 A 104.16.2.2"}
-      - {case: SRV records contain all clusters with a ready endpoint for the port, query: _http._tcp.two.n SRV, answer: "_http._tcp.two.n 30 SRV 0 65500 80 a.two.n\n_http._tcp.two.n 30 SRV 0 65500 80 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
-      - {case: SRV records omit clusters without a ready endpoint for the port, query: _metrics._tcp.two.n SRV, answer: "_metrics._tcp.two.n 30 SRV 0 65500 90 b.two.n", additional: "b.two.n 30 A 104.16.2.2"}
-      - {case: the same applies at the name of the service, query: two.n SRV, answer: "two.n 30 SRV 0 65500 80 a.two.n\ntwo.n 30 SRV 0 65500 80 b.two.n\ntwo.n 30 SRV 0 65500 90 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
-      - {case: the same applies to the own cluster of the client, query: _http._tcp.two.n SRV, view: c, answer: "_http._tcp.two.n 30 SRV 10 65500 80 a.two.n\n_http._tcp.two.n 30 SRV 10 65500 80 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
-      - {case: the own cluster of the client comes first if it has a ready endpoint for the port, query: _metrics._tcp.two.n SRV, view: c, answer: "_metrics._tcp.two.n 30 SRV 0 65500 90 c.two.n\n--\n_metrics._tcp.two.n 30 SRV 10 65500 90 b.two.n", additional: "c.two.n 30 A 10.3.0.2\nb.two.n 30 A 104.16.2.2"}
-      - {case: all clusters are returned if none has a ready endpoint for the port, query: _metrics._tcp.neither.n SRV, answer: "_metrics._tcp.neither.n 30 SRV 0 65500 90 a.neither.n\n_metrics._tcp.neither.n 30 SRV 0 65500 90 b.neither.n", additional: "a.neither.n 30 A 104.16.1.3\nb.neither.n 30 A 104.16.2.3"}
+      - {case: SRV records contain all clusters with a ready endpoint for the port, query: _http._tcp.two.n SRV, answer: "_http._tcp.two.n 30 SRV 0 256 80 a.two.n\n_http._tcp.two.n 30 SRV 0 256 80 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
+      - {case: SRV records omit clusters without a ready endpoint for the port, query: _metrics._tcp.two.n SRV, answer: "_metrics._tcp.two.n 30 SRV 0 256 90 b.two.n", additional: "b.two.n 30 A 104.16.2.2"}
+      - {case: the same applies at the name of the service, query: two.n SRV, answer: "two.n 30 SRV 0 256 80 a.two.n\ntwo.n 30 SRV 0 256 80 b.two.n\ntwo.n 30 SRV 0 256 90 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
+      - {case: the same applies to the own cluster of the client, query: _http._tcp.two.n SRV, view: c, answer: "_http._tcp.two.n 30 SRV 10 256 80 a.two.n\n_http._tcp.two.n 30 SRV 10 256 80 b.two.n", additional: "a.two.n 30 A 104.16.1.2\nb.two.n 30 A 104.16.2.2"}
+      - {case: the own cluster of the client comes first if it has a ready endpoint for the port, query: _metrics._tcp.two.n SRV, view: c, answer: "_metrics._tcp.two.n 30 SRV 0 256 90 c.two.n\n--\n_metrics._tcp.two.n 30 SRV 10 256 90 b.two.n", additional: "c.two.n 30 A 10.3.0.2\nb.two.n 30 A 104.16.2.2"}
+      - {case: all clusters are returned if none has a ready endpoint for the port, query: _metrics._tcp.neither.n SRV, answer: "_metrics._tcp.neither.n 30 SRV 0 256 90 a.neither.n\n_metrics._tcp.neither.n 30 SRV 0 256 90 b.neither.n", additional: "a.neither.n 30 A 104.16.1.3\nb.neither.n 30 A 104.16.2.3"}
       - {case: an EndpointSlice without selector can have a port of another name, query: cilium-ingress.n A, answer: "cilium-ingress.n 30 A 104.16.1.4\ncilium-ingress.n 30 A 104.16.2.4"}
       - {case: pods of a headless Service need no port, query: pods.n A, view: a, answer: "pods.n 30 A 10.101.0.5"}
   - federation: a cluster in which most services became unready at once
@@ -107,5 +107,5 @@ federations:
     cases:
       - {case: the cluster comes behind farther ones, query: web.n A, view: a, answer: "web.n 30 A 104.16.2.1\n--\nweb.n 30 A 10.1.0.1"}
       - {case: external clients do not get it, query: web.n A, answer: web.n 30 A 104.16.2.1}
-      - {case: SRV records contain it with the last priority, query: _http._tcp.web.n SRV, answer: "_http._tcp.web.n 30 SRV 0 65500 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 10 65500 80 a.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
+      - {case: SRV records contain it with the last priority, query: _http._tcp.web.n SRV, answer: "_http._tcp.web.n 30 SRV 0 256 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 a.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
       - {case: a service that no other cluster has stays, query: only.n A, answer: only.n 30 A 104.16.1.2}

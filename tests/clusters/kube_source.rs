@@ -396,7 +396,7 @@ fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crd
     assert_eq!(status(&external, name), Ok(code("REFUSED", &[18])));
     let data = |name: &str, kind: &str| internal.query(name, kind).map(|reply| reply.data());
     assert_eq!(data("dns-version.clusterset.local", "TXT"), Ok(vec!["\"1.0.0\"".to_owned()]));
-    assert_eq!(data(&format!("_client._tcp.{name}"), "SRV"), Ok(vec![format!("0 65500 2379 {name}.")]));
+    assert_eq!(data(&format!("_client._tcp.{name}"), "SRV"), Ok(vec![format!("0 256 2379 {name}.")]));
     assert_eq!(status(&internal, &format!("cluster-1.{name}")), Ok(code("NXDOMAIN", &[])));
 
     let import = "apiVersion: multicluster.x-k8s.io/v1beta1\nkind: ServiceImport\n\

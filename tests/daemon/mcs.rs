@@ -33,7 +33,7 @@ fn clusterset_answers_match_the_readme_and_change_with_the_manifests() {
     assert_eq!(data(&berlin, CART, "A"), Ok(own.clone()));
     assert_eq!(data(&oregon, CART, "A"), Ok(strings(&["10.20.200.80"])));
     for dig in [&berlin, &oregon] {
-        assert_eq!(data(dig, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 65500 80 {CART}.")]));
+        assert_eq!(data(dig, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 256 80 {CART}.")]));
         assert_eq!(data(dig, "dns-version.clusterset.local", "TXT"), Ok(strings(&["\"1.0.0\""])));
     }
     let config = server.demo.config().display().to_string();
@@ -93,6 +93,6 @@ fn clusterset_answers_match_the_readme_and_change_with_the_manifests() {
     wait_for("a warning about the conflict is logged", DEADLINE, || {
         server.find_log_line(&["oregon shop/cart: number of port \"http\" ignored"])
     });
-    assert_eq!(data(&oregon, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 65500 80 {CART}.")]));
+    assert_eq!(data(&oregon, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 256 80 {CART}.")]));
     assert_eq!(server.metric("signpost_names_omitted{reason=\"export_conflict\"}"), 1.0);
 }

@@ -73,7 +73,7 @@ fn other_clusters_keep_their_share_and_ttl_of_a_shared_name() {
             other => panic!("{other}"),
         };
         let weights: Vec<_> = records.iter().map(weight).collect();
-        assert_eq!(weights, [(0, 65_500, 30); 3], "{annotations}");
+        assert_eq!(weights, [(0, 256, 30); 3], "{annotations}");
     }
 }
 

@@ -13,6 +13,7 @@ use crate::wire::record::MAX_RRSET_OCTETS;
 pub struct Targets<'a> {
     requested: RequestedPorts<'a>,
     pub selection: Selection,
+    scale: WeightScale,
     /// Random subset of the SRV records, if the answer cannot contain all of them; otherwise `None`.
     sample: Option<TargetSample>,
 }
@@ -75,12 +76,51 @@ impl<'a> TargetName<'a> {
 /// Step in SRV priority between groups of equally preferred clusters. Unhealthy clusters get the values in between.
 pub(super) const PRIORITY_STEP: u16 = 10;
 
-/// Returns the factor that raises the highest weight of an answer to the upper end of the 16-bit range. Some
-/// clients, such as HAProxy, only use the upper 8 bits.
-#[inline]
-pub(super) fn weight_scale(weights: impl Iterator<Item = u16>) -> u16 {
-    u16::MAX / weights.fold(1, u16::max)
+/// Factor from the weights of an answer's targets to the weights in their SRV records.
+///
+/// HAProxy divides SRV weights by 256, and nginx needs memory in proportion to them. So the records get the smallest
+/// multiples of 256 that keep the ratios: 80:20 becomes 1024:256. If these exceed 16 bits, the highest weight is 65535.
+#[derive(Clone, Copy)]
+pub(super) struct WeightScale {
+    numerator: u64,
+    denominator: u64,
 }
+
+impl WeightScale {
+    const UNIT: u32 = 256;
+
+    /// Returns the scale for `weights`, which must be above 0.
+    #[inline]
+    pub fn new(weights: impl Iterator<Item = u32>) -> WeightScale {
+        let (mut divisor, mut highest) = (0, 1);
+        for weight in weights {
+            // Usually all weights are equal.
+            if weight != divisor {
+                (divisor, highest) = (greatest_common_divisor(weight, divisor), highest.max(weight));
+            }
+        }
+        let fits = u64::from(highest) < u64::from(divisor) * u64::from(WeightScale::UNIT);
+        let (numerator, denominator) = if fits { (WeightScale::UNIT, divisor) } else { (u16::MAX.into(), highest) };
+        WeightScale { numerator: numerator.into(), denominator: denominator.into() }
+    }
+
+    /// Returns the SRV weight, at least 1, for one of the weights that [`WeightScale::new`] has received.
+    #[inline]
+    pub fn apply(self, weight: u32) -> u16 {
+        (u64::from(weight) * self.numerator / self.denominator).max(1) as u16
+    }
+}
+
+#[inline]
+fn greatest_common_divisor(mut a: u32, mut b: u32) -> u32 {
+    while b != 0 {
+        (a, b) = (b, a % b);
+    }
+    a
+}
+
+/// Parts into which a cluster's weight is split among the host names of its load balancer. All numbers from 1 to 8 divide it.
+const WEIGHT_PARTS: u32 = 840;
 
 /// Maximum number of SRV records from which the records of an answer are drawn. It limits the work for one query.
 const MAX_SAMPLED_TARGETS: usize = 4_000;
@@ -133,13 +173,30 @@ impl<'a> ServiceView<'a> {
             _ => self.port_lists(candidate).any(|(_, list)| list.into_iter().any(|port| requested.matches(&port))),
         };
         let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, has);
-        let targets = Targets { requested, selection, sample: None };
+        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
+        // A weight that is already known cannot change the scale, which saves the search for the port.
+        let mut known = 0;
+        let scale = WeightScale::new(selected.filter_map(|candidate| {
+            let (_, weight) = self.names_and_weight(candidate);
+            (weight != known && has(candidate)).then_some(weight).inspect(|_| known = weight)
+        }));
+        let targets = Targets { requested, selection, scale, sample: None };
         let mut any = false;
         self.for_each_target(&targets, scratch, |_| {
             any = true;
             false
         });
         any.then_some(targets)
+    }
+
+    /// Returns the number of targets that stand for a cluster's load balancer, and the weight of each one before scaling.
+    /// The host names of a load balancer share the cluster's weight, so that more of them do not get more traffic.
+    #[inline]
+    fn names_and_weight(&self, candidate: &VisibleCandidate) -> (u16, u32) {
+        let weight = u32::from(candidate.weight.max(1)) * WEIGHT_PARTS;
+        let Some(end) = candidate.aliases else { return (1, weight) };
+        let names = self.entry.aliases(end).count().max(1) as u16;
+        (names, weight.div_ceil(names.into()))
     }
 
     /// Calls `visit` for each SRV record of the selected candidates, best first, until it returns false.
@@ -149,9 +206,7 @@ impl<'a> ServiceView<'a> {
         scratch: &Scratch,
         mut visit: impl FnMut(&SrvTarget<'a, '_>) -> bool,
     ) {
-        let Targets { requested, selection, .. } = *targets;
-        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
-        let scale = weight_scale(selected.map(|candidate| candidate.weight));
+        let Targets { requested, selection, scale, .. } = *targets;
         let mut sample = targets.sample.clone();
         let mut priority = 0;
         let mut target_written = false;
@@ -174,10 +229,8 @@ impl<'a> ServiceView<'a> {
                         _ => self.cluster_label(candidate.cluster),
                     };
                     target_written = true;
-                    // The host names of a load balancer share the cluster's weight, so that more of them do not get
-                    // more traffic.
-                    let names = candidate.aliases.map_or(1, |end| self.entry.aliases(end).count().max(1)) as u16;
-                    let weight = (candidate.weight.max(1) * scale / names).max(1);
+                    let (names, weight) = self.names_and_weight(candidate);
+                    let weight = scale.apply(weight);
                     let mut emit = |host, port: &PortEntry<'_>| {
                         let priority = priority + u16::from(penalty);
                         let numbers = [priority, weight, port.number];
@@ -276,5 +329,29 @@ impl<'a> ServiceView<'a> {
             before + same < MAX_SAMPLED_TARGETS
         });
         (priority, same, before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn srv_weights_are_the_smallest_multiples_of_256_with_the_same_ratios() {
+        for (weights, expected) in [
+            (&[100][..], &[256][..]),
+            (&[65_535, 65_535, 65_535], &[256, 256, 256]),
+            (&[80, 20], &[1024, 256]),
+            (&[20, 80, 20], &[256, 1024, 256]),
+            (&[6, 10, 15], &[1536, 2560, 3840]),
+            (&[255, 1], &[65_280, 256]),
+            // These ratios need more than 16 bits.
+            (&[256, 1], &[65_535, 255]),
+            (&[1000, 999], &[65_535, 65_469]),
+            (&[65_535 * WEIGHT_PARTS, WEIGHT_PARTS / 8], &[65_535, 1]),
+        ] {
+            let scale = WeightScale::new(weights.iter().copied());
+            assert_eq!(weights.iter().map(|weight| scale.apply(*weight)).collect::<Vec<_>>(), expected, "{weights:?}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use std::hint::cold_path;
 pub use ranked::RankedAddress;
 use ranked::{band_length, group_length, sort};
 
-use super::targets::{PRIORITY_STEP, weight_scale};
+use super::targets::{PRIORITY_STEP, WeightScale};
 use super::{ServiceView, SrvNumbers, TargetName};
 use crate::load::Shedding;
 use crate::location::Tier;
@@ -127,8 +127,8 @@ impl<'a> UniformRanking<'a> {
 
     #[inline(always)]
     pub fn targets(self, port: u16) -> UniformTargets<'a> {
-        let UniformRanking { view, ranked, loads, .. } = self;
-        UniformTargets { entry: view.entry, cluster_states: view.cluster_states, ranked, loads, port }
+        let UniformRanking { view, ranked, loads, ignores_load, .. } = self;
+        UniformTargets { entry: view.entry, cluster_states: view.cluster_states, ranked, loads, ignores_load, port }
     }
 }
 
@@ -139,6 +139,7 @@ pub struct UniformTargets<'a> {
     cluster_states: &'a [ClusterState],
     ranked: &'a [RankedAddress],
     loads: &'a CandidateLoads,
+    ignores_load: bool,
     port: u16,
 }
 
@@ -157,14 +158,16 @@ impl<'a> UniformTargets<'a> {
     #[inline(always)]
     pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
         let (ranked, loads, weight) = (self.ranked, self.loads, self.entry.uniform_weight());
-        let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1) as u16;
-        let scale = weight_scale(ranked.iter().map(weights));
+        let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1);
+        // Without load, all weights are equal.
+        let distinct = if self.ignores_load { &ranked[..1] } else { ranked };
+        let scale = WeightScale::new(distinct.iter().map(weights));
         let (mut priority, mut band) = (0, ranked[0].band());
         for (name, address) in self.addresses() {
             if address.band() != band {
                 (priority, band) = (priority + PRIORITY_STEP, address.band());
             }
-            visit(name, [priority + address.penalty(), weights(&address) * scale, self.port]);
+            visit(name, [priority + address.penalty(), scale.apply(weights(&address)), self.port]);
         }
     }
 }

@@ -66,7 +66,7 @@ fn srv_records_are_ordered_by_distance() {
     let answer = server.query(CLUSTER_1, &name, RecordType::SRV);
     assert_eq!(
         format_records(&answer.answers),
-        [(0, 1), (10, 2), (20, 3)].map(|(p, c)| format!("{name}. 30 SRV {p} 65500 2379 cluster-{c}.{SERVICE}."))
+        [(0, 1), (10, 2), (20, 3)].map(|(p, c)| format!("{name}. 30 SRV {p} 256 2379 cluster-{c}.{SERVICE}."))
     );
     assert_eq!(
         format_records(&answer.additionals),

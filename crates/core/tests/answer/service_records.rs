@@ -75,7 +75,7 @@ fn each_federation_zone_has_its_own_settings() {
         let name = format!("s.ns.{zone}.");
         assert_eq!(query(&name, 1).1, [(name.clone(), ttl, "104.0.0.1".to_owned())]);
         let port = format!("_client._tcp.{name}");
-        assert_eq!(query(&port, 33).1, [(port.clone(), ttl, format!("0 65500 2379 c0.{name}"))]);
+        assert_eq!(query(&port, 33).1, [(port.clone(), ttl, format!("0 256 2379 c0.{name}"))]);
         let (rcode, soa) = query(&format!("gone.ns.{zone}."), 1);
         assert_eq!((&*rcode, &*soa[0].0, soa[0].1), ("Non-Existent Domain", &*format!("{zone}."), negative));
         assert_eq!(query(&format!("ns.{zone}."), 1).0, "No Error");
@@ -343,7 +343,7 @@ fn pods_with_the_same_hostname_are_one_name() {
     check("db.c0.db.ns AAAA", "NOERROR aa\ndb.c0.db.ns.@ 30 AAAA fd00::2");
     check(
         "_client._tcp.db.ns SRV",
-        "NOERROR aa\n_client._tcp.db.ns.@ 30 SRV 0 65500 2379 db.c0.db.ns.@\nextra db.c0.db.ns.@ 30 A 10.10.0.1\n\
+        "NOERROR aa\n_client._tcp.db.ns.@ 30 SRV 0 256 2379 db.c0.db.ns.@\nextra db.c0.db.ns.@ 30 A 10.10.0.1\n\
          extra db.c0.db.ns.@ 30 A 10.10.0.2\nextra db.c0.db.ns.@ 30 AAAA fd00::2",
     );
 }
@@ -401,7 +401,7 @@ fn srv_answers_contain_the_ports_of_all_clusters() {
         let answer = parse_query(queried).edns(1232).send(&mut server, EXTERNAL);
         let mut actual: Vec<String> = answer.answers.iter().map(|r| r.data.to_string()).collect();
         actual.sort();
-        let expected: Vec<String> = records.iter().map(|r| format!("0 65500 {r}.dns.ns.example.com.")).collect();
+        let expected: Vec<String> = records.iter().map(|r| format!("0 256 {r}.dns.ns.example.com.")).collect();
         assert_eq!(actual, expected, "{queried}");
     };
     check("dns.ns SRV", &["53 c0", "5353 c1", "7 c2", "99 c1"]);

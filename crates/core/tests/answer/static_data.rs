@@ -92,15 +92,15 @@ fn services_have_their_names_in_each_view() {
             (
                 C1,
                 "_client._tcp.svc.ns ANY",
-                "NOERROR aa\n_client._tcp.svc.ns.@ 30 SRV 0 65500 2379 c1.svc.ns.@\n\
-                 _client._tcp.svc.ns.@ 30 SRV 10 65500 2379 c0.svc.ns.@\nextra c1.svc.ns.@ 30 A 10.1.0.1\n\
+                "NOERROR aa\n_client._tcp.svc.ns.@ 30 SRV 0 256 2379 c1.svc.ns.@\n\
+                 _client._tcp.svc.ns.@ 30 SRV 10 256 2379 c0.svc.ns.@\nextra c1.svc.ns.@ 30 A 10.1.0.1\n\
                  extra c0.svc.ns.@ 30 A 104.0.0.1",
             ),
             (
                 C1,
                 "svc.ns SRV",
-                "NOERROR aa\nsvc.ns.@ 30 SRV 0 65500 2379 c1.svc.ns.@\nsvc.ns.@ 30 SRV 0 65500 2380 c1.svc.ns.@\n\
-                 svc.ns.@ 30 SRV 10 65500 2379 c0.svc.ns.@\nsvc.ns.@ 30 SRV 10 65500 2380 c0.svc.ns.@\n\
+                "NOERROR aa\nsvc.ns.@ 30 SRV 0 256 2379 c1.svc.ns.@\nsvc.ns.@ 30 SRV 0 256 2380 c1.svc.ns.@\n\
+                 svc.ns.@ 30 SRV 10 256 2379 c0.svc.ns.@\nsvc.ns.@ 30 SRV 10 256 2380 c0.svc.ns.@\n\
                  extra c1.svc.ns.@ 30 A 10.1.0.1\nextra c0.svc.ns.@ 30 A 104.0.0.1",
             ),
             // A Service of type ClusterIP, and a namespace that only has such services, exist only in their
@@ -121,8 +121,8 @@ fn services_have_their_names_in_each_view() {
             (
                 C0,
                 "_client._tcp.db.ns SRV",
-                "NOERROR aa\n_client._tcp.db.ns.@ 30 SRV 0 65500 2379 db-0.c0.db.ns.@\n\
-                 _client._tcp.db.ns.@ 30 SRV 0 65500 2379 db-1.c0.db.ns.@\nextra db-0.c0.db.ns.@ 30 A 10.10.0.1\n\
+                "NOERROR aa\n_client._tcp.db.ns.@ 30 SRV 0 256 2379 db-0.c0.db.ns.@\n\
+                 _client._tcp.db.ns.@ 30 SRV 0 256 2379 db-1.c0.db.ns.@\nextra db-0.c0.db.ns.@ 30 A 10.10.0.1\n\
                  extra db-1.c0.db.ns.@ 30 A 10.10.0.2",
             ),
             (C1, "db-1.c0.db.ns A", "NXDOMAIN aa\n@negative"),
@@ -269,8 +269,8 @@ fn static_data_replaces_a_service_with_the_same_name() {
             (
                 EXTERNAL,
                 "_peer._tcp.svc.ns SRV",
-                "NOERROR aa\n_peer._tcp.svc.ns.@ 30 SRV 0 65500 2380 c0.svc.ns.@\n\
-                 _peer._tcp.svc.ns.@ 30 SRV 0 65500 2380 c1.svc.ns.@\nextra c0.svc.ns.@ 30 A 104.0.0.1\n\
+                "NOERROR aa\n_peer._tcp.svc.ns.@ 30 SRV 0 256 2380 c0.svc.ns.@\n\
+                 _peer._tcp.svc.ns.@ 30 SRV 0 256 2380 c1.svc.ns.@\nextra c0.svc.ns.@ 30 A 104.0.0.1\n\
                  extra c1.svc.ns.@ 30 A 104.0.1.1",
             ),
             // A namespace and static data with the same name coexist.
@@ -335,8 +335,8 @@ fn a_nested_zone_has_its_own_services_and_delegation() {
     check("svc.inner.inner A", "NOERROR aa\nsvc.inner.inner.@ 30 A 104.0.0.1".into());
     check(
         "ns.inner.inner SRV",
-        "NOERROR aa\nns.inner.inner.@ 30 SRV 0 65500 2379 c0.ns.inner.inner.@\n\
-         ns.inner.inner.@ 30 SRV 0 65500 2380 c0.ns.inner.inner.@\nextra c0.ns.inner.inner.@ 30 A 104.0.0.1"
+        "NOERROR aa\nns.inner.inner.@ 30 SRV 0 256 2379 c0.ns.inner.inner.@\n\
+         ns.inner.inner.@ 30 SRV 0 256 2380 c0.ns.inner.inner.@\nextra c0.ns.inner.inner.@ 30 A 104.0.0.1"
             .into(),
     );
     // The parent zone answers DS queries at the zone cut, the nested zone all others.

@@ -224,26 +224,7 @@ fn add_service(
             service_name.limits.insert(rtype, limit(best, list.iter().any(|s| !s.pods.is_empty())));
         }
     }
-    let srv = |wanted: &dyn Fn(&Port) -> bool| -> BTreeMap<String, usize> {
-        let list = preferred(&with_address, |s| port_list(s).iter().any(|p| wanted(p)));
-        let bands = bands(&list);
-        let scale = u16::MAX / list.iter().map(|s| s.weight).max().unwrap_or(1).max(1);
-        let mut set = BTreeMap::new();
-        for s in list {
-            let record = |host: &str, port: &Port| {
-                let (priority, weight) = (10 * bands[&s.tier], s.weight.max(1) * scale);
-                format!("{priority} {weight} {} {host}{}.{name}.{ZONE}.", port.number, s.cluster)
-            };
-            if s.pods.is_empty() {
-                set.extend(s.ports.iter().filter(|p| wanted(p)).map(|p| (record("", p), bands[&s.tier])));
-            }
-            for pod in s.pods {
-                let host = format!("{}.", pod.hostname);
-                set.extend(pod.ports.iter().filter(|p| wanted(p)).map(|p| (record(&host, p), bands[&s.tier])));
-            }
-        }
-        set
-    };
+    let srv = |wanted: &dyn Fn(&Port) -> bool| srv_records(name, &with_address, wanted);
     let mut put = |sub: String, mut expected: ExpectedName, pending: bool| {
         expected.sets.retain(|_, set| !set.is_empty());
         expected.pending = pending && expected.sets.is_empty();
@@ -271,6 +252,41 @@ fn add_service(
             put(format!("{}.{}", pod.hostname, s.cluster), expected, false);
         }
     }
+}
+
+/// Returns the band of each SRV record of the service `name` for the wanted ports.
+fn srv_records(
+    name: &str,
+    backends: &[&VisibleBackend<'_>],
+    wanted: &dyn Fn(&Port) -> bool,
+) -> BTreeMap<String, usize> {
+    let list = preferred(backends, |s| port_list(s).iter().any(|p| wanted(p)));
+    let bands = bands(&list);
+    let with_port = list.iter().filter(|s| port_list(s).iter().any(|p| wanted(p)));
+    let weights: Vec<u32> = with_port.map(|s| u32::from(s.weight.max(1))).collect();
+    let mut set = BTreeMap::new();
+    for s in list {
+        let record = |host: &str, port: &Port| {
+            let (priority, weight) = (10 * bands[&s.tier], srv_weight(s.weight.max(1).into(), &weights));
+            format!("{priority} {weight} {} {host}{}.{name}.{ZONE}.", port.number, s.cluster)
+        };
+        if s.pods.is_empty() {
+            set.extend(s.ports.iter().filter(|p| wanted(p)).map(|p| (record("", p), bands[&s.tier])));
+        }
+        for pod in s.pods {
+            let host = format!("{}.", pod.hostname);
+            set.extend(pod.ports.iter().filter(|p| wanted(p)).map(|p| (record(&host, p), bands[&s.tier])));
+        }
+    }
+    set
+}
+
+/// Returns the weight in an SRV record. `all` are the weights of all clusters in the answer.
+fn srv_weight(weight: u32, all: &[u32]) -> u32 {
+    let highest = all.iter().copied().max().unwrap_or(1);
+    // The smallest number of steps of 256 for the highest weight at which all weights get whole steps.
+    let steps = (1..256).find(|steps| all.iter().all(|weight| weight * steps % highest == 0));
+    weight * steps.map_or(65_535, |steps| steps * 256) / highest
 }
 
 fn port_list<'a>(s: &VisibleBackend<'a>) -> Vec<&'a Port> {

@@ -25,8 +25,8 @@ fn aliases_are_followed_within_served_zones() {
                 C0,
                 "to-port SRV",
                 "NOERROR aa\nto-port.@ 3600 CNAME _client._tcp.svc.ns.@\n\
-                     _client._tcp.svc.ns.@ 30 SRV 0 65500 2379 c0.svc.ns.@\n\
-                     _client._tcp.svc.ns.@ 30 SRV 10 65500 2379 c1.svc.ns.@",
+                     _client._tcp.svc.ns.@ 30 SRV 0 256 2379 c0.svc.ns.@\n\
+                     _client._tcp.svc.ns.@ 30 SRV 10 256 2379 c1.svc.ns.@",
             ),
             (EXTERNAL, "to-nothing A", "NXDOMAIN aa\nto-nothing.@ 3600 CNAME nothing.ns.@\n@negative"),
             (EXTERNAL, "to-nodata A", "NOERROR aa\nto-nodata.@ 3600 CNAME ns.@\n@nodata"),
