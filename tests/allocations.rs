@@ -18,7 +18,7 @@ use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::health::Health;
 use signpost_core::load::Shedding;
-use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
+use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
 use signpost_core::settings::{PlaceList, RateLimitConfig};
 use signpost_core::table::{RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::{headless, parse_query};
@@ -106,7 +106,11 @@ fn test_server() -> TestServer {
 
 fn backends(n: u8) -> Vec<signpost_core::model::ClusterBackend> {
     let ingress = |c: u16| [format!("104.1.{c}.{n}"), format!("2600::{c}:{n}")];
-    (0..3).map(|c| load_balancer(c, "10.0.0.1", &ingress(c).each_ref().map(String::as_str))).collect()
+    let backend = |c| ClusterBackend {
+        cluster_address: ClusterAddress::Virtual(addresses(&["10.0.0.1", "fd00::1"])),
+        ..load_balancer(c, "10.0.0.1", &ingress(c).each_ref().map(String::as_str))
+    };
+    (0..3).map(backend).collect()
 }
 
 /// Returns queries for every kind of answer, with the expected response code.

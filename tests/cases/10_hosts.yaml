@@ -460,3 +460,25 @@ federations:
       - {case: the static HTTPS record replaces the generated one, query: web.n HTTPS, answer: "web.n 3600 HTTPS 1 . alpn=h3"}
       - {case: the same applies to the name of a cluster, query: a.web.n A, answer: "a.web.n 30 A 104.16.1.1"}
       - {case: other types are NODATA, query: web.n MX, authority: *nodata}
+  - federation: address families of gateways for clients inside a cluster
+    schema: hosts
+    clusters:
+      - name: own
+        config: "region: r1"
+        manifests: |
+          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {clusterIP: 10.0.0.1, ports: [{name: http, port: 80}]}}
+          ---
+          {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: six, namespace: n}, spec: {rules: [{host: six.n.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}, status: {loadBalancer: {ingress: [{ip: '2600:1::1'}]}}}
+          ---
+          {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: dual, namespace: n}, spec: {rules: [{host: dual.n.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.1'}, {ip: '2600:1::1'}]}}}
+      - name: other
+        config: "region: r2"
+        manifests: |
+          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {clusterIP: 10.0.0.1, ports: [{name: http, port: 80}]}}
+          ---
+          {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: six, namespace: n}, spec: {rules: [{host: six.n.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.1'}]}}}
+          ---
+          {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: dual, namespace: n}, spec: {rules: [{host: dual.n.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.1'}, {ip: '2600:2::1'}]}}}
+    cases:
+      - {case: pods keep the family that their own gateway lacks, query: six.n A, view: own, answer: six.n 30 A 104.16.2.1}
+      - {case: AAAA has only the own gateway if that has both families, query: dual.n AAAA, view: own, answer: "dual.n 30 AAAA 2600:1::1"}

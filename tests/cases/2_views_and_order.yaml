@@ -197,7 +197,7 @@ federations:
     cases:
       - {case: IPv4 addresses of all clusters, query: dual.n A, answer: "dual.n 30 A 8.8.1.1\ndual.n 30 A 8.8.2.1"}
       - {case: IPv6 addresses of all clusters, query: dual.n AAAA, answer: "dual.n 30 AAAA 2600:1::1\ndual.n 30 AAAA 2600:2::1"}
-      - {case: the clusterIP of the requested family, query: dual.n AAAA, view: c1, answer: "dual.n 30 AAAA fd00:1::1\n--\ndual.n 30 AAAA 2600:2::1"}
+      - {case: the clusterIP of the requested family, query: dual.n AAAA, view: c1, answer: "dual.n 30 AAAA fd00:1::1"}
       - {case: IPv6 in one cluster only is not returned, query: early.n AAAA, authority: &nodata30 "@ 30 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: IPv4 is returned if it is the common family, query: early.n A, answer: "early.n 30 A 8.8.1.2\nearly.n 30 A 8.8.2.2"}
       - {case: the IPv4 addresses of clusters without a common family, query: mixed.n A, answer: mixed.n 30 A 8.8.1.3}
@@ -311,4 +311,40 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: s, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.3.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.0.1}, {ip: 8.8.3.1}]}}}
     cases:
       - {case: the address appears once at its best position, query: s.n A, view: c1, answer: "s.n 30 A 8.8.0.1\n--\ns.n 30 A 8.8.3.1"}
-      - {case: SRV contains both clusters, query: _http._tcp.s.n SRV, view: c1, answer: "_http._tcp.s.n 30 SRV 0 65500 80 c2.s.n\n--\n_http._tcp.s.n 30 SRV 10 65500 80 c3.s.n", additional: "c2.s.n 30 A 8.8.0.1\nc3.s.n 30 A 8.8.0.1\nc3.s.n 30 A 8.8.3.1"}
+      - {case: SRV contains both clusters, query: _http._tcp.s.n SRV, view: c1, answer: "_http._tcp.s.n 30 SRV 0 256 80 c2.s.n\n--\n_http._tcp.s.n 30 SRV 10 256 80 c3.s.n", additional: "c2.s.n 30 A 8.8.0.1\nc3.s.n 30 A 8.8.0.1\nc3.s.n 30 A 8.8.3.1"}
+  - federation: clients that sort addresses (RFC 6724) stay in their own cluster
+    clusters:
+      - name: own
+        config: "region: r1"
+        manifests: |
+          {apiVersion: v1, kind: Service, metadata: {name: dual, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}, {ip: '2600:1::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: six, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['fd00:1::2'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '2600:1::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: four, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.3'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: drained, namespace: n, annotations: {signpost.dev/weight: '0'}}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: full, namespace: n, annotations: {signpost.dev/load: '1'}}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
+      - name: other
+        config: "region: r2"
+        manifests: |
+          {apiVersion: v1, kind: Service, metadata: {name: dual, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: six, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.2'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: four, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['fd00:2::3'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '2600:2::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: drained, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.4'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
+          ---
+          {apiVersion: v1, kind: Service, metadata: {name: full, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.5'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
+    cases:
+      - {case: AAAA has only the own cluster, query: dual.n AAAA, view: own, answer: "dual.n 30 AAAA fd00:1::1"}
+      - {case: A still has all clusters, query: dual.n A, view: own, answer: "dual.n 30 A 10.1.0.1\n--\ndual.n 30 A 8.8.2.1"}
+      - {case: there are no A records if the own cluster has only IPv6, query: six.n A, view: own, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
+      - {case: that cluster has its AAAA record, query: six.n AAAA, view: own, answer: "six.n 30 AAAA fd00:1::2"}
+      - {case: there are no AAAA records if the own cluster has only IPv4, query: four.n AAAA, view: own, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
+      - {case: the name of another cluster keeps its addresses, query: other.four.n AAAA, view: own, answer: "other.four.n 30 AAAA 2600:2::1"}
+      - {case: external clients get all clusters, query: dual.n AAAA, answer: "dual.n 30 AAAA 2600:1::1\ndual.n 30 AAAA 2600:2::1"}
+      - {case: the clients of a drained cluster leave it, query: drained.n AAAA, view: own, answer: "drained.n 30 AAAA 2600:2::1"}
+      - {case: the clients of an overloaded cluster leave it, query: full.n AAAA, view: own, answer: "full.n 30 AAAA 2600:2::1\n--\nfull.n 30 AAAA fd00:1::1"}

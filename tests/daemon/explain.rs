@@ -234,3 +234,18 @@ fn a_load_balancer_with_too_many_addresses_keeps_changing() {
     let warning = ["WARN", "Service apps/nodes", "status.loadBalancer.ingress", "more than 100 entries", "first 100"];
     server.find_log_line(&warning).expect("one warning for both changes");
 }
+
+#[test]
+fn addresses_that_would_draw_a_client_out_of_its_cluster_are_explained() {
+    let demo = Demo::new();
+    let six = service("six", "apps", "'2600:1::1'").replace("10.0.77.1", "'fd00::1'");
+    fs::write(demo.manifest(1, "six.yaml"), six).expect("the test directory is writable");
+    let dual = service("six", "apps", "'2600:2::1'}, {ip: 104.16.2.1");
+    fs::write(demo.manifest(2, "six.yaml"), dual).expect("the test directory is writable");
+    let server = DemoServer::start(demo, &[]);
+    for rtype in ["A", "AAAA"] {
+        let (_, text, errors) = explain(&server, &["--cluster", "cluster-1", "six.apps", "--type", rtype]);
+        let row = text.lines().find(|line| line.contains("104.16.2.1")).unwrap_or_else(|| panic!("{text}{errors}"));
+        assert!(row.contains("not returned: the client might prefer it to its own cluster"), "{text}");
+    }
+}

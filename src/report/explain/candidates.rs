@@ -160,7 +160,10 @@ fn explain_candidate(
         if answer.one_cluster_per_answer {
             reason += "; not returned: a CNAME allows one cluster per answer";
         } else if addresses.iter().any(|address| address.is_ipv4() == wants_ipv4) {
-            reason += "; not returned: limited by the answer mode or maxAnswers";
+            reason += match answer.is_only_own_cluster && candidate.tier != Tier::OWN_CLUSTER {
+                true => "; not returned: the client might prefer it to its own cluster (RFC 6724)",
+                false => "; not returned: limited by the answer mode or maxAnswers",
+            };
         }
     }
     ExplainedCandidate {
@@ -237,6 +240,8 @@ struct AnswerTargets {
     /// True if some cluster is answered with a CNAME. A CNAME must stand alone (RFC 1034 section 3.6.2), so each answer
     /// then contains only one cluster.
     one_cluster_per_answer: bool,
+    /// True if the answer omits all other clusters, so that the client stays in its own.
+    is_only_own_cluster: bool,
 }
 
 impl AnswerTargets {
@@ -252,7 +257,10 @@ impl AnswerTargets {
             FederatedKey::Service(_) => request.name.to_ascii_lowercase().starts_with(&format!("{}.", service.name)),
             FederatedKey::Host(_) => !request.name.starts_with('_'),
         };
-        let is_own_name = is_own_name && !message.answers.is_empty();
+        let is_ipv4 = request.rtype.eq_ignore_ascii_case("A");
+        let is_only_own_cluster =
+            service.keeps_client && if is_ipv4 { !service.families[0] } else { !service.withholds_ipv6 };
+        let is_own_name = is_own_name && (!message.answers.is_empty() || is_only_own_cluster);
         let mut views = service.candidates.iter().filter_map(|c| c.view.as_ref());
         AnswerTargets {
             addresses: records()
@@ -266,6 +274,7 @@ impl AnswerTargets {
                 _ => None,
             },
             one_cluster_per_answer: views.any(|view| !view.aliases.is_empty()),
+            is_only_own_cluster,
         }
     }
 }

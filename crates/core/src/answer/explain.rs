@@ -73,6 +73,8 @@ pub struct ServiceExplanation {
     pub families: [bool; 2],
     /// True if the service's own name has no AAAA records, because an available cluster has only IPv4.
     pub withholds_ipv6: bool,
+    /// True if the service's own name omits addresses of other clusters that the client could prefer to its own cluster.
+    pub keeps_client: bool,
     /// True if the zone file hides the service: it has addresses at this name, or a delegation or DNAME at or above it.
     pub is_static: bool,
     /// Clusters that have the service, ordered by cluster ID.
@@ -168,6 +170,7 @@ pub fn explain_service(
         ttl: service_view.ttl,
         families: [families.0, families.1],
         withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
+        keeps_client: scratch.summary.keeps_client(),
         candidates: entry.candidates().filter(exists).map(candidate).collect(),
     })
 }

@@ -63,7 +63,13 @@ impl<'a> ServiceView<'a> {
             });
         }
         scratch.draw_address_order(random, affinity);
-        let limit = self.collect_addresses(v4, source, scratch);
+        let mut limit = self.collect_addresses(v4, source, scratch);
+        if !v4 && source == AddressSource::Service && scratch.summary.keeps_client() {
+            // Load may have put another band first.
+            let is_first = |c: &&VisibleCandidate| Some(c.state.band) == scratch.summary.bands().next();
+            let own = scratch.candidates.iter().filter(is_first).find(|c| c.is_working_own_cluster());
+            limit = own.map_or(limit, |own| limit.min(own.addresses.v6.count as usize));
+        }
         if let Some(affinity) = affinity {
             self.order_by_affinity(v4, source, scratch, affinity);
         }

@@ -149,6 +149,14 @@ impl VisibleCandidate {
         self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
     }
 
+    /// Reports whether this is the client's own cluster, and nothing speaks against any of its addresses. False for pods of
+    /// headless Services, whose clients need the pods of all clusters.
+    pub fn is_working_own_cluster(&self) -> bool {
+        let CandidateState { band, ready, drained, down, .. } = self.state;
+        let is_healthy = !down.any() && self.failing == [0; 2];
+        band == Band::OWN_CLUSTER && ready && !drained && is_healthy && self.pods.is_none()
+    }
+
     /// Returns the rank among equally preferred clusters; lower comes first. Healthy clusters have 0. Those whose addresses
     /// fail probes follow, then those whose API server is unresponsive, then those with both problems.
     pub fn penalty(&self) -> u8 {

@@ -11,6 +11,8 @@ pub struct Band(u8);
 
 impl Band {
     pub const COUNT: u8 = 2 * Tier::COUNT;
+    /// Band of the client's own cluster, unless that is overloaded or suspect.
+    pub const OWN_CLUSTER: Band = Band(0);
 
     /// Returns the preference group of clusters in a distance class (`tier`). Overloaded clusters come after all others.
     #[inline]
@@ -180,6 +182,8 @@ pub struct CandidateSummary {
     /// `ipv4` is true if some available cluster has only IPv4 addresses; `ipv6` likewise. A cluster is available if it is
     /// ready, not drained and not down.
     sole: PerFamily,
+    /// Address families of the client's own cluster if answers [keep the client there](Self::keep_client_in), else none.
+    own: PerFamily,
     /// Combinations of readiness and availability among the clusters with an IPv4 address. `ipv6` has the same for IPv6.
     ipv4: CandidateKinds,
     ipv6: CandidateKinds,
@@ -213,6 +217,31 @@ impl CandidateSummary {
     pub fn set_bands<'c>(&mut self, candidates: impl Iterator<Item = &'c CandidateState>) {
         self.bands = [0; 2];
         candidates.filter(|candidate| candidate.has_address()).for_each(|candidate| self.add_band(candidate.band));
+    }
+
+    /// Makes answers omit the addresses that a client could prefer to those of `own`, its own cluster.
+    ///
+    /// Resolver libraries sort addresses (RFC 6724 section 6). A pod with a global IPv6 address tries a remote global
+    /// address before a unique local clusterIP, and before any IPv4 address. So AAAA records contain only the own cluster,
+    /// and a family that the own cluster lacks has no records. Most libraries keep the order of IPv4 addresses.
+    pub fn keep_client_in(&mut self, own: &CandidateState) {
+        self.own = PerFamily { ipv4: own.ipv4, ipv6: own.ipv6 };
+    }
+
+    /// Reports whether [`keep_client_in`](Self::keep_client_in) has been called.
+    #[inline]
+    pub fn keeps_client(self) -> bool {
+        self.own.any()
+    }
+
+    /// Reports whether the name lacks A or AAAA records only because the client's own cluster lacks that family.
+    pub fn hides_family(self, rule: FamilyRule) -> bool {
+        self.keeps_client() && self.families(rule) != (self.any.ipv4, self.any.ipv6 && !self.withholds_ipv6(rule))
+    }
+
+    #[inline]
+    pub fn has_ipv6(self) -> bool {
+        self.any.ipv6
     }
 
     pub fn set_loaded(&mut self) {
@@ -269,7 +298,8 @@ impl CandidateSummary {
     /// Returns whether the name `SERVICE.NAMESPACE.ZONE` has A records, and whether it has AAAA records.
     #[inline]
     pub fn families(self, rule: FamilyRule) -> (bool, bool) {
-        (self.any.ipv4, self.any.ipv6 && !self.withholds_ipv6(rule))
+        let PerFamily { ipv4, ipv6 } = if self.keeps_client() { self.own } else { self.any };
+        (ipv4, ipv6 && !self.withholds_ipv6(rule))
     }
 
     /// Reports whether answers omit the service's AAAA records although it has IPv6 addresses.

@@ -115,6 +115,14 @@ impl<'a> ServiceView<'a> {
         if max_penalty & FAILING_PENALTY != 0 {
             move_suspects_last(candidates, &mut summary);
         }
+        if self.internal
+            && summary.has_ipv6()
+            && let Some(own) = candidates.iter().find(|candidate| candidate.is_working_own_cluster())
+            // The families of a gateway's load balancer say nothing about those of the pods that want to reach it.
+            && (!self.is_host || own.state.ipv4 && own.state.ipv6)
+        {
+            summary.keep_client_in(&own.state);
+        }
         scratch.summary = summary;
         scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
         scratch.has_several_addresses = has_several_addresses;

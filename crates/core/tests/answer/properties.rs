@@ -403,17 +403,21 @@ proptest! {
         prop_assert_eq!(server.publisher.name_count(), 0);
     }
 
-    /// Readiness selects candidates, but does not decide whether an answer is empty.
+    /// Readiness selects candidates, but does not decide whether an answer is empty. Only the readiness of the client's own
+    /// cluster does, because clients in a ready cluster get only its address families.
     #[test]
     fn readiness_does_not_decide_whether_an_answer_is_empty(mut federation in federations(), ready in any::<u64>()) {
         // With the rule `common`, unready clusters do not affect the address families.
         federation.families = FamilyRule::Any;
-        let mut other = federation.clone();
-        for (i, backend) in other.services.values_mut().flatten().enumerate() {
-            backend.ready = ready >> (i % 64) & 1 == 1;
-        }
-        let (mut one, mut two) = (start_server(&federation), start_server(&other));
+        let mut one = start_server(&federation);
         for view in federation.views() {
+            let mut other = federation.clone();
+            for (i, backend) in other.services.values_mut().flatten().enumerate() {
+                if view != View::Internal(backend.cluster) {
+                    backend.ready = ready >> (i % 64) & 1 == 1;
+                }
+            }
+            let mut two = start_server(&other);
             for name in names_to_query(federation.clusters.len()) {
                 for qtype in [1, 28, 33] {
                     let [a, b] = [&mut one, &mut two].map(|server| {

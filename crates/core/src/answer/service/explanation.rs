@@ -106,7 +106,9 @@ fn describe(
     }
     for v4 in [true, false] {
         let returned = candidate.state.has_family(v4) && scratch.summary.selection(v4).includes(&candidate.state);
-        if returned {
+        let is_remote = scratch.summary.keeps_client() && !candidate.is_working_own_cluster();
+        let is_hidden = is_remote && !(v4 && scratch.summary.families(view.families).0);
+        if returned && !is_hidden {
             text.write_str(if v4 { " answers=A" } else { " answers=AAAA" })?;
         }
     }

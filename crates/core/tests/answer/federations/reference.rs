@@ -207,10 +207,16 @@ fn add_service(
     let [ipv4, ipv6] = [true, false].map(|v4| with_address.iter().any(|s| has(s, v4)));
     let available = || with_address.iter().filter(|s| s.ready && s.weight > 0);
     let [only_ipv4, only_ipv6] = [true, false].map(|v4| available().any(|s| !has(s, !v4)));
-    let answered = [ipv4, ipv6 && (families == FamilyRule::Any || !only_ipv4 || only_ipv6)];
-    let mut service_name = ExpectedName::default();
+    // A client inside a working cluster gets only the families of that cluster, and no IPv6 address of another one.
+    let own = available().find(|s| s.tier == 0 && s.pods.is_empty());
+    let existing = [ipv4, ipv6 && (families == FamilyRule::Any || !only_ipv4 || only_ipv6)];
+    let answered = [0, 1].map(|i| existing[i] && own.is_none_or(|own| has(own, i == 0)));
+    let mut service_name = ExpectedName { pending: answered != existing, ..ExpectedName::default() };
     for (i, (v4, rtype)) in [(true, 1), (false, 28)].into_iter().enumerate() {
-        let list = preferred(&with_address, |s| has(s, v4));
+        let list = match own {
+            Some(own) if !v4 => vec![*own],
+            _ => preferred(&with_address, |s| has(s, v4)),
+        };
         let bands = bands(&list);
         if answered[i] {
             let set: &mut BTreeMap<String, usize> = service_name.sets.entry(rtype).or_default();
@@ -227,7 +233,7 @@ fn add_service(
     let srv = |wanted: &dyn Fn(&Port) -> bool| srv_records(name, &with_address, wanted);
     let mut put = |sub: String, mut expected: ExpectedName, pending: bool| {
         expected.sets.retain(|_, set| !set.is_empty());
-        expected.pending = pending && expected.sets.is_empty();
+        expected.pending |= pending && expected.sets.is_empty();
         expected.ttl = ttl;
         names.insert(if sub.is_empty() { name.to_owned() } else { format!("{sub}.{name}") }, expected);
     };
