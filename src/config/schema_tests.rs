@@ -21,7 +21,7 @@ listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}}]
 limits: {udpWorkers: 1}
 ";
 
-/// The same for `federate-reference.yaml`.
+/// Other ways to write the keys that `federate-reference.yaml` shows in one way only.
 const OTHER_FORMS_OF_FEDERATION: &str = "
 api: {kubeconfig: a}
 clusters: [{name: a, kubeconfig: a}]

@@ -98,7 +98,8 @@ impl ServiceRecordType {
 /// Result of looking up a name and a record type in one service.
 pub(super) enum ServiceLookup<'a> {
     Rrset(ServiceRrset<'a>),
-    /// NODATA: the name exists, but not with this type. `pending`: the service has no address yet.
+    /// NODATA: the name exists, but not with this type. `pending`: records may be needed soon, because the service has
+    /// no address yet, or because a family is omitted only while the client's own cluster works.
     NoData {
         pending: bool,
     },

@@ -149,8 +149,8 @@ impl VisibleCandidate {
         self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
     }
 
-    /// Reports whether this is the client's own cluster, and nothing speaks against any of its addresses. False for pods of
-    /// headless Services, whose clients need the pods of all clusters.
+    /// Reports whether this is the client's own cluster, and it is ready, not drained, not overloaded, and has no
+    /// failing address. False for pods of headless Services, whose clients need the pods of all clusters.
     pub fn is_working_own_cluster(&self) -> bool {
         let CandidateState { band, ready, drained, down, .. } = self.state;
         let is_healthy = !down.any() && self.failing == [0; 2];

@@ -228,7 +228,7 @@ impl CandidateSummary {
         self.own = PerFamily { ipv4: own.ipv4, ipv6: own.ipv6 };
     }
 
-    /// Reports whether [`keep_client_in`](Self::keep_client_in) has been called.
+    /// Reports whether answers [keep the client in its own cluster](Self::keep_client_in).
     #[inline]
     pub fn keeps_client(self) -> bool {
         self.own.any()
