@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 pub use signpost_core::index::ObjectKind;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -111,8 +111,12 @@ pub struct ScriptedApi {
 
 impl ScriptedApi {
     pub async fn start() -> ScriptedApi {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        // This socket never listens. It keeps other tests from getting the port while the server is stopped.
+        let reservation = TcpSocket::new_v4().unwrap();
+        reservation.set_reuseaddr(true).unwrap();
+        reservation.bind(crate::loopback(0)).unwrap();
+        let address = reservation.local_addr().unwrap();
+        let listener = TcpListener::bind(address).await.unwrap();
         let empty = || ObjectKind::ALL.map(|kind| (kind, Objects::new()));
         let state = ApiState {
             uid: "uid-1".to_owned(),
@@ -138,7 +142,7 @@ impl ScriptedApi {
             running: Arc::new(watch::channel(true).0),
         };
         // The task ends with the test's runtime.
-        tokio::spawn(api.clone().serve(listener));
+        tokio::spawn(api.clone().serve(listener, reservation));
         api
     }
 
@@ -272,7 +276,7 @@ impl ScriptedApi {
         self.state().requests.iter().filter(|(received, _)| *received == request).count()
     }
 
-    async fn serve(self, first: TcpListener) {
+    async fn serve(self, first: TcpListener, _reservation: TcpSocket) {
         let mut listener = Some(first);
         let mut connections = JoinSet::new();
         let mut running = self.running.subscribe();
