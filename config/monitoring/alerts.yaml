@@ -116,6 +116,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects Secrets that register clusters, reason {{ $labels.reason }}."
           runbook: docs/operations.md#signpostclustersecretrejected
+      - alert: SignpostClaimRejected
+        expr: signpost_names_omitted{reason=~"claim_not_allowed|claim_conflict"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} ignores host names of routes or Ingresses, reason {{ $labels.reason }}."
+          runbook: docs/operations.md#signpostclaimrejected
       - alert: SignpostReloadRejected
         expr: increase(signpost_config_reloads_total{result="rejected"}[15m]) > 0
         labels: {severity: warning}

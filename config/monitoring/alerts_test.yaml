@@ -135,3 +135,18 @@ tests:
             exp_annotations:
               summary: a does not answer its scrapes.
               runbook: docs/operations.md#signpostdown
+  - name: rejected claims, beside names that are left out on purpose
+    interval: 1m
+    input_series:
+      - {series: 'signpost_names_omitted{instance="a", reason="claim_conflict"}', values: 1x20}
+      - {series: 'signpost_names_omitted{instance="a", reason="claim_not_allowed"}', values: 0x20}
+      - {series: 'signpost_names_omitted{instance="a", reason="excluded"}', values: 7x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: SignpostClaimRejected, exp_alerts: []}
+      - eval_time: 11m
+        alertname: SignpostClaimRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, reason: claim_conflict}
+            exp_annotations:
+              summary: a ignores host names of routes or Ingresses, reason claim_conflict.
+              runbook: docs/operations.md#signpostclaimrejected
