@@ -23,8 +23,9 @@ lint: ## check the format and run clippy; warnings are errors
 packages: ## install the missing Debian packages of tests/apt-packages.txt; uses sudo
 	tests/install-packages.sh
 
-testbed: ## build the programs that the tests need, such as kube-apiserver, into target/testbed (15 minutes the first time)
+testbed: packages ## build the programs that the tests need, such as kube-apiserver, into target/testbed (15 minutes the first time)
 	tests/testbed/build.sh target/testbed
+	tests/testbed/traefik.sh target/testbed
 
 budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
 	$(CARGO) bench --locked --package signpost --no-default-features --bench instructions

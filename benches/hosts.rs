@@ -11,7 +11,7 @@ use signpost_core::control::{Control, Environment, Event};
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::model::{
     Condition, Exposure, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HostName,
-    ListenerProtocol, Moment, Route, RouteKey, RouteKind, RouteParent, RouteRule, Service,
+    ListenerProtocol, Moment, Route, RouteBackend, RouteKey, RouteKind, RouteParent, RouteRule, Service,
 };
 use signpost_core::settings::{ClaimRule, Schema};
 use signpost_core::table::Publisher;
@@ -112,14 +112,16 @@ fn gateway(cluster: u16) -> Gateway {
         port: port.try_into().expect("the port is not 0"),
         protocol,
         route_kinds: vec![RouteKind::Http],
-        route_namespaces: None,
+        route_namespaces: Default::default(),
         programmed: Condition::True,
     };
     Gateway {
         key: gateway_key(),
         parent: None,
+        class: None,
+        listener_namespaces: Default::default(),
         listeners: vec![listener("http", 80, ListenerProtocol::Http), listener("https", 443, ListenerProtocol::Https)],
-        addresses: GatewayAddresses { ips: vec![FEDERATION.ingress(cluster, 1).into()], hostnames: Vec::new() },
+        addresses: GatewayAddresses { ips: vec![FEDERATION.ingress(cluster, 1).into()], ..Default::default() },
         programmed: Condition::True,
         annotations: Default::default(),
     }
@@ -134,9 +136,15 @@ fn route(number: u32, routes_per_service: u32) -> Route {
     Route {
         key: RouteKey { kind: RouteKind::Http, name: key.name.as_str().into(), namespace: key.namespace },
         created_at: 20_260_101_000_000,
-        rules: vec![RouteRule { hosts: vec![host], services: vec![backend], ..RouteRule::default() }],
+        rules: vec![RouteRule {
+            hosts: vec![host],
+            backends: vec![RouteBackend { service: backend, port: None }],
+            ..RouteRule::default()
+        }],
         parents: vec![RouteParent { gateway: gateway_key(), listener: None, port: None, accepted, resolved_refs }],
         addresses: GatewayAddresses::default(),
+        class: None,
+        ports: Vec::new(),
         annotations: Default::default(),
     }
 }

@@ -80,6 +80,16 @@ zones:
     #   - {suffix: apps.example.com, namespaces: all}
     #   - {suffix: $namespace.example.com}
     claims: null
+    # Classes of the Ingresses whose host names the zone publishes, as in [nginx, alb], or all. An Ingress without a
+    # class matches only all. Only with the schema hosts. Default: all.
+    ingressClasses: null
+    # Classes of the Gateways whose routes the zone publishes, as in [traefik], or all. Only with the schema hosts.
+    # Default: all.
+    gatewayClasses: null
+    # Probe for each host name whose route, Ingress and Gateway have no annotation signpost.dev/probe, in the syntax of
+    # that annotation. Recommended: https status=200-403. It needs the section health. Only with the schema hosts.
+    # Default: one TCP probe for each address of a gateway.
+    probe: null
     # true: listeners with TLS and the appProtocol of Services result in HTTPS and SVCB records (RFC 9460). Not
     # possible with the schema static. Default: true.
     httpsRecords: true

@@ -37,7 +37,9 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::votes::ProbedEndpoint;
-use signpost_core::model::{EndpointSlice, Gateway, Label, Route, Service, ServiceExport, ServiceImport, ServiceKey};
+use signpost_core::model::{
+    EndpointSlice, Gateway, Label, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
+};
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
 
@@ -128,6 +130,8 @@ struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     route: Option<Route>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<Namespace>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     directive: Option<Directive>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ObjectKey>,
@@ -213,7 +217,7 @@ pub fn write_import(out: &mut Vec<u8>, import: ServiceImport) {
     push_line(out, &SnapshotLine { import: Some(import), ..SnapshotLine::default() });
 }
 
-/// Appends a route, Ingress, Gateway or ListenerSet.
+/// Appends a route, Ingress, Gateway, ListenerSet or Namespace.
 ///
 /// # Panics
 ///
@@ -222,7 +226,8 @@ pub fn write_host_object(out: &mut Vec<u8>, object: Object) {
     let line = match object {
         Object::Route(route) => SnapshotLine { route: Some(route), ..SnapshotLine::default() },
         Object::Gateway(gateway) => SnapshotLine { gateway: Some(gateway), ..SnapshotLine::default() },
-        other => unreachable!("a {} is neither a route nor a gateway", other.kind().name()),
+        Object::Namespace(namespace) => SnapshotLine { namespace: Some(namespace), ..SnapshotLine::default() },
+        other => unreachable!("a {} has nothing to do with host names", other.kind().name()),
     };
     push_line(out, &line);
 }
@@ -382,6 +387,7 @@ impl ClusterSnapshot {
             route,
             directive,
             key,
+            namespace,
             namespace_uid,
             reached,
             end: _,
@@ -398,6 +404,7 @@ impl ClusterSnapshot {
         self.objects.extend(import.map(Object::Import));
         self.objects.extend(gateway.map(Object::Gateway));
         self.objects.extend(route.map(Object::Route));
+        self.objects.extend(namespace.map(Object::Namespace));
         self.reached_endpoints.extend(reached);
         self.directive_namespaces.extend(key.clone().zip(namespace_uid.map(Into::into)));
         self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, OptionFuture};
 use jiff::Timestamp;
-use signpost_core::index::{ObjectKey, ObjectKind, Requirement};
+use signpost_core::index::{ObjectKey, ObjectKind};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
 use signpost_core::settings::Config;
@@ -108,7 +108,7 @@ pub(super) fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Optio
         snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));
     }
     let mut host_kinds = config.cluster(cluster).kinds();
-    host_kinds.retain(|kind| kind.spec().requirement == Requirement::Hosts);
+    host_kinds.retain(|kind| kind.is_for_hosts());
     Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
 }
 

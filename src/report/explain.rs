@@ -247,7 +247,8 @@ impl TableAnswer {
         let (schema, is_unanswered) = (zone.map(|zone| zone.schema), self.message.answers.is_empty());
         let (mut known, mut details) = (None, ServiceDetails::default());
         if let Some((state, key)) = state.zip(key.as_ref()) {
-            let backends = state.control.index().service(key).map(|service| service.backends).unwrap_or_default();
+            let in_view = |service| state.control.backends_in_view(service, explanation.location.is_none());
+            let backends = state.control.index().service(key).map(in_view).unwrap_or_default();
             let notes = notes::of_service(state, key, &backends, schema);
             let is_candidate =
                 |name: &str| self.service.iter().flat_map(|service| &service.candidates).any(|c| c.name == name);

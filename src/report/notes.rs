@@ -51,7 +51,10 @@ fn of_source(
         (None, Some(_)) if backends.is_empty() && !cluster.namespaces.allows(key.namespace.as_str()) => {
             Some(Reason::OtherNamespace)
         }
-        (None, _) => None,
+        (None, _) => {
+            let service = state.control.index().service_objects(id, key).and_then(|objects| objects.service);
+            service.filter(|service| service.is_external_name).map(|_| Reason::ExternalName)
+        }
     };
     let object = ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() };
     not_exported.into_iter().chain(state.source(id).conditions().service_note(&object, backend.is_some()))

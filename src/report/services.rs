@@ -75,7 +75,7 @@ pub enum ServiceState {
     Withheld,
     /// A route claims the host name, but the claim is not allowed or the route has no Gateway.
     Rejected,
-    /// The cluster has the service but does not export it, or the host name is in no zone.
+    /// The cluster has the service but does not export it, or the host name is excluded or in no zone.
     NotExported,
 }
 
@@ -300,8 +300,7 @@ fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary
 /// Returns the state of a service and of its backend in each cluster, or `None` if no cluster has it.
 fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&FederatedService>) -> Option<ServiceSummary> {
     let health = state.control.health().map(|health| health.status_counts_of(key)).unwrap_or_default();
-    let mut backends = service.map(|service| service.backends.clone()).unwrap_or_default();
-    state.control.hostnames().add_addresses(&mut backends);
+    let backends = service.map(|service| state.control.backends_in_view(service.clone(), false)).unwrap_or_default();
     let notes = notes::of_service(state, key, &backends, None);
     let summary = |backend: &ClusterBackend| {
         let sums = health.get(&state.control.config().cluster(backend.cluster).name);
@@ -314,7 +313,7 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
             Category::NotExported if !backends.iter().any(|backend| backend.cluster == cluster) => {
                 ServiceState::NotExported
             }
-            Category::OutsideZones => ServiceState::NotExported,
+            Category::OutsideZones | Category::Excluded => ServiceState::NotExported,
             _ if category.is_claim_problem() && !matches!(note.reason, Reason::ProbePort(_)) => ServiceState::Rejected,
             _ => return None,
         };
@@ -369,7 +368,8 @@ fn summarize_backend(
     let not_down = sums.up + sums.unknown + sums.suspect;
     // An address that only clients inside clusters get is no problem.
     let missing = notes::find(notes, backend.cluster, &[Category::NotExported, Category::NoAddress]);
-    let missing = missing.filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. }));
+    let missing =
+        missing.filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. } | Reason::InternalLoadBalancer));
     let has_no_address = addresses.is_empty() && (missing.is_some() || inside.is_empty());
     let backend_state = match effect.forced_health {
         _ if missing.is_some_and(|note| note.category() == Category::NotExported) => ServiceState::NotExported,

@@ -52,7 +52,9 @@ impl Survey {
             .filter_map(|object| if let Object::Gateway(gateway) = object { Some(gateway) } else { None })
             .collect();
         for gateway in &gateways {
-            survey.add_load_balancer(&gateway.addresses.ips, !gateway.addresses.hostnames.is_empty());
+            for addresses in [&gateway.addresses, &gateway.annotations.target] {
+                survey.add_load_balancer(&addresses.ips, !addresses.hostnames.is_empty());
+            }
         }
         let (mut cluster_ips, mut first_ip) = (BTreeSet::<IpAddr>::new(), None);
         for object in objects {
@@ -80,10 +82,12 @@ impl Survey {
     }
 
     fn add_route(&mut self, route: &Route, gateways: &[&Gateway]) {
-        self.add_load_balancer(&route.addresses.ips, !route.addresses.hostnames.is_empty());
+        for addresses in [&route.addresses, &route.annotations.target] {
+            self.add_load_balancer(&addresses.ips, !addresses.hostnames.is_empty());
+        }
         let mut hosts: Vec<&HostName> = route.rules.iter().flat_map(|rule| &rule.hosts).collect();
         // A route without host names has those of its listeners.
-        for parent in if hosts.is_empty() { &route.parents[..] } else { &[] } {
+        for parent in if route.rules.iter().any(|rule| rule.hosts.is_empty()) { &route.parents[..] } else { &[] } {
             let listeners = gateways.iter().filter(|gateway| gateway.key == parent.gateway).flat_map(|g| &g.listeners);
             let listeners =
                 listeners.filter(|listener| parent.listener.as_ref().is_none_or(|name| *name == listener.name));

@@ -63,6 +63,7 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         service: label("full"),
         endpoints,
         ports: ports.clone(),
+        has_all_ports: false,
     };
     let slices = vec![
         slice(
@@ -262,9 +263,14 @@ status:
     .unwrap();
     let cluster = ClusterConfig { hosts: true, ..ClusterConfig::named("c") };
     let (mut lines, mut objects) = (Vec::new(), Vec::new());
-    for kind in
-        [ObjectKind::Service, ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::TlsRoute, ObjectKind::Ingress]
-    {
+    for kind in [
+        ObjectKind::Service,
+        ObjectKind::Gateway,
+        ObjectKind::ListenerSet,
+        ObjectKind::TlsRoute,
+        ObjectKind::Ingress,
+        ObjectKind::Namespace,
+    ] {
         let converted = convert::from_json(kind, JsonObject::Parsed(&object), &cluster);
         let Converted::Object { object, .. } = converted else { panic!("{converted:?}") };
         objects.push(object.clone());

@@ -1,7 +1,8 @@
 //! Conversion of Kubernetes objects into the model's objects.
 //!
 //! All sources call [`from_json`] or [`from_protobuf`]. Each kind has one file with its raw type and the function that
-//! validates it. `fields`, `load_balancers` and `hosts` have the parts that several kinds share.
+//! validates it. `fields`, `load_balancers` and `hosts` have the parts that several kinds share. `controllers` reads the
+//! annotations of cloud providers and ingress controllers.
 
 use prost::Message;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
@@ -18,6 +19,7 @@ pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS};
 pub use super::problem::Fault;
 use super::raw::{self, JsonObject, RawKind};
 
+mod controllers;
 mod directives;
 mod fields;
 mod gateways;
@@ -26,6 +28,7 @@ mod ingresses;
 mod load_balancers;
 mod loads;
 mod mcs;
+mod namespaces;
 mod routes;
 mod services;
 mod slices;
@@ -88,6 +91,7 @@ pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig
             json.decode().map(|raw| conversion.run(raw, routes::route))
         }
         ObjectKind::Ingress => json.decode().map(|raw| conversion.run(raw, ingresses::ingress)),
+        ObjectKind::Namespace => json.decode().map(|raw| conversion.run(raw, namespaces::namespace)),
     };
     converted.unwrap_or_else(|problem| undecodable(json.key(), problem, cluster))
 }
@@ -115,7 +119,9 @@ pub fn supports_protobuf(kind: ObjectKind) -> bool {
 /// Returns the result for an object that could not be decoded: `Malformed`, or `NotExported` in an excluded namespace.
 fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig) -> Converted {
     match key {
-        Some(key) if !cluster.namespaces.allows(&key.namespace) => Converted::NotExported(key, Reason::OtherNamespace),
+        Some(key) if !key.namespace.is_empty() && !cluster.namespaces.allows(&key.namespace) => {
+            Converted::NotExported(key, Reason::OtherNamespace)
+        }
         key => Converted::Malformed { key, problem },
     }
 }
@@ -152,8 +158,9 @@ impl Conversion<'_> {
     ) -> Converted {
         let metadata = raw.metadata();
         // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
-        let exports = !self.kind.is_vote()
-            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::ClusterLoad | ObjectKind::Directive);
+        let exports = self.kind.is_namespaced()
+            && !self.kind.is_vote()
+            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::Directive);
         if exports && !self.cluster.namespaces.allows(&metadata.namespace) {
             return Converted::NotExported(metadata.key(), Reason::OtherNamespace);
         }

@@ -54,6 +54,9 @@ impl Fault {
     pub const NOT_A_PROTOCOL: Fault = fault(Word, "is not TCP, UDP or SCTP");
     pub const NOT_AN_ADDRESS_TYPE: Fault = fault(Word, "is not IPv4, IPv6 or FQDN");
     pub const NOT_A_NAMESPACE_RULE: Fault = fault(Word, "is not Same, All or Selector");
+    pub const NOT_AN_OPERATOR: Fault = fault(Word, "is not In, NotIn, Exists or DoesNotExist");
+    pub const LONG_SELECTOR_TERM: Fault =
+        fault(Limit, "has more than 256 values, or is longer than a label can be; this term is ignored");
     pub const DUPLICATE_PORT_NAME: Fault = fault(Port, "is already the name of another port");
     pub const UNNAMED_PORT: Fault = fault(Port, "is empty; with several ports, each needs a name");
     pub const NULL_LIST: Fault = fault(List, "is not a list; write [] for an empty one");
@@ -78,13 +81,20 @@ impl Fault {
         Annotation,
         "is not a comma-separated list of host names, or IP addresses that clients can reach; annotation ignored",
     );
+    pub const INVALID_EXCLUSION: Fault = fault(
+        Annotation,
+        "is not true, false or a comma-separated list of host names; all names of the object are excluded",
+    );
+    pub const INVALID_INTERNAL: Fault = fault(Annotation, "is not true or false; the load balancer counts as internal");
+    pub const INVALID_ALB_ANNOTATION: Fault =
+        fault(Annotation, "is not the JSON that the AWS Load Balancer Controller expects; annotation ignored");
     pub const ANNOTATION_OF_OTHER_KIND: Fault =
         fault(Annotation, "does not apply to objects of this kind; annotation ignored");
     pub const NOT_A_LOAD_BALANCER: Fault =
         fault(Annotation, "only applies to Services of type LoadBalancer; annotation ignored");
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
-        "is the value of an unknown annotation (known: address, export, hostname, load, probe, ttl, weight); \
+        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, probe, ttl, weight); \
          annotation ignored",
     );
 

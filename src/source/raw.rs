@@ -64,9 +64,9 @@ impl JsonObject<'_> {
         }
     }
 
-    /// Reports whether the field at `pointer` (RFC 6901) is `null` and not just absent. This is slow.
-    pub fn is_null(self, pointer: &str) -> bool {
-        self.to_value().is_ok_and(|value| value.pointer(pointer).is_some_and(Value::is_null))
+    /// Returns the field at `pointer` (RFC 6901), which shows whether it is `null` or absent. This is slow.
+    pub fn field(self, pointer: &str) -> Option<Value> {
+        self.to_value().ok()?.pointer_mut(pointer).map(Value::take)
     }
 
     fn to_value(self) -> Result<Value, Reason> {
@@ -193,7 +193,7 @@ impl From<String> for RawTime {
     }
 }
 
-/// Annotation of Signpost or ExternalDNS.
+/// Annotation of an object.
 pub struct Annotation<'a> {
     key: &'a str,
     /// Part of the key after its prefix, such as `ttl`.
@@ -245,6 +245,17 @@ impl RawMeta {
     pub fn external_dns(&self, name: &str) -> Option<Annotation<'_>> {
         let mut annotations = EXTERNAL_DNS_PREFIXES.into_iter().flat_map(|prefix| self.annotations_below(prefix));
         annotations.find(|annotation| annotation.name == name)
+    }
+
+    /// Returns the annotation with this complete key.
+    pub fn foreign_annotation(&self, key: &str) -> Option<Annotation<'_>> {
+        let (key, value) = self.annotations.get_key_value(key)?;
+        Some(Annotation { key, name: key, value: String::from_utf8_lossy(value) })
+    }
+
+    /// Returns the keys and values of all annotations.
+    pub fn annotations(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.annotations.iter().map(|(key, value)| (key.as_str(), value.as_slice()))
     }
 
     /// Returns the annotations whose keys start with `prefix`. Invalid UTF-8 is replaced, as Go does when it writes JSON.

@@ -143,7 +143,7 @@ federations:
       - {case: the same applies to the clients in this cluster, query: idle A, view: a, answer: "idle 30 A 104.16.2.1"}
       - {case: a missing backend Service is not ready, query: missing A, answer: "missing 30 A 104.16.2.1"}
       - {case: a redirect does not hide an application without ready pods, query: redirected A, answer: "redirected 30 A 104.16.2.1"}
-      - {case: a route that only redirects needs no pods, query: plain A, answer: "plain 30 A 104.16.1.1\nplain 30 A 104.16.2.1"}
+      - {case: a redirect does not count beside a route with backends, query: plain A, answer: "plain 30 A 104.16.2.1"}
       - {case: backends with the weight 0 do not count, query: weightless A, answer: "weightless 30 A 104.16.2.1"}
       - {case: a route whose backends all have the weight 0 is not ready, query: off A, answer: "off 30 A 104.16.2.1"}
       - {case: a route that is not accepted adds no HTTPS record, query: cleartext HTTPS, authority: *nodata}

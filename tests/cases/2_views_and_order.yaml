@@ -131,9 +131,9 @@ federations:
           ---
           {apiVersion: v1, kind: Service, metadata: {name: split, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.5, selector: {a: b}, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.1.5}]}}}
           ---
-          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: split-1, namespace: n, labels: {kubernetes.io/service-name: split}}, addressType: IPv4, endpoints: [{addresses: [10.101.0.5], conditions: {ready: false}}]}
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: split-1, namespace: n, labels: {kubernetes.io/service-name: split}}, addressType: IPv4, endpoints: [{addresses: [10.101.0.5], conditions: {ready: false}}], ports: [{name: http, port: 80}]}
           ---
-          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: split-2, namespace: n, labels: {kubernetes.io/service-name: split}}, addressType: IPv4, endpoints: [{addresses: [10.101.0.6], conditions: {ready: true}}]}
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: split-2, namespace: n, labels: {kubernetes.io/service-name: split}}, addressType: IPv4, endpoints: [{addresses: [10.101.0.6], conditions: {ready: true}}], ports: [{name: http, port: 80}]}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: handmade, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.6, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.1.6}]}}}
       - name: c2
@@ -174,7 +174,7 @@ federations:
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: s, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, selector: {a: b}, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.2.1}]}}}
           ---
-          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s-1, namespace: n, labels: {kubernetes.io/service-name: s}}, addressType: IPv4, endpoints: [{addresses: [10.102.0.1], conditions: {ready: null}}]}
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s-1, namespace: n, labels: {kubernetes.io/service-name: s}}, addressType: IPv4, endpoints: [{addresses: [10.102.0.1], conditions: {ready: null}}], ports: [{name: http, port: 80}]}
     cases:
       - {case: services count as ready, query: s.n A, answer: "s.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1"}
 

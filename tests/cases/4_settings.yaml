@@ -91,7 +91,7 @@ federations:
       - {case: the answer has the ports of that cluster, query: drained.n SRV, answer: drained.n 30 SRV 0 256 53 c2.drained.n, additional: "c2.drained.n 30 A 8.8.2.3\nc2.drained.n 30 A 8.8.2.4"}
       - {case: the name of a single backend ignores a drain, query: c1.drained.n A, answer: c1.drained.n 30 CNAME lb3.cloud.test.}
       - {case: a service with hostnames addresses has no address before the host name is resolved, query: flat.n A, authority: &pending "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
-      - {case: a host name inside the zone is not returned as a CNAME record, query: own.n A, authority: *pending}
+      - {case: a host name inside the zone is replaced by the one that it stands for, query: own.n A, answer: own.n 30 CNAME lb1.cloud.test.}
       - {case: a host name with an address for clients inside is returned to other clusters, query: inside.n A, view: c2, answer: "inside.n 30 CNAME lb7.cloud.test."}
       - {case: a host name with an address for clients inside is hidden from external clients, query: inside.n A, authority: *pending}
       - {case: a name with static data has no CNAME record, query: static.n A, authority: *pending}

@@ -11,7 +11,7 @@ federations:
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: myservice, namespace: test}, spec: {clusterIP: 10.42.42.42, clusterIPs: [10.42.42.42, '2001:db8::1'], selector: {a: b}, ports: [{name: https, port: 443}, {name: dns, port: 53, protocol: UDP}]}}
           ---
-          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: myservice-1, namespace: test, labels: {kubernetes.io/service-name: myservice}}, addressType: IPv4, endpoints: [{addresses: [10.3.9.9]}]}
+          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: myservice-1, namespace: test, labels: {kubernetes.io/service-name: myservice}}, addressType: IPv4, endpoints: [{addresses: [10.3.9.9]}], ports: [{name: https, port: 443}, {name: dns, port: 53, protocol: UDP}]}
           ---
           {apiVersion: multicluster.x-k8s.io/v1alpha1, kind: ServiceExport, metadata: {name: myservice, namespace: test, creationTimestamp: '2026-01-01T00:00:00Z'}}
           ---

@@ -318,7 +318,8 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     }
     assert!(may("list", "services", "rights") && may("watch", "endpointslices.discovery.k8s.io", "rights"));
     assert!(may("list", "serviceloads.signpost.dev", "rights") && may("watch", "clusterloads.signpost.dev", "rights"));
-    for (verb, what) in [("list", "secrets"), ("list", "pods"), ("get", "services"), ("list", "namespaces")] {
+    assert!(may("list", "namespaces", "rights") && may("watch", "namespaces", "rights"));
+    for (verb, what) in [("list", "secrets"), ("list", "pods"), ("get", "services"), ("get", "namespaces")] {
         assert!(!may(verb, what, "rights"), "{verb} {what}");
     }
 }

@@ -8,6 +8,7 @@ mod mcs_conformance;
 mod registration;
 mod setup;
 mod test_bed;
+mod traefik;
 mod voting;
 
 #[test]

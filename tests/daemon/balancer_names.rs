@@ -117,8 +117,10 @@ fn hostnames_are_resolved_to_addresses() {
     write_ingress("- hostname: inside.elb.test\n    - hostname: mixed.elb.test\n    - ip: 104.197.74.90\n");
     wait_for_addresses(&[one, "104.197.74.90", "104.197.74.81", three]);
     wait_for("a warning is logged", DEADLINE, || server.find_log_line(&["10.1.2.3", "special-purpose"]));
-    // Hostnames in zones of this server are not resolved.
+    // Hostnames in zones of this server are not looked up, and a loop has no address.
     write_ingress(&format!("- hostname: {SERVICE}\n    - ip: 104.197.74.90\n"));
     wait_for_addresses(&[one, "104.197.74.90", three]);
+    write_ingress(&format!("- hostname: {SERVICE}\n"));
     wait_for("a warning is logged", DEADLINE, || server.find_log_line(&[SERVICE, "zone of this server"]));
+    wait_for_addresses(&[one, three]);
 }

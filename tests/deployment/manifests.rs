@@ -122,7 +122,7 @@ fn rights(cluster: &Cluster, account: &str, namespace: &str) -> BTreeSet<String>
 }
 
 /// Permissions that all accounts of the server have in every namespace.
-const READ_RIGHTS: [&str; 14] = [
+const READ_RIGHTS: [&str; 15] = [
     "clusterloads.signpost.dev [] [] [list watch]",
     "endpointslices.discovery.k8s.io [] [] [list watch]",
     "gateways.gateway.networking.k8s.io [] [] [list watch]",
@@ -130,6 +130,7 @@ const READ_RIGHTS: [&str; 14] = [
     "httproutes.gateway.networking.k8s.io [] [] [list watch]",
     "ingresses.networking.k8s.io [] [] [list watch]",
     "listenersets.gateway.networking.k8s.io [] [] [list watch]",
+    "namespaces [] [] [list watch]",
     "namespaces [] [kube-system] [get]",
     "nodes [] [] [list]",
     "serviceexports.multicluster.x-k8s.io [] [] [list watch]",

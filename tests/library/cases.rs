@@ -29,6 +29,7 @@ use signpost_core::index::Object;
 use signpost_core::model::{ClusterId, Moment, View, ViewRule};
 use signpost_core::settings::{ClusterSource, Config};
 use signpost_core::table::{Publisher, TableReader};
+use signpost_testkit::application;
 
 use self::response::{Response, collapse_spaces, format_difference, relative_to_zone, sorted, with_sorted_hints};
 use self::sources::{ApiServer, convert_json};
@@ -86,6 +87,9 @@ struct ClusterData {
     config: String,
     #[serde(default)]
     manifests: String,
+    /// Web applications by name, which are added to `manifests`. The gateways of the Nth cluster have the address 104.16.N.1.
+    #[serde(default)]
+    applications: BTreeMap<String, application::Changes>,
     /// True if the index treats the objects like those of an API server instead of manifests.
     #[serde(default, rename = "apiServer")]
     api_server: bool,
@@ -140,6 +144,12 @@ struct Case {
     /// Number of records in the answer over UDP if it is truncated (TC=1).
     #[serde(default)]
     truncated: Option<usize>,
+    /// Probe of the first cluster for the queried host name, in the syntax of the annotation.
+    #[serde(default)]
+    probe: Option<String>,
+    /// Part of the reason why the first cluster is not ready for the queried host name, or why its route is ignored.
+    #[serde(default)]
+    reason: Option<String>,
 }
 
 fn default_schema() -> String {
@@ -184,7 +194,7 @@ struct TestResponder {
     config: Arc<Config>,
     reader: TableReader,
     responder: Responder,
-    _control: Control,
+    control: Control,
 }
 
 impl CaseFederation {
@@ -248,7 +258,7 @@ impl CaseFederation {
             }
         }
         control.settle();
-        TestResponder { config: config.clone(), reader, responder: Responder::new(7), _control: control }
+        TestResponder { config: config.clone(), reader, responder: Responder::new(7), control }
     }
 
     /// Returns the configuration of a server that still waits for unsynced clusters, and reads some clusters from API servers.
@@ -364,8 +374,31 @@ impl Case {
     }
 }
 
+/// Checks the keys `probe` and `reason` of a case.
+fn check_first_cluster(case: &Case, control: &Control) -> Result<(), String> {
+    if case.probe.is_none() && case.reason.is_none() {
+        return Ok(());
+    }
+    let key = case.question().0.parse().expect("a host name");
+    let service = control.index().service(&key).expect("a route has the name");
+    let backends = control.backends_in_view(service, case.view != "external");
+    let backend = backends.iter().find(|backend| backend.cluster == ClusterId(0));
+    let probe = backend.and_then(|backend| match &backend.probe {
+        Some(probe) => Some(probe.to_string()),
+        None => Some(format!("tcp port={}", backend.ports.first()?.number)),
+    });
+    let unready = backend.and_then(|backend| Some(backend.origin.as_ref()?.unready.as_ref()?.to_string()));
+    let reasons: Vec<String> = control.notes().get(&key).iter().map(ToString::to_string).chain(unready).collect();
+    let has_reason = case.reason.as_ref().is_none_or(|expected| reasons.iter().any(|reason| reason.contains(expected)));
+    match has_reason && (case.probe.is_none() || case.probe == probe) {
+        true => Ok(()),
+        false => Err(format!("  expected {:?} and {:?}, got {probe:?} and {reasons:?}\n", case.probe, case.reason)),
+    }
+}
+
 /// Checks that the explanation of a case has the expected answer, and that its candidates match this answer.
 fn check_explanation(case: &Case, test: &TestResponder) -> Result<(), String> {
+    check_first_cluster(case, &test.control)?;
     let Some(request) = case.explain_request(&test.config) else { return Ok(()) };
     let answer = TableAnswer::new(test.config.clone(), test.reader.clone(), request, 7, &location_lookup());
     let explained = answer.map_err(|error| format!("  {error}\n"))?.explain(None);
@@ -465,7 +498,11 @@ fn read_case_files() -> BTreeMap<String, CaseFile> {
     let read = |entry: std::io::Result<fs::DirEntry>| {
         let name = entry.expect("a directory entry").file_name().to_string_lossy().into_owned();
         let text = fs::read_to_string(directory.join(&name)).expect("a readable file");
-        let parsed = serde_saphyr::from_str(&text).unwrap_or_else(|e| panic!("{name}: {e}"));
+        let mut parsed: CaseFile = serde_saphyr::from_str(&text).unwrap_or_else(|e| panic!("{name}: {e}"));
+        for (n, cluster) in parsed.federations.iter_mut().flat_map(|federation| (1..).zip(&mut federation.clusters)) {
+            let objects = |(name, changes): (&String, _)| application::objects(name, &format!("104.16.{n}.1"), changes);
+            cluster.manifests += &application::manifests(cluster.applications.iter().flat_map(objects));
+        }
         (name, parsed)
     };
     fs::read_dir(&directory).expect("the directory tests/cases").map(read).collect()

@@ -120,7 +120,7 @@ gateway_crds() {
     directory=$(go list -m -f '{{.Dir}}' "$module")/config/crd/standard
     rm -rf "$out/gateway-crds"
     mkdir "$out/gateway-crds"
-    install -m 644 "$directory"/gateway.networking.k8s.io_*{classes,gateways,listenersets,routes,grants}.yaml \
+    install -m 644 "$directory"/gateway.networking.k8s.io_*{classes,gateways,listenersets,routes,grants,tlspolicies}.yaml \
         "$out/gateway-crds/"
     echo "$hash" >"$out/.gateway.stamp"
 }

@@ -59,6 +59,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [ingresses]
     verbs: [list, watch]
+  # The listeners of Gateways select routes by the labels of their namespaces.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [list, watch]
   - apiGroups: [signpost.dev]
     resources: [serviceloads, clusterloads]
     verbs: [list, watch]

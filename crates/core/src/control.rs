@@ -21,6 +21,7 @@ mod load_reports;
 mod metrics;
 mod notes;
 mod overrides;
+mod own_targets;
 mod unsynced;
 mod vote_exchange;
 
@@ -60,7 +61,9 @@ use crate::index::{
     SlicePolicy, Store, Update,
 };
 use crate::load::{LoadSubject, LoadTracker};
-use crate::model::{Category, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of};
+use crate::model::{
+    Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
+};
 use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule, QuorumConfig};
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
@@ -254,6 +257,7 @@ impl Control {
     }
 
     fn queue_changes(&mut self, changes: IndexChanges) {
+        self.queue_services(self.overrides.target_users.of(&changes), None);
         self.queue_services(changes.services, changes.synced);
         if let Some((cluster, exceeded)) = changes.limit_exceeded {
             self.warn_of_limit(cluster, exceeded);
@@ -268,6 +272,9 @@ impl Control {
     fn set_ready(&mut self, cluster: ClusterId, mut changes: IndexChanges) -> IndexChanges {
         if changes.readiness.len() > SERVICES_PER_TURN || self.overrides.directives.has_drains() {
             return changes.merge_readiness();
+        }
+        if !changes.readiness.is_empty() {
+            self.queue_services(self.overrides.target_users.of(&changes), None);
         }
         for (key, ready) in changes.readiness.drain(..) {
             self.publisher.set_ready(&key.into(), cluster, ready);
@@ -705,7 +712,7 @@ impl Control {
     /// Writes the current state of services to the table.
     fn compile(&mut self, services: &[FederatedKey]) {
         self.index.services(services, |key, service| {
-            let notes = self.overrides.publish(&mut self.publisher, key, service, self.now);
+            let notes = self.overrides.publish(&mut self.publisher, &self.index, key, service, self.now);
             let new = self.compilation.notes.set(key, notes);
             if let Some(service) = service {
                 self.compilation.note_log.write(self.publisher.config(), service, &new, self.now);
@@ -838,7 +845,7 @@ impl Control {
                 table.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
             }
             services.for_each(|service| {
-                let notes = self.overrides.publish(table, &service.key, Some(service), self.now);
+                let notes = self.overrides.publish(table, &self.index, &service.key, Some(service), self.now);
                 if !notes.is_empty() && logged.get(&service.key) != notes {
                     self.compilation.note_log.write(table.config(), service, &notes, self.now);
                 }
@@ -1033,6 +1040,12 @@ impl Control {
 
     pub fn publisher(&self) -> &Publisher {
         &self.publisher
+    }
+
+    /// Returns the backends of a service as the clients inside clusters (`internal`) or outside get them: one per cluster,
+    /// with the addresses of their host names.
+    pub fn backends_in_view(&self, service: FederatedService, internal: bool) -> Vec<ClusterBackend> {
+        self.overrides.backends_in_view(service, &self.publisher, &self.index, internal)
     }
 
     /// Returns all services of the index.

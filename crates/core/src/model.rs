@@ -20,8 +20,9 @@ pub use self::objects::{
 };
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{
-    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HostOrigin, ListenerProtocol,
-    Route, RouteAnnotations, RouteKey, RouteKind, RouteParent, RouteRule,
+    BackendPort, Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HTTP_PORT, HostOrigin,
+    LabelRequirement, ListenerProtocol, Namespace, NamespaceSelector, Route, RouteAnnotations, RouteBackend, RouteKey,
+    RouteKind, RouteParent, RouteRule,
 };
 
 mod binding;
@@ -218,7 +219,7 @@ pub struct Pod {
 }
 
 /// Contribution of one cluster to a federated service: its Service object, joined with its EndpointSlices. For a host
-/// name, it is made from routes and their gateways.
+/// name, a cluster has one backend for each gateway that its routes use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterBackend {
     pub cluster: ClusterId,
@@ -229,12 +230,17 @@ pub struct ClusterBackend {
     /// Names of load balancers that have no IP address in the Service object. DNS lookups add their addresses
     /// to `ingress`.
     pub hostnames: Vec<Arc<str>>,
+    /// True if the load balancer is only for clients inside clusters, see [`Service::is_internal`].
+    pub is_internal: bool,
     /// Upper limit in seconds for the TTL of answers, from the DNS lookups of `hostnames`. `None` if none was resolved.
     pub max_ttl: Option<u32>,
     pub ports: Vec<Port>,
     /// True if the backend can take traffic. Normally, this requires an endpoint with the conditions `ready` and
     /// `serving`.
     pub ready: bool,
+    /// True if the backend is not ready, but Kubernetes publishes its pods because of `publishNotReadyAddresses`. SRV answers
+    /// then list it last, so that members of a quorum can find each other while they start.
+    pub is_starting: bool,
     /// Ports without a ready endpoint, if the backend is ready because of its other ports.
     pub unready_ports: Vec<Port>,
     /// Ready endpoints of a headless backend, ordered by hostname; empty for other backends.
@@ -265,9 +271,11 @@ impl ClusterBackend {
             cluster_address: ClusterAddress::Headless,
             ingress: Vec::new(),
             hostnames: Vec::new(),
+            is_internal: false,
             max_ttl: None,
             ports: Vec::new(),
             ready: false,
+            is_starting: false,
             unready_ports: Vec::new(),
             pods: Vec::new(),
             exported: true,
@@ -287,6 +295,15 @@ impl ClusterBackend {
         self.origin.as_ref().is_some_and(|origin| origin.is_behind_gateway)
     }
 
+    /// Returns how well the backend can take traffic, judged by its Kubernetes objects.
+    pub fn grade(&self) -> Grade {
+        match &self.origin {
+            _ if self.ready => Grade::Ready,
+            Some(origin) if origin.has_endpoints => Grade::Doubtful,
+            Some(_) | None => Grade::WithoutEndpoints,
+        }
+    }
+
     /// Reports whether the backend is exported by the configuration or by a ServiceExport, so that some zone can have it.
     pub fn is_exported_anywhere(&self) -> bool {
         self.exported || self.export_created_at.is_some()
@@ -296,6 +313,16 @@ impl ClusterBackend {
     pub fn routed_services(&self) -> &[ServiceKey] {
         self.origin.as_ref().map_or(&[], |origin| &origin.services)
     }
+}
+
+/// Ability of a backend to take traffic, from worst to best. Answers use the backends with the best grade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Grade {
+    /// The application or its gateway has no ready endpoint.
+    WithoutEndpoints,
+    /// There are ready endpoints, but a route or Gateway has a fault. Some requests may still succeed.
+    Doubtful,
+    Ready,
 }
 
 /// Services with the same namespace and name in several clusters, or routes with the same host name.
@@ -392,6 +419,13 @@ pub(crate) fn sorted_unique<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     items.sort_unstable();
     items.dedup();
     items
+}
+
+/// Keeps only the preferred items, unless there are none.
+pub(crate) fn prefer<T>(items: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
+    if items.iter().any(&is_preferred) {
+        items.retain(is_preferred);
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! This crate runs Signpost only as a process, so a change of the root package does not rebuild it. The server
 //! without sockets is in `signpost_core::test_support`.
 
+pub mod application;
 pub mod bench;
 pub mod bulk;
 pub mod cluster;

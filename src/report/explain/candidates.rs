@@ -7,7 +7,7 @@ use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::Tier;
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostOrigin, Note};
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Note};
 use signpost_core::routing::Band;
 use signpost_core::settings::Config;
 
@@ -142,11 +142,16 @@ fn explain_candidate(
 
     let backend = known.and_then(|known| known.backend(&candidate.name));
     let note = |categories: &[Category]| Some(notes::find(&known?.notes, backend?.cluster, categories)?.to_string());
-    let unready = note(&[Category::NotReady]).unwrap_or_else(|| "no ready endpoint".to_owned());
+    let unready = note(&[Category::NotReady]).unwrap_or_else(|| match backend {
+        Some(backend) if backend.is_starting => "no serving endpoint; SRV answers list the cluster last".to_owned(),
+        Some(_) | None => "no ready endpoint".to_owned(),
+    });
+    // If no cluster is ready for a host name, the table marks those with endpoints as ready.
+    let ready = candidate.ready && backend.is_none_or(|backend| backend.grade() != Grade::Doubtful);
     let no_address = note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned());
     let band = included.band_number(candidate);
     let mut reason = match band {
-        Some(band) => band_reason(candidate, band, tier, &unready),
+        Some(band) => band_reason(candidate, band, tier, (!ready).then_some(&unready)),
         None => format!("omitted: {}", omission(candidate, included, &no_address, &unready)),
     };
     if band.is_some() && !aliases.is_empty() {
@@ -173,7 +178,7 @@ fn explain_candidate(
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         tier: tier.to_owned(),
         distance_km: origin.region.as_deref().zip(region).and_then(|(from, to)| distance_km(config, from, to)),
-        ready: candidate.ready,
+        ready,
         weight: match (candidate.weight, &candidate.view) {
             // An included drained candidate counts with weight 1. Show the configured 0 instead.
             (0, _) | (_, None) => candidate.weight,
@@ -304,8 +309,8 @@ fn omission<'a>(
 }
 
 /// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `tier`
-/// describes its proximity to the client, and `unready` is the text for a candidate that is not ready.
-fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unready: &str) -> String {
+/// describes its proximity to the client, and `unready` says why the candidate is not ready, if it is not.
+fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unready: Option<&String>) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
     let mut reasons = vec![format!("band {band}: {tier}")];
     if candidate.import {
@@ -323,7 +328,7 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unread
     } else if candidate.shedding.fraction > 0 {
         reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
-    if !candidate.ready {
+    if let Some(unready) = unready {
         reasons.push(format!("{unready}, failing open"));
     }
     if candidate.weight == 0 {

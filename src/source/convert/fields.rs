@@ -35,6 +35,11 @@ pub(super) fn object_name(meta: &RawMeta) -> Result<(Label, Arc<str>), Reason> {
     Ok((namespace, meta.name.as_str().into()))
 }
 
+/// Returns the name of an IngressClass or GatewayClass, or `None` if `text` is empty or too long to be one.
+pub(super) fn class_name(text: &str) -> Option<Arc<str>> {
+    (1..=MAX_SUBDOMAIN_LENGTH).contains(&text.len()).then(|| text.into())
+}
+
 /// Port names of one object, which must be unique.
 #[derive(Default)]
 pub(super) struct PortNames<'a>(BTreeSet<&'a str>);

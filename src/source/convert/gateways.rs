@@ -5,25 +5,21 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
-    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol, Reason,
-    RouteKind,
+    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol,
+    NamespaceSelector, Reason, RouteKind,
 };
 
-use super::fields::{ADDRESSES, address, first_entries, object_name, port_number, subdomain};
+use super::controllers::{is_internal_class, requests_internal};
+use super::fields::{ADDRESSES, address, class_name, first_entries, object_name, port_number, subdomain};
 use super::hosts::{AnnotatedKind, host_name, omit, route_annotations};
-use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip};
+use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, mark_internal};
+use super::namespaces::AllowedNamespaces;
 use super::routes::{GATEWAY_GROUP, ObjectReference, RawCondition, condition, gateway_key, gateway_kind};
 use super::{Conversion, Fault, Rejection};
 use crate::source::raw::RawObject;
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
 pub const MAX_LISTENERS: usize = 64;
-/// Maximum number of namespace names in one expression of a listener's selector. Signpost ignores longer expressions.
-const MAX_SELECTED_NAMESPACES: usize = 256;
-/// Maximum number of terms of a listener's namespace selector that Signpost evaluates. Further terms are ignored.
-const MAX_SELECTOR_TERMS: usize = 8;
-/// Label that Kubernetes gives each namespace, with its name as the value.
-const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Gateway or ListenerSet.
 type RawGateway = RawObject<GatewaySpec, GatewayStatus>;
@@ -33,7 +29,24 @@ type RawGateway = RawObject<GatewaySpec, GatewayStatus>;
 pub(super) struct GatewaySpec {
     /// Reference to the Gateway that a ListenerSet attaches to.
     parent_ref: ObjectReference,
+    gateway_class_name: String,
+    infrastructure: Infrastructure,
+    allowed_listeners: AllowedListeners,
     listeners: Vec<RawListener>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Infrastructure {
+    /// Annotations for the objects that the controller creates, such as its Service.
+    #[serde(deserialize_with = "crate::source::raw::labels")]
+    annotations: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AllowedListeners {
+    namespaces: AllowedNamespaces,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,30 +62,8 @@ struct RawListener {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct AllowedRoutes {
-    namespaces: RouteNamespaces,
+    namespaces: AllowedNamespaces,
     kinds: Vec<ObjectReference>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RouteNamespaces {
-    from: String,
-    selector: LabelSelector,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct LabelSelector {
-    match_labels: BTreeMap<String, String>,
-    match_expressions: Vec<LabelExpression>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct LabelExpression {
-    key: String,
-    operator: String,
-    values: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -116,19 +107,29 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
     }
     let (parent, addresses, annotations) = match kind {
         GatewayKind::Gateway => {
-            let (annotations, addresses) = route_annotations(&raw.metadata, AnnotatedKind::Gateway, omitted);
-            (None, addresses.unwrap_or_else(|| status_addresses(&raw.status.addresses, omitted)), annotations)
+            let annotations = route_annotations(&raw.metadata, AnnotatedKind::Gateway, omitted);
+            (None, status_addresses(raw, omitted), annotations)
         }
         GatewayKind::ListenerSet => {
             let parent = gateway_key(GatewayKind::Gateway, &raw.spec.parent_ref, &raw.metadata)
                 .map_err(|problem| problem.within("spec.parentRef"))?;
-            let (annotations, _) = route_annotations(&raw.metadata, AnnotatedKind::ListenerSet, omitted);
+            let annotations = route_annotations(&raw.metadata, AnnotatedKind::ListenerSet, omitted);
             (Some(parent), GatewayAddresses::default(), annotations)
         }
     };
-    let programmed = condition(&raw.status.conditions, "Programmed");
-    let key = GatewayKey { kind, namespace, name };
-    Ok(Object::Gateway(Gateway { key, parent, listeners, addresses, programmed, annotations }))
+    const ALLOWED: &str = "spec.allowedListeners.namespaces";
+    let allowed = raw.spec.allowed_listeners.namespaces.selector(&namespace, ALLOWED, omitted);
+    Ok(Object::Gateway(Gateway {
+        // Older versions of the CRD lack the field. The status of each ListenerSet then decides.
+        listener_namespaces: allowed.map_err(|problem| problem.within(ALLOWED))?.unwrap_or_default(),
+        key: GatewayKey { kind, namespace, name },
+        parent,
+        class: class_name(&raw.spec.gateway_class_name),
+        listeners,
+        addresses,
+        programmed: condition(&raw.status.conditions, "Programmed"),
+        annotations,
+    }))
 }
 
 /// Converts the listener at `path`. Returns `None` if its protocol has no host names, or its host name is invalid.
@@ -155,20 +156,12 @@ fn build_listener(
             host => host,
         },
     };
-    let allowed = &raw.allowed_routes.namespaces;
-    let route_namespaces = match allowed.from.as_str() {
-        "" | "Same" => Some(vec![namespace.clone()]),
-        "All" => None,
-        "Selector" => selected_namespaces(&allowed.selector),
-        other => {
-            return Err(Fault::NOT_A_NAMESPACE_RULE.at("allowedRoutes.namespaces.from", other));
-        }
-    };
+    const ALLOWED: &str = "allowedRoutes.namespaces";
+    let allowed = raw.allowed_routes.namespaces.selector(namespace, &format!("{path}.{ALLOWED}"), omitted);
+    let route_namespaces =
+        allowed.map_err(|problem| problem.within(ALLOWED))?.unwrap_or_else(|| NamespaceSelector::only(&[namespace]));
     let status = gateway.status.listeners.iter().find(|status| status.name == raw.name);
-    let programmed = match status.map(|status| condition(&status.conditions, "Programmed")) {
-        None | Some(Condition::True | Condition::Missing) => Condition::True,
-        Some(condition @ Condition::False(_)) => condition,
-    };
+    let programmed = status.map_or(Condition::Missing, |status| condition(&status.conditions, "Programmed"));
     let route_kinds = route_kinds(protocol, &raw.allowed_routes.kinds);
     Ok(Some(GatewayListener {
         name: raw.name.as_str().into(),
@@ -196,27 +189,12 @@ fn route_kinds(protocol: ListenerProtocol, allowed: &[ObjectReference]) -> Vec<R
     kinds.iter().copied().filter(|kind| allowed.is_empty() || is_listed(kind)).collect()
 }
 
-/// Returns the namespaces that `selector` allows by name, or `None` if it does not restrict names. Conditions on other
-/// labels are ignored here: the Gateway controller checks them, and Signpost relies on its condition `Accepted`.
-fn selected_namespaces(selector: &LabelSelector) -> Option<Vec<Label>> {
-    let expressions = selector.match_expressions.iter().filter(|term| term.key == NAME_LABEL && term.operator == "In");
-    let of_label = selector.match_labels.get(NAME_LABEL).map(std::slice::from_ref);
-    let mut lists = of_label
-        .into_iter()
-        .chain(expressions.map(|term| term.values.as_slice()))
-        .filter(|names| names.len() <= MAX_SELECTED_NAMESPACES)
-        .take(MAX_SELECTOR_TERMS);
-    let mut names: Vec<_> = lists.next()?.iter().collect();
-    lists.for_each(|list| names.retain(|name| list.contains(name)));
-    Some(names.into_iter().filter_map(|name| Label::parse(name).ok()).collect())
-}
-
 /// Returns the usable addresses in a Gateway's status. Types that only their controller knows are skipped.
-fn status_addresses(list: &[GatewayAddress], omitted: &mut Vec<Reason>) -> GatewayAddresses {
+fn status_addresses(raw: &RawGateway, omitted: &mut Vec<Reason>) -> GatewayAddresses {
     const PATH: &str = "status.addresses";
     let mut addresses = GatewayAddresses::default();
     for (i, GatewayAddress { kind, value }) in
-        first_entries(PATH, list, MAX_INGRESS, ADDRESSES, omitted).iter().enumerate()
+        first_entries(PATH, &raw.status.addresses, MAX_INGRESS, ADDRESSES, omitted).iter().enumerate()
     {
         let path = || format!("{PATH}[{i}].value");
         let check = |is_added: bool, fault: Fault| is_added.then_some(()).ok_or_else(|| fault.at(path(), value));
@@ -230,5 +208,10 @@ fn status_addresses(list: &[GatewayAddress], omitted: &mut Vec<Reason>) -> Gatew
             omit(omitted, problem);
         }
     }
+    let annotations = raw.spec.infrastructure.annotations.iter().map(|(key, value)| (key.as_str(), value.as_bytes()));
+    if is_internal_class(&raw.spec.gateway_class_name) || requests_internal(annotations) {
+        addresses.is_internal = Some(true);
+    }
+    mark_internal(&mut addresses, &raw.metadata, omitted);
     addresses
 }

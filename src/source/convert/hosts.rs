@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use jiff::SignedDuration;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    AnnotationOverrides, Category, GatewayAddresses, HostName, Reason, Route, RouteAnnotations, RouteKey, RouteKind,
-    RouteRule, ServiceKey,
+    AnnotationOverrides, Category, GatewayAddresses, HostName, Reason, Route, RouteAnnotations, RouteBackend, RouteKey,
+    RouteKind, RouteRule, ServiceKey,
 };
 
 use super::Fault;
 use super::fields::{ADDRESSES, HOST_NAMES, TTL_SECONDS, first_entries, set_override};
-use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip};
+use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, declared_internal};
 use crate::source::raw::{Annotation, RawMeta};
 
 /// Maximum number of host names of one object.
@@ -35,15 +35,45 @@ pub(super) fn host_name(path: impl FnOnce() -> String, text: &str, omitted: &mut
         .ok()
 }
 
-/// Adds `key` to `services` unless it is a duplicate. A full list is reported in `omitted` under the field `path`.
-pub(super) fn add_backend(services: &mut Vec<ServiceKey>, key: ServiceKey, path: &str, omitted: &mut Vec<Reason>) {
-    if services.contains(&key) {
+/// Adds `backend` to `backends` unless it is a duplicate. A full list is reported in `omitted` under the field `path`.
+pub(super) fn add_backend(
+    backends: &mut Vec<RouteBackend>,
+    backend: RouteBackend,
+    path: &str,
+    omitted: &mut Vec<Reason>,
+) {
+    if backends.contains(&backend) {
         return;
     }
-    if services.len() < MAX_BACKENDS {
-        services.push(key);
+    if backends.len() < MAX_BACKENDS {
+        backends.push(backend);
     } else {
         omit(omitted, Reason::long_list(path, MAX_BACKENDS, "backend Services"));
+    }
+}
+
+/// Reports whether the part of a route that matches the URL path `path` only answers ACME challenges (RFC 8555 section 8.3).
+/// cert-manager creates such routes, or adds such a path to an Ingress, while it requests a certificate.
+pub(super) fn is_acme_solver(meta: &RawMeta, path: &str) -> bool {
+    path.starts_with("/.well-known/acme-challenge") || meta.labels.contains_key("acme.cert-manager.io/http01-solver")
+}
+
+/// Source of an object's host names, which ExternalDNS lets users select by an annotation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HostSource {
+    Both,
+    OnlySpec,
+    OnlyAnnotations,
+}
+
+impl HostSource {
+    /// Reads the annotation of ExternalDNS with this name, such as `ingress-hostname-source`.
+    pub fn read(meta: &RawMeta, name: &str) -> HostSource {
+        match meta.external_dns(name).map(|annotation| annotation.value.to_ascii_lowercase()).as_deref() {
+            Some("defined-hosts-only") => HostSource::OnlySpec,
+            Some("annotation-only") => HostSource::OnlyAnnotations,
+            Some(_) | None => HostSource::Both,
+        }
     }
 }
 
@@ -78,13 +108,22 @@ pub(super) fn service_route(meta: &RawMeta, key: &ServiceKey, omitted: &mut Vec<
         return None;
     }
     let overrides = AnnotationOverrides { ttl: external_ttl(meta, omitted), ..Default::default() };
+    let mut annotations = RouteAnnotations {
+        overrides,
+        target: external_target(meta, omitted).unwrap_or_default(),
+        ..exclusions(meta, omitted)
+    };
+    annotations.target.is_internal = declared_internal(meta, omitted).or(annotations.target.is_internal);
+    let backends = vec![RouteBackend { service: key.clone(), port: None }];
     Some(Route {
         key: RouteKey { kind: RouteKind::Service, namespace: key.namespace.clone(), name: key.name.as_str().into() },
         created_at: meta.created_at(),
-        rules: vec![RouteRule { hosts, services: vec![key.clone()], ..RouteRule::default() }],
+        rules: vec![RouteRule { hosts, backends, ..RouteRule::default() }],
         parents: Vec::new(),
-        addresses: external_target(meta, omitted).unwrap_or_default(),
-        annotations: RouteAnnotations { overrides, probe: None },
+        addresses: GatewayAddresses::default(),
+        class: None,
+        ports: Vec::new(),
+        annotations: Box::new(annotations),
     })
 }
 
@@ -97,31 +136,27 @@ pub(super) enum AnnotatedKind {
     Ingress,
 }
 
-impl AnnotatedKind {
-    fn has_addresses(self) -> bool {
-        matches!(self, AnnotatedKind::Gateway | AnnotatedKind::Ingress)
-    }
-}
-
-/// Parses the annotations other than host names. Returns the settings, and the addresses that replace those in the
-/// object's status. The annotations of Signpost take precedence over those of ExternalDNS.
+/// Parses the annotations other than host names. Those of Signpost take precedence over those of ExternalDNS.
 pub(super) fn route_annotations(
     meta: &RawMeta,
     kind: AnnotatedKind,
     omitted: &mut Vec<Reason>,
-) -> (RouteAnnotations, Option<GatewayAddresses>) {
-    let (mut settings, mut addresses) = (RouteAnnotations::default(), None);
+) -> Box<RouteAnnotations> {
+    let (mut settings, mut target) = (exclusions(meta, omitted), None);
+    let has_load_balancer = matches!(kind, AnnotatedKind::Gateway | AnnotatedKind::Ingress);
     for annotation in meta.settings() {
         let (name, value) = (annotation.name, &*annotation.value);
         let fault = match name {
-            "address" if kind.has_addresses() => {
-                addresses = parse_targets(&annotation, omitted);
-                None
-            }
-            "hostname" if kind == AnnotatedKind::Ingress => None,
-            "address" | "hostname" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
-            "weight" | "ttl" | "load" | "probe" if kind == AnnotatedKind::ListenerSet => {
+            "exclude" => None,
+            "hostname" if matches!(kind, AnnotatedKind::Route | AnnotatedKind::Ingress) => None,
+            "internal" if has_load_balancer => None,
+            "hostname" | "internal" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
+            "address" | "weight" | "ttl" | "load" | "probe" if kind == AnnotatedKind::ListenerSet => {
                 Some(Fault::ANNOTATION_OF_OTHER_KIND)
+            }
+            "address" => {
+                target = parse_targets(&annotation, omitted);
+                None
             }
             "probe" => {
                 // The parsed form is stored, because the text can have any amount of white space.
@@ -137,11 +172,31 @@ pub(super) fn route_annotations(
     }
     if kind != AnnotatedKind::ListenerSet {
         settings.overrides.ttl = settings.overrides.ttl.or_else(|| external_ttl(meta, omitted));
+        settings.target = target.or_else(|| external_target(meta, omitted)).unwrap_or_default();
     }
-    if kind.has_addresses() {
-        addresses = addresses.or_else(|| external_target(meta, omitted));
+    if has_load_balancer {
+        settings.target.is_internal = declared_internal(meta, omitted).or(settings.target.is_internal);
     }
-    (settings, addresses)
+    Box::new(settings)
+}
+
+/// Returns the settings that `signpost.dev/exclude` makes. An invalid value excludes all names, so that a typing error
+/// publishes nothing.
+fn exclusions(meta: &RawMeta, omitted: &mut Vec<Reason>) -> RouteAnnotations {
+    let mut settings = RouteAnnotations::default();
+    let Some(annotation) = meta.annotation("exclude") else { return settings };
+    // A single label is more likely a word such as `yes` than a host name.
+    let host = |text: &str| HostName::parse(text).ok().filter(|host| host.as_str().contains('.'));
+    let hosts: Option<Vec<HostName>> = entries(&annotation.value).take(MAX_HOSTS + 1).map(host).collect();
+    match (annotation.value.parse(), hosts) {
+        (Ok(is_excluded), _) => settings.is_excluded = is_excluded,
+        (Err(_), Some(hosts)) if (1..=MAX_HOSTS).contains(&hosts.len()) => settings.excluded_hosts = hosts,
+        (Err(_), _) => {
+            omit(omitted, Fault::INVALID_EXCLUSION.at(annotation.path(), &annotation.value));
+            settings.is_excluded = true;
+        }
+    }
+    settings
 }
 
 /// Parses the TTL of ExternalDNS: seconds, or a duration such as `1m30s`.

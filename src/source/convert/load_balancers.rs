@@ -7,7 +7,10 @@ use serde::Deserialize;
 use signpost_core::model::{GatewayAddresses, Reason, is_host_name};
 
 use super::Fault;
+use super::controllers::{is_internal_name, requests_internal};
 use super::fields::{HOST_NAMES, address, first_entries, is_unusable};
+use super::hosts::omit;
+use crate::source::raw::RawMeta;
 
 /// Maximum number of a load balancer's `ingress` entries. Clouds give 1 to 3, large load balancers some dozens.
 pub const MAX_INGRESS: usize = 100;
@@ -90,10 +93,27 @@ pub(super) fn add_hostname(
     if !is_host_name(&name) {
         return false;
     }
+    if is_internal_name(&name) {
+        addresses.is_internal = Some(true);
+    }
     let (name, names) = (name.into(), &mut addresses.hostnames);
     if !names.contains(&name) {
         names.push(name);
         names.truncate(first_entries(path, names, MAX_HOSTNAMES, HOST_NAMES, omitted).len());
     }
     true
+}
+
+/// Returns what `signpost.dev/internal` says about the object's load balancer, or `None` without this annotation.
+pub(super) fn declared_internal(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<bool> {
+    let annotation = meta.annotation("internal")?;
+    let report = |_| omit(omitted, Fault::INVALID_INTERNAL.at(annotation.path(), &annotation.value));
+    // A typing error must not publish the addresses.
+    Some(annotation.value.parse().map_err(report).unwrap_or(true))
+}
+
+/// Records in the addresses from an object's `status` whether the object's annotations make them internal.
+pub(super) fn mark_internal(status: &mut GatewayAddresses, meta: &RawMeta, omitted: &mut Vec<Reason>) {
+    let requested = requests_internal(meta.annotations()).then_some(true);
+    status.is_internal = declared_internal(meta, omitted).or(requested).or(status.is_internal);
 }

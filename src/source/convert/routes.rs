@@ -2,17 +2,21 @@
 //!
 //! Fields with a default value are `Option`s or empty texts, because only an API server fills them in.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
-    Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteKey, RouteParent, RouteRule,
-    ServiceKey,
+    BackendPort, Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteBackend, RouteKey,
+    RouteParent, RouteRule, ServiceKey,
 };
 
 use super::fields::{HOST_NAMES, first_entries, label, object_name, port_number, subdomain};
-use super::hosts::{AnnotatedKind, MAX_HOSTS, add_backend, host_name, omit, route_annotations};
+use super::hosts::{
+    AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, omit,
+    route_annotations,
+};
 use super::{Conversion, Rejection};
 use crate::source::raw::{RawMeta, RawObject};
 
@@ -38,7 +42,27 @@ pub(super) struct RouteSpec {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct RawRouteRule {
+    matches: Vec<RouteMatch>,
+    filters: Vec<RouteFilter>,
     backend_refs: Vec<ObjectReference>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RouteMatch {
+    path: PathMatch,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PathMatch {
+    value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RouteFilter {
+    r#type: String,
 }
 
 /// Entry of `parentRefs`, `backendRefs` or `allowedRoutes.kinds` in the Gateway API. Each uses some of the fields.
@@ -70,12 +94,15 @@ struct ParentStatus {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub(super) struct RawCondition {
     #[serde(rename = "type")]
     kind: String,
     status: String,
     reason: String,
+    observed_generation: i64,
+    /// Time in the format of RFC 3339 and in UTC, so that texts sort like times.
+    last_transition_time: String,
 }
 
 pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
@@ -92,20 +119,22 @@ pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<O
     {
         hosts.extend(host_name(|| format!("spec.hostnames[{i}]"), text, omitted).filter(|host| !hosts.contains(host)));
     }
-    // A route without names has those of its listeners. A route that only has invalid names must not get them.
-    let has_only_invalid_names = hosts.is_empty() && !raw.spec.hostnames.is_empty();
-    let parents = if has_only_invalid_names { Vec::new() } else { parents(raw, omitted) };
-    let services = backends(&raw.spec.rules, &namespace, omitted);
-    let mut weights =
-        raw.spec.rules.iter().flat_map(|rule| &rule.backend_refs).map(|backend| backend.weight).peekable();
-    let is_switched_off = weights.peek().is_some() && weights.all(|weight| weight == Some(0));
+    let source = HostSource::read(&raw.metadata, "gateway-hostname-source");
+    let annotated = if source == HostSource::OnlySpec { Vec::new() } else { annotated_hosts(&raw.metadata, omitted) };
+    // A rule without names has those of its listeners. A route that only has invalid names must not get them.
+    let uses_spec = source != HostSource::OnlyAnnotations && hosts.is_empty() == raw.spec.hostnames.is_empty();
+    let lists = uses_spec.then_some(hosts).into_iter().chain((!annotated.is_empty()).then_some(annotated));
+    let rule = backends(raw, &namespace, omitted);
+    let rules: Vec<RouteRule> = lists.map(|hosts| RouteRule { hosts, ..rule.clone() }).collect();
     Ok(Object::Route(Route {
         key: RouteKey { kind, namespace, name },
         created_at: raw.metadata.created_at(),
-        rules: vec![RouteRule { hosts, services, is_switched_off, tls: false }],
-        parents,
+        parents: if rules.is_empty() { Vec::new() } else { parents(raw, omitted) },
+        rules,
         addresses: GatewayAddresses::default(),
-        annotations: route_annotations(&raw.metadata, AnnotatedKind::Route, omitted).0,
+        class: None,
+        ports: Vec::new(),
+        annotations: route_annotations(&raw.metadata, AnnotatedKind::Route, omitted),
     }))
 }
 
@@ -126,19 +155,41 @@ fn parents(raw: &RawRoute, omitted: &mut Vec<Reason>) -> Vec<RouteParent> {
 fn parent(kind: GatewayKind, reference: &ObjectReference, route: &RawRoute) -> Result<RouteParent, Reason> {
     let listener = reference.section_name.as_deref().filter(|name| !name.is_empty());
     listener.map_or(Ok(()), |name| subdomain("sectionName", name))?;
-    let statuses =
-        route.status.parents.iter().filter(|status| is_same_parent(&status.parent_ref, reference, &route.metadata));
-    // Several controllers can report a status for one parent. True is the smallest condition, so acceptance wins.
-    let (accepted, resolved_refs) = statuses
-        .map(|status| (condition(&status.conditions, "Accepted"), condition(&status.conditions, "ResolvedRefs")))
-        .min()
-        .unwrap_or((Condition::Missing, Condition::Missing));
+    let conditions = parent_status(reference, route).map_or(&[][..], |status| &status.conditions);
     Ok(RouteParent {
         gateway: gateway_key(kind, reference, &route.metadata)?,
         listener: listener.map(Arc::from),
         port: reference.port.map(|port| port_number(|| "port".to_owned(), port)).transpose()?,
-        accepted,
-        resolved_refs,
+        accepted: condition(conditions, "Accepted"),
+        resolved_refs: condition(conditions, "ResolvedRefs"),
+    })
+}
+
+/// Returns the entry of `status.parents` that describes the parent `reference` best.
+///
+/// Controllers leave the entries of their predecessors in place, so the highest `observedGeneration` decides. An entry can
+/// differ from the reference in `sectionName` or `port`: some controllers add these fields, and the status lags behind edits.
+fn parent_status<'a>(reference: &ObjectReference, route: &'a RawRoute) -> Option<&'a ParentStatus> {
+    let is_entry_of = |status: &ParentStatus, other: &ObjectReference| {
+        let own = &status.parent_ref;
+        (&own.section_name, own.port) == (&other.section_name, other.port)
+            && is_same_object(own, other, &route.metadata)
+    };
+    let is_usable = |status: &&ParentStatus| {
+        let is_of_other = || route.spec.parent_refs.iter().take(MAX_PARENTS).any(|other| is_entry_of(status, other));
+        is_entry_of(status, reference)
+            || is_same_object(&status.parent_ref, reference, &route.metadata) && !is_of_other()
+    };
+    route.status.parents.iter().filter(is_usable).max_by_key(|status| {
+        let conditions = &status.conditions;
+        (
+            conditions.iter().map(|condition| condition.observed_generation).max(),
+            is_entry_of(status, reference),
+            // A controller can report a refusal for a Gateway that belongs to another one.
+            Reverse(condition(conditions, "Accepted")),
+            conditions.iter().map(|condition| &condition.last_transition_time).max(),
+            Reverse(condition(conditions, "ResolvedRefs")),
+        )
     })
 }
 
@@ -167,15 +218,15 @@ fn namespace_of<'a>(reference: &'a ObjectReference, own: &'a str) -> &'a str {
     reference.namespace.as_deref().filter(|namespace| !namespace.is_empty()).unwrap_or(own)
 }
 
-/// Reports whether two `parentRefs` of `route` name the same parent. Omitted fields equal their default values.
-fn is_same_parent(one: &ObjectReference, other: &ObjectReference, route: &RawMeta) -> bool {
-    (&one.name, &one.section_name, one.port) == (&other.name, &other.section_name, other.port)
+/// Reports whether two `parentRefs` of `route` name the same object. Omitted fields equal their default values.
+fn is_same_object(one: &ObjectReference, other: &ObjectReference, route: &RawMeta) -> bool {
+    one.name == other.name
         && gateway_kind(one) == gateway_kind(other)
         && namespace_of(one, &route.namespace) == namespace_of(other, &route.namespace)
 }
 
-/// Returns the status condition whose `type` is `kind`. `observedGeneration` is ignored: a gateway keeps serving an object
-/// while its controller has not yet seen a change.
+/// Returns the status condition whose `type` is `kind`. It counts even if it is older than the object, because a gateway
+/// keeps serving an object while its controller has not yet seen a change.
 pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
     match conditions.iter().find(|condition| condition.kind == kind) {
         None => Condition::Missing,
@@ -189,23 +240,37 @@ pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
     }
 }
 
-/// Returns the backend Services that receive traffic.
-fn backends(rules: &[RawRouteRule], namespace: &Label, omitted: &mut Vec<Reason>) -> Vec<ServiceKey> {
-    let mut services = Vec::new();
-    for (i, rule) in rules.iter().enumerate() {
-        for (j, backend) in rule.backend_refs.iter().enumerate() {
-            let is_service = backend.group.as_deref().is_none_or(str::is_empty)
-                && backend.kind.as_deref().is_none_or(|kind| kind == "Service");
-            if !is_service || backend.weight == Some(0) {
-                continue;
-            }
-            let key = label("namespace", namespace_of(backend, namespace.as_str()))
-                .and_then(|namespace| Ok(ServiceKey { namespace, name: label("name", &backend.name)? }));
-            match key {
-                Ok(key) => add_backend(&mut services, key, "spec.rules", omitted),
-                Err(problem) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
+/// Returns a rule without host names that has the backends of all rules of the route.
+fn backends(raw: &RawRoute, namespace: &Label, omitted: &mut Vec<Reason>) -> RouteRule {
+    let (mut rule, mut has_zero_weight, mut has_weight) = (RouteRule::default(), false, false);
+    for (i, RawRouteRule { matches, filters, backend_refs }) in raw.spec.rules.iter().enumerate() {
+        let is_solver = |path: &str| is_acme_solver(&raw.metadata, path);
+        if matches.iter().all(|own| is_solver(&own.path.value)) && (!matches.is_empty() || is_solver("/")) {
+            continue;
+        }
+        rule.has_idle_backend |= filters.iter().any(|filter| filter.r#type == "RequestMirror");
+        for (j, reference) in backend_refs.iter().enumerate() {
+            let is_service = reference.group.as_deref().is_none_or(str::is_empty)
+                && reference.kind.as_deref().is_none_or(|kind| kind == "Service");
+            has_weight |= reference.weight != Some(0);
+            match reference.weight {
+                Some(0) => has_zero_weight = true,
+                _ if !is_service => rule.has_unknown_backend = true,
+                _ => match service_backend(reference, namespace) {
+                    Ok(backend) => add_backend(&mut rule.backends, backend, "spec.rules", omitted),
+                    Err(problem) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
+                },
             }
         }
     }
-    services
+    rule.has_idle_backend |= has_zero_weight;
+    rule.is_switched_off = has_zero_weight && !has_weight;
+    rule
+}
+
+fn service_backend(reference: &ObjectReference, own: &Label) -> Result<RouteBackend, Reason> {
+    let namespace = label("namespace", namespace_of(reference, own.as_str()))?;
+    let service = ServiceKey { namespace, name: label("name", &reference.name)? };
+    let port = reference.port.map(|port| port_number(|| "port".to_owned(), port)).transpose()?;
+    Ok(RouteBackend { service, port: port.map(BackendPort::Number) })
 }

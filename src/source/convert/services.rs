@@ -18,7 +18,7 @@ use super::fields::{
     usable_address,
 };
 use super::hosts::service_route;
-use super::load_balancers::{MAX_INGRESS, RawStatus};
+use super::load_balancers::{MAX_INGRESS, RawStatus, declared_internal, mark_internal};
 use super::{Conversion, Fault, Rejection};
 use crate::source::raw::{self, RawKind, RawMeta};
 
@@ -86,9 +86,12 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     let exposure = match spec.r#type.as_str() {
         "LoadBalancer" => Exposure::LoadBalancer,
         "" | "ClusterIP" | "NodePort" => Exposure::ClusterOnly,
+        // A route may forward to such a Service.
+        "ExternalName" if cluster.hosts => Exposure::ClusterOnly,
         "ExternalName" => return Err(Rejection::NotExported(Reason::ExternalName)),
         other => return Err(Fault::NOT_A_SERVICE_TYPE.at("spec.type", other).into()),
     };
+    let is_external_name = spec.r#type == "ExternalName";
     let exported = match cluster.export {
         ExportRule::LoadBalancer => exposure == Exposure::LoadBalancer,
         ExportRule::Annotated => metadata.annotation("export").is_some_and(|export| export.value == "true"),
@@ -106,26 +109,43 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     // yields addresses only. `ports: null` is rejected: most likely a template lost its list, and accepting it would
     // silently remove the SRV records.
     let lacks_ports = spec.ports.is_empty() && cluster_address != ClusterAddress::Headless;
-    if lacks_ports && json.is_some_and(|json| json.is_null("/spec/ports")) {
+    if lacks_ports
+        && !is_external_name
+        && json.and_then(|json| json.field("/spec/ports")).is_some_and(|ports| ports.is_null())
+    {
         return Err(Fault::NULL_LIST.at("spec.ports", "null").into());
     }
     let ports = service_ports(&spec.ports, omitted)?;
     let AnnotationValues { overrides, addresses, probe } = parse_annotations(metadata, exposure, &ports, omitted);
     // A Service that is no longer of type LoadBalancer may still have the old address in its status.
     let uses_status = exposure == Exposure::LoadBalancer && addresses.is_empty();
-    let GatewayAddresses { ips: ingress, hostnames } = if uses_status {
-        status.addresses(omitted)?
-    } else {
-        GatewayAddresses { ips: addresses, hostnames: Vec::new() }
-    };
+    let (mut balancer, mut replaced_status) = (GatewayAddresses::default(), None);
+    if exposure == Exposure::LoadBalancer {
+        balancer = status.addresses(omitted)?;
+        mark_internal(&mut balancer, metadata, omitted);
+    }
+    if !addresses.is_empty() {
+        let annotated = GatewayAddresses {
+            ips: addresses,
+            hostnames: Vec::new(),
+            is_internal: declared_internal(metadata, omitted),
+        };
+        replaced_status = Some(Box::new(std::mem::replace(&mut balancer, annotated)));
+    }
     Ok(Object::Service(Service {
-        route: if cluster.hosts { service_route(metadata, &key, omitted).map(Box::new) } else { None },
+        route: (cluster.hosts && !is_external_name)
+            .then(|| service_route(metadata, &key, omitted))
+            .flatten()
+            .map(Box::new),
         bindings: bindings(&spec.ports, &ports),
         key,
         exposure,
         cluster_address,
-        ingress,
-        hostnames,
+        ingress: balancer.ips,
+        hostnames: balancer.hostnames,
+        replaced_status,
+        is_internal: balancer.is_internal == Some(true),
+        is_external_name,
         ports,
         has_selector: !spec.selector.is_empty(),
         exported,
@@ -164,8 +184,8 @@ fn parse_annotations(
     for annotation in metadata.settings() {
         let (name, value) = (annotation.name, &*annotation.value);
         let fault = match name {
-            // Host names are part of the Service's route.
-            "hostname" => None,
+            // These are parsed with the Service's route and its load balancer.
+            "hostname" | "exclude" | "internal" => None,
             "address" | "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
             "address" => match parse_addresses(value) {
                 Some(addresses) => {

@@ -109,7 +109,11 @@ pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> 
         endpoints.push(self::endpoint(i, endpoint, &wrong_family, omitted)?);
     }
     let ports = slice_ports(&raw.ports, omitted)?;
-    Ok(Object::Slice(EndpointSlice { namespace, name, service, endpoints, ports }))
+    // Kubernetes writes `ports: null` if no pod has a target port. People who write a manifest often leave the key out.
+    let is_manifest = !conversion.cluster.source.is_api_server();
+    let has_all_ports =
+        is_manifest && raw.ports.is_empty() && conversion.json.is_some_and(|json| json.field("/ports").is_none());
+    Ok(Object::Slice(EndpointSlice { namespace, name, service, endpoints, ports, has_all_ports }))
 }
 
 fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec<Reason>) -> Result<Endpoint, Reason> {

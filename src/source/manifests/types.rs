@@ -1,6 +1,6 @@
 //! Recognition of the kind of a manifest.
 
-use signpost_core::index::{KindSelector, ObjectKind, Requirement};
+use signpost_core::index::{KindSelector, ObjectKind};
 
 /// Meaning of a document's `apiVersion` and `kind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) fn manifest_type(
         return ManifestType::List(None);
     }
     // Only API servers hold votes. Other groups may have kinds with the same names, such as Knative's Service.
-    let is_used = |kind: &ObjectKind| !kind.is_vote() && (hosts || kind.spec().requirement != Requirement::Hosts);
+    let is_used = |kind: &ObjectKind| !kind.is_vote() && (hosts || !kind.is_for_hosts());
     let is_candidate = |kind: &ObjectKind| is_used(kind) && kind.spec().group.versions.contains(&api_version);
     let candidates = || ObjectKind::ALL.into_iter().filter(is_candidate);
     for kind in candidates() {

@@ -96,6 +96,7 @@ impl ApiServer {
             "GRPCRoute" => "/registry/gateway.networking.k8s.io/grpcroutes",
             "TLSRoute" => "/registry/gateway.networking.k8s.io/tlsroutes",
             "Ingress" => "/registry/ingress",
+            "Namespace" => "/registry/namespaces",
             _ => panic!("expected a kind that Signpost reads, got {kind}"),
         }
     }
@@ -118,11 +119,17 @@ impl ApiServer {
         let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
         self.runtime.block_on(async {
             let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
-            etcd.put(&entries).await.expect("etcd stores the objects");
+            // etcd accepts 128 operations in a transaction.
+            let transactions = entries.chunks(128);
+            for entries in transactions.clone() {
+                etcd.put(entries).await.expect("etcd stores the objects");
+            }
             let objects = tokio::time::timeout(DEADLINE, read_first_lists(cluster, config))
                 .await
                 .expect("the source lists all objects before the deadline");
-            etcd.delete(&entries).await.expect("etcd deletes the objects");
+            for entries in transactions {
+                etcd.delete(entries).await.expect("etcd deletes the objects");
+            }
             objects
         })
     }

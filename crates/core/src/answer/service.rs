@@ -185,7 +185,12 @@ pub(super) fn look_up_service<'a>(
     tie_breaker: &mut TieBreaker<'_>,
 ) -> Option<ServiceLookup<'a>> {
     view.gather(scratch).then(|| match find_node(view, prefix, scratch, tie_breaker) {
-        Some(ServiceNode::Records(part)) => match_type(view, part, qtype, scratch),
+        Some(ServiceNode::Records(part)) => {
+            if qtype == rtype::SRV {
+                view.list_starting_last(scratch);
+            }
+            match_type(view, part, qtype, scratch)
+        }
         Some(ServiceNode::Alias { candidate, selection }) => {
             ServiceLookup::Rrset(ServiceRrset { data: RrsetData::Alias(candidate), selection })
         }

@@ -20,7 +20,6 @@ use tracing::{info, warn};
 
 pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses};
 use crate::model::{ClusterBackend, FederatedKey, Label, Moment};
-use crate::names::Name;
 use crate::random::Random;
 use crate::settings::Config;
 
@@ -41,8 +40,6 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Resolver state for the load balancer hostnames of all services: their addresses and next lookup times.
 pub struct BalancerNameTracker {
-    /// Zones of this server. Names in them are not resolved, because the lookup would return to this server.
-    own_zones: Vec<Name>,
     /// Names of the clusters in the order of the configuration.
     cluster_names: Vec<Label>,
     hostnames: HashMap<Arc<str>, BalancerNameState>,
@@ -66,7 +63,7 @@ struct BalancerNameState {
     families: [FamilyState; 2],
     /// Clusters that have this hostname.
     clusters: BTreeSet<Label>,
-    /// Time of the next DNS lookup. `None` while a lookup runs, and for names in zones that this server serves itself.
+    /// Time of the next DNS lookup. `None` while a lookup runs.
     due: Option<Moment>,
     /// True if some services that use this hostname have not received its addresses yet, because their cluster had too many
     /// hostnames. The next lookup then updates the services even if the addresses are unchanged.
@@ -97,7 +94,6 @@ impl BalancerNameState {
 impl BalancerNameTracker {
     pub fn new(config: &Config, seed: u64) -> BalancerNameTracker {
         BalancerNameTracker {
-            own_zones: config.zones.iter().map(|zone| zone.name.clone()).collect(),
             cluster_names: config.cluster_names(),
             hostnames: HashMap::new(),
             services: HashMap::new(),
@@ -111,20 +107,14 @@ impl BalancerNameTracker {
 
     /// Applies a new configuration and keeps all resolved addresses.
     pub fn reconfigure(&mut self, config: &Config) {
-        self.own_zones = config.zones.iter().map(|zone| zone.name.clone()).collect();
         self.cluster_names = config.cluster_names();
     }
 
-    /// Looks up all hostnames again, because other resolvers or zones may lead to other results.
+    /// Looks up all hostnames again, because other resolvers may lead to other results.
     pub fn look_up_all(&mut self, now: Moment) {
         for hostname in self.hostnames.keys().cloned().collect::<Vec<_>>() {
-            self.set_due(&hostname, (!self.is_in_own_zone(&hostname)).then_some(now));
+            self.set_due(&hostname, Some(now));
         }
-    }
-
-    fn is_in_own_zone(&self, hostname: &str) -> bool {
-        let is_in_zone = |zone: &Name| Name::parse(hostname).is_ok_and(|name| name.is_at_or_below(zone));
-        self.own_zones.iter().any(is_in_zone)
     }
 
     /// Moves the next DNS lookup of `hostname` to `due` (`None`: no lookup) in the queue of each cluster that uses it.
@@ -236,15 +226,7 @@ impl BalancerNameTracker {
                     );
                 }
             }
-            Added::New => {
-                if !self.hostnames.contains_key(hostname) && self.is_in_own_zone(hostname) {
-                    warn!(
-                        service = %key, %hostname,
-                        "load balancer hostname is in a zone of this server, not resolving it"
-                    );
-                }
-                self.add_cluster(name, hostname, now);
-            }
+            Added::New => self.add_cluster(name, hostname, now),
         }
     }
 
@@ -259,9 +241,7 @@ impl BalancerNameTracker {
         }
         let state = BalancerNameState { clusters: BTreeSet::from([name.clone()]), ..BalancerNameState::default() };
         self.hostnames.insert(hostname.clone(), state);
-        if !self.is_in_own_zone(hostname) {
-            self.set_due(hostname, Some(now));
-        }
+        self.set_due(hostname, Some(now));
     }
 
     fn remove_service(&mut self, name: &Label, hostname: &Arc<str>, key: &FederatedKey) {

@@ -1,25 +1,28 @@
 //! Runtime state that modifies services on their way from the index to the table.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::load_reports::LoadReports;
+use super::own_targets::{TargetUsers, replace_own_targets};
 use super::{BalancerNameTracker, DirectiveTracker, HealthMonitor, ReplicaIdentity};
 use crate::health::Health;
-use crate::index::ObjectKind;
+use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment, Note, ServiceKey};
 use crate::settings::Config;
-use crate::table::{Publisher, RuntimeOverrides};
+use crate::table::{Publisher, RuntimeOverrides, backends_in_view};
 
 /// Runtime state that modifies services before they are served: resolved hostnames, directives, health and load.
 pub(super) struct Overrides {
     pub hostnames: BalancerNameTracker,
+    pub target_users: TargetUsers,
     pub directives: DirectiveTracker,
     /// Monitor for the health of endpoints; `None` if health checks are off.
     pub health: Option<HealthMonitor>,
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
-    pub assumed_health: std::collections::BTreeMap<std::net::IpAddr, Health>,
+    pub assumed_health: std::collections::BTreeMap<IpAddr, Health>,
     pub loads: LoadTracker,
     pub load_reports: LoadReports,
     /// Services that now shed a different share of traffic because their load annotation changed. The answers for host
@@ -32,6 +35,7 @@ impl Overrides {
         let rules = shedding_rules(config);
         Overrides {
             hostnames: BalancerNameTracker::new(config, replica.incarnation),
+            target_users: TargetUsers::default(),
             directives: DirectiveTracker::new(rules.ttl),
             health: config.health.as_ref().map(|health| HealthMonitor::new(config, health, replica)),
             #[cfg(any(test, feature = "test-support"))]
@@ -52,8 +56,7 @@ impl Overrides {
         let reader = |old_id| new_id(old_id).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive));
         self.directives = std::mem::take(&mut self.directives).renumbered(rules.ttl, reader, now);
         self.hostnames.reconfigure(config);
-        let zones_changed = !old.zones.iter().map(|zone| &zone.name).eq(config.zones.iter().map(|zone| &zone.name));
-        if zones_changed || old.resolvers != config.resolvers {
+        if old.resolvers != config.resolvers {
             self.hostnames.look_up_all(now);
         }
         self.health = config.health.as_ref().map(|health| match self.health.take() {
@@ -74,19 +77,19 @@ impl Overrides {
     pub fn publish(
         &mut self,
         publisher: &mut Publisher,
+        index: &Index,
         key: &FederatedKey,
         service: Option<&FederatedService>,
         now: Moment,
     ) -> Vec<Note> {
-        let Overrides { loads, directives, hostnames, health: health_monitor, .. } = self;
-        hostnames.set_hostnames(key, service.map_or(&[], |service| &service.backends), now);
         let has_hostnames =
             |service: &&FederatedService| service.backends.iter().any(|backend| !backend.hostnames.is_empty());
-        let resolved = service.filter(has_hostnames).map(|service| {
-            let mut service = service.clone();
-            hostnames.add_addresses(&mut service.backends);
-            service
-        });
+        let mut resolved = service.filter(has_hostnames).cloned();
+        let targets = resolved.as_mut().map(|service| replace_own_targets(service, index, publisher));
+        self.target_users.set(key, targets.unwrap_or_default());
+        let Overrides { loads, directives, hostnames, health: health_monitor, .. } = self;
+        hostnames.set_hostnames(key, resolved.as_ref().map_or(&[], |service| &service.backends), now);
+        resolved.iter_mut().for_each(|service| hostnames.add_addresses(&mut service.backends));
         let service = resolved.as_ref().or(service);
         let overridden = service.and_then(|service| directives.overridden(service));
         let service = overridden.as_ref().or(service);
@@ -95,20 +98,9 @@ impl Overrides {
         if let Some(health_monitor) = health_monitor {
             health_monitor.update_service(key, backends, &publisher.config().clusters, &hostname_of);
         }
-        let health_monitor = health_monitor.as_ref();
-        let monitored_health = |backend: &ClusterBackend, address| {
-            #[cfg(any(test, feature = "test-support"))]
-            if let Some(health) = self.assumed_health.get(&address) {
-                return *health;
-            }
-            health_monitor.map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
-        };
-        let health = |backend: &ClusterBackend, address| {
-            let forced_health = directives.backend_effect(key, backend).forced_health;
-            forced_health.unwrap_or_else(|| monitored_health(backend, address))
-        };
         let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
         if overridden.is_none() && !is_loaded && key.as_host().is_none() {
+            let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
             return publisher.publish_with(
                 key,
                 service,
@@ -125,10 +117,38 @@ impl Overrides {
             }
         }
         let shedding = |cluster| match backends.iter().find(|backend| backend.cluster == cluster) {
-            Some(backend) => backend_shedding(loads, directives, key, backend),
+            Some(backend) => backend_shedding(&self.loads, &self.directives, key, backend),
             None => Shedding::default(),
         };
+        let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
         publisher.publish_with(key, service, &RuntimeOverrides { shedding: &shedding, health: &health })
+    }
+
+    /// Returns the backends that [`publish`](Overrides::publish) selects for the clients inside clusters (`internal`) or
+    /// outside: one per cluster, with the addresses of their host names.
+    pub fn backends_in_view(
+        &self,
+        mut service: FederatedService,
+        table: &Publisher,
+        index: &Index,
+        internal: bool,
+    ) -> Vec<ClusterBackend> {
+        replace_own_targets(&mut service, index, table);
+        self.hostnames.add_addresses(&mut service.backends);
+        let health = |backend: &ClusterBackend, address| self.health_of(&service.key, backend, address);
+        backends_in_view(&service.backends, &table.config().clusters, internal, &health)
+    }
+
+    /// Returns the health of an address of the service `key`, as a directive forces it or as the probes find it.
+    fn health_of(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> Health {
+        self.directives.backend_effect(key, backend).forced_health.unwrap_or_else(|| {
+            #[cfg(any(test, feature = "test-support"))]
+            if let Some(health) = self.assumed_health.get(&address) {
+                return *health;
+            }
+            let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
+            self.health.as_ref().map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
+        })
     }
 
     /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.

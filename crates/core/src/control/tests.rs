@@ -376,6 +376,7 @@ fn slices(count: usize, ready: bool) -> Update {
         Object::Slice(EndpointSlice {
             namespace: service.key.namespace,
             name: format!("s{n}-1").into(),
+            has_all_ports: false,
             service: service.key.name,
             endpoints: vec![Endpoint {
                 addresses: vec![Ipv4Addr::new(10, 1, 0, 1).into()],

@@ -9,7 +9,7 @@ use super::stored::{Readiness, ReadinessRules, StoredEntry, StoredSlice};
 use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port};
 
 /// Returns a cluster's addresses, ports and readiness for one service, from the Service and slices in `entry`; `None` if
-/// there is no Service. `spare` contains unused results whose buffers are reused.
+/// there is no Service with addresses of its own. `spare` contains unused results whose buffers are reused.
 pub(super) fn build_backend(
     spare: &mut Vec<ClusterBackend>,
     cluster: ClusterId,
@@ -17,7 +17,7 @@ pub(super) fn build_backend(
     rules: ReadinessRules,
     export_created_at: Option<u64>,
 ) -> Option<ClusterBackend> {
-    let service = entry.service.as_ref()?;
+    let service = entry.service.as_ref().filter(|service| !service.is_external_name)?;
     let mut backend = spare.pop().unwrap_or_else(|| ClusterBackend::empty(cluster));
     backend.cluster = cluster;
     backend.exposure = service.exposure;
@@ -35,10 +35,11 @@ pub(super) fn build_backend(
     backend.ingress.extend(service.ingress.iter());
     backend.hostnames.clear();
     backend.hostnames.extend(service.hostnames.iter().map(Arc::from));
+    backend.is_internal = service.is_internal;
     backend.ports.clear();
     backend.ports.extend(service.ports.to_ports());
-    let Readiness { ready, unready_ports } = entry.readiness(rules);
-    (backend.ready, backend.unready_ports) = (ready, unready_ports);
+    let Readiness { ready, is_starting, unready_ports, .. } = entry.readiness(rules);
+    (backend.ready, backend.is_starting, backend.unready_ports) = (ready, is_starting, unready_ports);
     backend.exported = service.exported;
     backend.export_created_at = export_created_at;
     backend.sticky = service.sticky;

@@ -10,17 +10,19 @@ use serde::{Deserialize, Serialize};
 
 use super::backend::build_backend;
 use super::grace::{GracePeriods, RemainingTimes, SLICE_GRACE};
-use super::hosts::{HostObjects, StoredKey};
+use super::hosts::{Address, GatewayService, HostObjects, StoredKey};
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
 use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
 use super::packed::{EntryKey, EntryTable, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
 use super::readiness_losses::{HoldChanges, ReadinessLosses, ReadinessMemory};
-use super::stored::{PackedList, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena};
+use super::stored::{
+    PackedList, PortState, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena,
+};
 use crate::model::{
-    ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Service, ServiceExport,
-    ServiceImport, ServiceKey,
+    BackendPort, ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Protocol, Service,
+    ServiceExport, ServiceImport, ServiceKey,
 };
 use crate::pacing::{paced, sort_paced, sorted_unique_paced, yield_if_due};
 
@@ -122,9 +124,34 @@ impl ClusterObjects {
         &self.hosts
     }
 
-    /// Reports whether the cluster has this Service with a ready endpoint.
-    pub fn is_ready(&self, key: &ServiceKey) -> bool {
-        self.readiness(key).ready
+    /// Returns whether the cluster has this Service with a ready endpoint for `port`; `None` stands for any port.
+    pub fn port_state(&self, key: &ServiceKey, port: Option<&BackendPort>) -> PortState {
+        self.entries.read(&EntryKey::new(key)).port_state(port, self.readiness_rules(key))
+    }
+
+    /// Returns the Services whose load balancers have one of a gateway's `addresses`.
+    pub fn load_balancers<'a>(&self, addresses: impl Iterator<Item = Address<'a>>) -> Vec<GatewayService> {
+        let mut found: Vec<GatewayService> = Vec::new();
+        for (address, key) in
+            addresses.flat_map(|address| self.hosts.services_at(address).map(move |key| (address, key)))
+        {
+            if found.iter().any(|service| service.key == *key) {
+                continue;
+            }
+            let entry = self.entries.read(&EntryKey::new(key));
+            let has_address = |service: &&StoredService<'_>| service.assigned_addresses().any(|own| own == address);
+            let Some(service) = entry.service.as_ref().filter(has_address) else { continue };
+            let Readiness { ready, unready_ports, .. } = entry.readiness(self.readiness_rules(key));
+            // A Service without a selector and without slices only reserves the address, as those of Cilium do.
+            let is_unknown = !service.has_selector && entry.slices.is_empty();
+            let ports = service.ports.to_ports().filter(|port| port.protocol == Protocol::Tcp);
+            let ports =
+                ports.map(|port| (port.number, is_unknown || ready && !unready_ports.contains(&port))).collect();
+            let is_internal =
+                service.replaced_status.as_ref().map_or(service.is_internal, |own| own.is_internal == Some(true));
+            found.push(GatewayService { key: key.clone(), is_internal, ports });
+        }
+        found
     }
 
     fn readiness(&self, key: &ServiceKey) -> Readiness {
@@ -181,7 +208,7 @@ impl ClusterObjects {
             IndexedKind::EndpointSlice => self.slice_losses.held(),
             IndexedKind::ServiceExport => self.exports.held(),
             IndexedKind::ServiceImport => self.imports.held(),
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.held(kind),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => self.hosts.held(kind),
         }
     }
 
@@ -199,7 +226,7 @@ impl ClusterObjects {
             IndexedKind::EndpointSlice => self.slice_count,
             IndexedKind::ServiceExport => self.exports.len(),
             IndexedKind::ServiceImport => self.imports.len(),
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.count(kind),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => self.hosts.count(kind),
         }
     }
 
@@ -220,7 +247,7 @@ impl ClusterObjects {
             }
             IndexedKind::ServiceExport => self.exports.keys().map(ObjectKey::from).collect(),
             IndexedKind::ServiceImport => self.imports.keys().map(ObjectKey::from).collect(),
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.keys(kind),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => self.hosts.keys(kind),
         }
     }
 
@@ -231,7 +258,9 @@ impl ClusterObjects {
             Object::Slice(slice) => self.owner(&SliceKey::new(slice)).is_some(),
             Object::Export(export) => self.exports.get(&export.key).is_some(),
             Object::Import(import) => self.imports.get(&import.key).is_some(),
-            Object::Route(_) | Object::Gateway(_) => self.hosts.contains(object.kind(), &object.key()),
+            Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => {
+                self.hosts.contains(object.kind(), &object.key())
+            }
             Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => false,
         }
     }
@@ -260,12 +289,11 @@ impl ClusterObjects {
     /// Returns the rules that decide whether a service counts as ready. `has_slices` says whether the cluster has any
     /// EndpointSlice; callers can pass the value from before an update.
     fn rules_if(&self, has_slices: bool, key: &ServiceKey) -> ReadinessRules {
-        // In manifests, no controller creates slices and their ports, so their absence means nothing.
+        // In manifests, no controller creates slices, so their absence means nothing.
         let is_optional = self.policy.slices == SlicePolicy::Optional;
         ReadinessRules {
             without_slices: (is_optional && !has_slices) || self.awaits_slices(key),
             without_selector: is_optional,
-            without_ports: is_optional,
             unready_endpoints: self.readiness_losses.is_held(key),
         }
     }
@@ -336,8 +364,8 @@ impl ClusterObjects {
         let (first, others) = pending.previous_readiness;
         for (key, before) in first.into_iter().chain(others) {
             let now = self.readiness(&key);
-            // The readiness of single ports changes the records, not only their state.
-            if now.unready_ports != before.unready_ports {
+            // Only `ready` can be changed in the table without a compilation.
+            if (Readiness { ready: before.ready, ..now.clone() }) != before {
                 pending.changed.push(key);
             } else if now.ready != before.ready {
                 readiness.push((key, now.ready));
@@ -353,12 +381,17 @@ impl ClusterObjects {
 
     /// Appends to the sorted `services` the host names whose routes, Gateways or backend Services have changed.
     fn with_changed_hosts(&mut self, services: Vec<ServiceKey>, readiness: &[(ServiceKey, bool)]) -> Vec<FederatedKey> {
-        let mut hosts = self.hosts.take_changed();
+        let mut hosts = Vec::new();
+        if self.is_synced() && self.hosts.has_routes() {
+            for key in paced(&services).chain(readiness.iter().map(|(key, _)| key)) {
+                hosts.extend(self.hosts.names_of_service(key));
+                let service = self.entries.read(&EntryKey::new(key)).service;
+                self.hosts.mark_changed(service.iter().flat_map(StoredService::assigned_addresses));
+            }
+        }
+        hosts.extend(self.hosts.take_changed());
         if !self.is_synced() {
             hosts.clear();
-        } else if self.hosts.has_routes() {
-            let changed = paced(&services).chain(readiness.iter().map(|(key, _)| key));
-            hosts.extend(changed.flat_map(|key| self.hosts.names_of_service(key)));
         }
         let mut keys: Vec<FederatedKey> = services.into_iter().map(FederatedKey::Service).collect();
         keys.extend(sorted_unique_paced(hosts).into_iter().map(FederatedKey::Host));
@@ -385,7 +418,7 @@ impl ClusterObjects {
                     pending.mark_changed(&key);
                 }
             }
-            Object::Route(_) | Object::Gateway(_) => self.hosts.put(object, pending.now),
+            Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => self.hosts.put(object, pending.now),
             // Other modules store these objects.
             Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => {}
         }
@@ -398,7 +431,9 @@ impl ClusterObjects {
             IndexedKind::EndpointSlice => self.delete_slice(key, pending),
             IndexedKind::ServiceExport => pending.mark_all_changed(self.exports.delete(key, pending.now)),
             IndexedKind::ServiceImport => pending.mark_all_changed(self.imports.delete(key, pending.now)),
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.delete(kind, key, pending.now),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => {
+                self.hosts.delete(kind, key, pending.now)
+            }
         }
     }
 
@@ -425,7 +460,9 @@ impl ClusterObjects {
                 let objects = objects.into_iter().filter_map(import);
                 pending.mark_all_changed(self.imports.reset(objects, &keep, pending.now));
             }
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.hosts.reset(kind, objects, keep, pending.now),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => {
+                self.hosts.reset(kind, objects, keep, pending.now)
+            }
         }
         self.listed[kind as usize] = true;
     }
@@ -483,6 +520,10 @@ impl ClusterObjects {
         });
         if let Some(old) = lost {
             (new.ingress, new.hostnames) = (old.ingress.clone(), old.hostnames.clone());
+            (new.replaced_status, new.is_internal) = (old.replaced_status.clone(), old.is_internal);
+        }
+        if self.policy.needs_hosts {
+            self.hosts.set_load_balancer(key, entry.service.as_ref(), Some(&new));
         }
         let is_grace_changed = self.lost_addresses.track_addresses(key, lost.is_some(), pending.now);
         if !is_grace_changed && entry.service.as_ref() == Some(&new) {
@@ -510,9 +551,8 @@ impl ClusterObjects {
     fn remove_service(&mut self, key: &ServiceKey, pending: &mut PendingUpdate) {
         let entry_key = EntryKey::new(key);
         let mut entry = self.entries.read(&entry_key);
-        if entry.service.take().is_none() {
-            return;
-        }
+        let Some(old) = entry.service.take() else { return };
+        self.hosts.set_load_balancer(key, Some(&old), None);
         self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
         self.slice_waits.remove(key);
         self.lost_addresses.remove(key);
@@ -735,6 +775,7 @@ impl ClusterObjects {
             let entry_key = EntryKey::new(&key);
             let mut entry = self.entries.read(&entry_key);
             let service = entry.service.as_mut().expect("removing a Service ends its grace periods");
+            self.hosts.set_load_balancer(&key, Some(service), None);
             (service.ingress, service.hostnames) = Default::default();
             self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
             pending.mark_changed(&key);
@@ -866,7 +907,7 @@ impl ClusterPolicy {
             IndexedKind::Service | IndexedKind::EndpointSlice => self.has_services,
             IndexedKind::ServiceExport => self.needs_exports,
             IndexedKind::ServiceImport => self.needs_imports,
-            IndexedKind::Route(_) | IndexedKind::Gateway(_) => self.needs_hosts,
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => self.needs_hosts,
         })
     }
 }

@@ -5,11 +5,13 @@
 //! | `store` | compact storage of routes, with lookups by key, host name, Service and Gateway |
 //! | `listeners` | attachment of routes to listeners, as the Gateway API defines it |
 //! | `owners` | decision among the claims of all clusters on a host name |
-//! | `backend` | addresses and readiness that a cluster's routes give a host name |
+//! | `paths` | the rule for whether a cluster can serve a host name |
+//! | `backend` | addresses, ports and probes of the paths through one gateway |
 
 mod backend;
 mod listeners;
 mod owners;
+mod paths;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -19,21 +21,32 @@ use serde::{Deserialize, Serialize};
 
 use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
-use self::store::{Reference, RouteStore};
+pub(super) use self::paths::GatewayService;
+pub(super) use self::store::Address;
+use self::store::{Reference, RouteId, RouteStore};
 use super::grace::{GracePeriods, RemainingTimes};
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::object::{Object, ObjectKey};
+use super::stored::StoredService;
 use crate::model::{
-    Gateway, GatewayAddresses, GatewayKey, HostName, Label, Moment, Route, RouteKey, RouteKind, ServiceKey,
+    Gateway, GatewayAddresses, GatewayKey, HostName, Label, Moment, Namespace, Route, RouteKey, RouteKind, ServiceKey,
 };
 use crate::pacing::{paced, sort_paced};
+
+/// Maximum number of Services with the same load balancer address among which a gateway's Service is searched. On k3s and
+/// with MetalLB, Services with different ports share addresses. The limit bounds the work for each host name.
+const MAX_SERVICES_PER_ADDRESS: usize = 64;
 
 /// Routes and Gateways of one cluster.
 #[derive(Debug)]
 pub(super) struct HostObjects {
     routes: RouteStore,
     gateways: Gateways,
+    /// Gateways by the [hash](RouteStore::hash) of each of their addresses.
+    gateways_by_address: ByAddress<GatewayKey>,
+    /// LoadBalancer Services by the hash of each of their addresses. Their endpoints are the pods of the gateways.
+    services_by_address: ByAddress<ServiceKey>,
     /// Number of stored objects of each [`ObjectKind`].
     counts: [usize; ObjectKind::ALL.len()],
     losses: BTreeMap<ObjectKind, LossGuard<ObjectKey>>,
@@ -42,6 +55,16 @@ pub(super) struct HostObjects {
     lost_addresses: GracePeriods<StoredKey>,
     /// Host names that have changed since the last call of [`take_changed`](HostObjects::take_changed).
     changed: Vec<HostName>,
+    /// Hashes of the addresses whose Services have changed since then. Many Services and routes can share one address.
+    changed_addresses: BTreeSet<u32>,
+}
+
+/// Index from the hash of an address to the keys of the objects that have it. `None` only serves as the start of a range.
+type ByAddress<K> = BTreeSet<(u32, Option<K>)>;
+
+/// Returns the keys under `hash`. In rare cases, a hash collision adds unrelated ones.
+fn keys_at<K: Ord>(index: &ByAddress<K>, hash: u32) -> impl Iterator<Item = &K> {
+    index.range((hash, None)..).map_while(move |(other, key)| key.as_ref().filter(|_| *other == hash))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,16 +72,19 @@ pub(super) struct HostObjects {
 pub(super) enum StoredKey {
     Route(RouteKey),
     Gateway(GatewayKey),
+    Namespace(Label),
 }
 
 impl StoredKey {
-    /// Converts an object's key. Returns `None` for an invalid namespace, or a kind that defines no route or Gateway.
+    /// Converts an object's key. Returns `None` for an invalid namespace, or a kind that is not stored here.
     fn new(kind: ObjectKind, key: &ObjectKey) -> Option<StoredKey> {
-        let (namespace, name) = (Label::parse(&key.namespace).ok()?, key.name.clone());
+        let namespace = Label::parse(if kind.is_namespaced() { &key.namespace } else { &key.name }).ok()?;
+        let name = key.name.clone();
         match kind.indexed()? {
             IndexedKind::Route(kind) => Some(StoredKey::Route(RouteKey { kind, namespace, name })),
             IndexedKind::Gateway(kind) => Some(StoredKey::Gateway(GatewayKey { kind, namespace, name })),
             IndexedKind::Service => Some(StoredKey::Route(RouteKey { kind: RouteKind::Service, namespace, name })),
+            IndexedKind::Namespace => Some(StoredKey::Namespace(namespace)),
             IndexedKind::EndpointSlice | IndexedKind::ServiceExport | IndexedKind::ServiceImport => None,
         }
     }
@@ -73,11 +99,14 @@ impl HostObjects {
     pub fn new(seed: u64) -> HostObjects {
         HostObjects {
             routes: RouteStore::new(seed),
-            gateways: Gateways::new(),
+            gateways: Gateways::default(),
+            gateways_by_address: ByAddress::new(),
+            services_by_address: ByAddress::new(),
             counts: [0; ObjectKind::ALL.len()],
             losses: BTreeMap::new(),
             lost_addresses: GracePeriods::default(),
             changed: Vec::new(),
+            changed_addresses: BTreeSet::new(),
         }
     }
 
@@ -86,7 +115,7 @@ impl HostObjects {
         *self = HostObjects::new(self.routes.seed());
     }
 
-    /// Adds or replaces a route or Gateway. Other objects are ignored.
+    /// Adds or replaces a route, Gateway or Namespace. Other objects are ignored.
     pub fn put(&mut self, object: Object, now: Moment) {
         if let Some(losses) = self.losses.get_mut(&object.kind()) {
             losses.mark_present(&object.key());
@@ -102,7 +131,7 @@ impl HostObjects {
                 }
             }
             Object::Gateway(mut gateway) => {
-                let old = self.gateways.get(&gateway.key).cloned();
+                let old = self.gateways.by_key.get(&gateway.key).cloned();
                 let key = StoredKey::Gateway(gateway.key.clone());
                 let is_changed =
                     self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut gateway.addresses, now);
@@ -110,7 +139,28 @@ impl HostObjects {
                     self.set_gateway(&gateway.key.clone(), Some(gateway));
                 }
             }
+            Object::Namespace(namespace) if self.gateways.namespaces.get(&namespace.name) != Some(&namespace) => {
+                self.set_namespace(&namespace.name.clone(), Some(namespace));
+            }
             _ => {}
+        }
+    }
+
+    /// Records the load balancer addresses of a Service that changes from `old` to `new`.
+    pub fn set_load_balancer(
+        &mut self,
+        key: &ServiceKey,
+        old: Option<&StoredService<'_>>,
+        new: Option<&StoredService<'_>>,
+    ) {
+        for address in old.into_iter().flat_map(StoredService::assigned_addresses) {
+            if !new.is_some_and(|new| new.assigned_addresses().any(|other| other == address)) {
+                self.services_by_address.remove(&(self.hash(address), Some(key.clone())));
+                self.mark_changed([address]);
+            }
+        }
+        for address in new.into_iter().flat_map(StoredService::assigned_addresses) {
+            self.services_by_address.insert((self.hash(address), Some(key.clone())));
         }
     }
 
@@ -157,9 +207,10 @@ impl HostObjects {
                     self.set_route(key, self.routes.get(key).map(|route| Route { addresses, ..route }));
                 }
                 StoredKey::Gateway(key) => {
-                    let gateway = self.gateways.get(key).cloned();
+                    let gateway = self.gateways.by_key.get(key).cloned();
                     self.set_gateway(key, gateway.map(|gateway| Gateway { addresses, ..gateway }));
                 }
+                StoredKey::Namespace(_) => {}
             }
         }
     }
@@ -174,14 +225,27 @@ impl HostObjects {
         // Storing the object again marks its host names as changed.
         match &key {
             StoredKey::Route(key) => self.set_route(key, self.routes.get(key)),
-            StoredKey::Gateway(key) => self.set_gateway(key, self.gateways.get(key).cloned()),
+            StoredKey::Gateway(key) => self.set_gateway(key, self.gateways.by_key.get(key).cloned()),
+            StoredKey::Namespace(_) => return,
         }
         self.lost_addresses.insert(key, end);
     }
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.
     pub fn take_changed(&mut self) -> Vec<HostName> {
+        let mut ids = BTreeSet::new();
+        for hash in paced(std::mem::take(&mut self.changed_addresses)) {
+            ids.extend(paced(self.routes.ids_at(hash)));
+            ids.extend(keys_at(&self.gateways_by_address, hash).flat_map(|key| self.routes_of_gateway(key)));
+        }
+        self.changed.extend(paced(ids).flat_map(|id| claimed_names(&self.routes.read(id), &self.gateways)));
         std::mem::take(&mut self.changed)
+    }
+
+    /// Marks the host names of the gateways that have one of `addresses` as changed.
+    pub fn mark_changed<'a>(&mut self, addresses: impl IntoIterator<Item = Address<'a>>) {
+        self.changed_addresses
+            .extend(addresses.into_iter().map(|address| self.routes.hash(Reference::Address(address))));
     }
 
     /// Copies the `old` addresses of a Gateway or Ingress into `new` if its status has lost all addresses. They are then
@@ -206,6 +270,7 @@ impl HostObjects {
         match &key {
             StoredKey::Route(key) => self.set_route(key, None),
             StoredKey::Gateway(key) => self.set_gateway(key, None),
+            StoredKey::Namespace(name) => self.set_namespace(name, None),
         }
     }
 
@@ -226,15 +291,38 @@ impl HostObjects {
     }
 
     fn set_gateway(&mut self, key: &GatewayKey, gateway: Option<Gateway>) {
-        // The host names of routes depend on the listeners, so they are stored again.
-        let sets = self.gateways.values().filter(|set| set.parent.as_ref() == Some(key)).map(|set| &set.key);
-        let ids = sets.chain([key]).flat_map(|key| self.routes.ids(Reference::Gateway(key)));
-        let ids: BTreeSet<_> = paced(ids).collect();
-        let old_names: Vec<_> = paced(&ids).map(|id| claimed_names(&self.routes.read(*id), &self.gateways)).collect();
+        let links = |gateway: Option<&Gateway>| {
+            let addresses = gateway.into_iter().flat_map(|own| Address::all([&own.addresses, &own.annotations.target]));
+            addresses.map(|address| (self.hash(address), Some(key.clone()))).collect::<Vec<_>>()
+        };
+        let (old_links, new_links) = (links(self.gateways.by_key.get(key)), links(gateway.as_ref()));
+        for link in &old_links {
+            self.gateways_by_address.remove(link);
+        }
+        self.gateways_by_address.extend(new_links);
         let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
-        *count -= usize::from(self.gateways.remove(key).is_some());
-        *count += usize::from(gateway.is_some());
-        self.gateways.extend(gateway.map(|gateway| (key.clone(), gateway)));
+        *count = *count + usize::from(gateway.is_some()) - usize::from(self.gateways.by_key.contains_key(key));
+        self.change_gateways(self.routes_of_gateway(key).collect(), |gateways| match gateway {
+            Some(gateway) => drop(gateways.by_key.insert(key.clone(), gateway)),
+            None => drop(gateways.by_key.remove(key)),
+        });
+    }
+
+    fn set_namespace(&mut self, name: &Label, namespace: Option<Namespace>) {
+        let sets = self.gateways.by_key.values().filter(|set| set.parent.is_some() && set.key.namespace == *name);
+        let of_sets = sets.flat_map(|set| self.routes.ids(Reference::Gateway(&set.key)));
+        let ids = paced(self.routes.ids(Reference::Namespace(name)).chain(of_sets)).collect();
+        self.change_gateways(ids, |gateways| match namespace {
+            Some(namespace) => drop(gateways.namespaces.insert(name.clone(), namespace)),
+            None => drop(gateways.namespaces.remove(name)),
+        });
+        self.counts[ObjectKind::Namespace as usize] = self.gateways.namespaces.len();
+    }
+
+    /// Applies a `change` that can affect the routes `ids`. Their host names depend on the listeners that admit them.
+    fn change_gateways(&mut self, ids: BTreeSet<RouteId>, change: impl FnOnce(&mut Gateways)) {
+        let old_names: Vec<_> = paced(&ids).map(|id| claimed_names(&self.routes.read(*id), &self.gateways)).collect();
+        change(&mut self.gateways);
         for (id, old_names) in paced(ids).zip(old_names) {
             let route = self.routes.read(id);
             let names = claimed_names(&route, &self.gateways);
@@ -260,20 +348,26 @@ impl HostObjects {
     pub fn contains(&self, kind: ObjectKind, key: &ObjectKey) -> bool {
         StoredKey::new(kind, key).is_some_and(|key| match key {
             StoredKey::Route(key) => self.routes.find(&key).is_some(),
-            StoredKey::Gateway(key) => self.gateways.contains_key(&key),
+            StoredKey::Gateway(key) => self.gateways.by_key.contains_key(&key),
+            StoredKey::Namespace(name) => self.gateways.namespaces.contains_key(&name),
         })
     }
 
     pub fn object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         match StoredKey::new(kind, key)? {
             StoredKey::Route(key) => self.routes.get(&key).map(Object::Route),
-            StoredKey::Gateway(key) => self.gateways.get(&key).cloned().map(Object::Gateway),
+            StoredKey::Gateway(key) => self.gateways.by_key.get(&key).cloned().map(Object::Gateway),
+            StoredKey::Namespace(name) => self.gateways.namespaces.get(&name).cloned().map(Object::Namespace),
         }
     }
 
     /// Returns the keys of all objects of a kind in no particular order.
     pub fn keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
-        let gateways = self.gateways.keys().filter(|key| ObjectKind::from(key.kind) == kind);
+        if kind == ObjectKind::Namespace {
+            let key = |name: &Label| ObjectKey { namespace: "".into(), name: name.as_str().into() };
+            return paced(self.gateways.namespaces.keys()).map(key).collect();
+        }
+        let gateways = self.gateways.by_key.keys().filter(|key| ObjectKind::from(key.kind) == kind);
         let routes = paced(self.routes.keys()).filter(|key| ObjectKind::from(key.kind) == kind);
         let gateways = gateways.map(|key| ObjectKey::new(&key.namespace, &key.name));
         // The count ends the search early, in particular for the kinds that a cluster does not use.
@@ -293,6 +387,22 @@ impl HostObjects {
     pub fn names_of_service(&self, service: &ServiceKey) -> impl Iterator<Item = HostName> {
         let routes = paced(self.routes.ids(Reference::Service(service))).map(|id| self.routes.read(id));
         routes.flat_map(|route| claimed_names(&route, &self.gateways))
+    }
+
+    /// Returns the Services whose load balancers have `address`. In rare cases, it includes other Services.
+    pub fn services_at(&self, address: Address<'_>) -> impl Iterator<Item = &ServiceKey> + use<'_> {
+        keys_at(&self.services_by_address, self.hash(address)).take(MAX_SERVICES_PER_ADDRESS)
+    }
+
+    fn hash(&self, address: Address<'_>) -> u32 {
+        self.routes.hash(Reference::Address(address))
+    }
+
+    /// Returns the routes that name a Gateway or one of its ListenerSets as a parent.
+    fn routes_of_gateway<'a>(&'a self, key: &'a GatewayKey) -> impl Iterator<Item = RouteId> + use<'a> {
+        let sets =
+            self.gateways.by_key.values().filter(move |set| set.parent.as_ref() == Some(key)).map(|set| &set.key);
+        paced(sets.chain([key]).flat_map(|key| self.routes.ids(Reference::Gateway(key))))
     }
 
     /// Returns the routes that claim a host name.

@@ -50,6 +50,7 @@ object_kinds! {
     GrpcRoute => GRPC_ROUTE,
     TlsRoute => TLS_ROUTE,
     Ingress => INGRESS,
+    Namespace => NAMESPACE,
 }
 
 impl ClusterConfig {
@@ -100,6 +101,11 @@ impl ObjectKind {
             Store::Index(kind) => Some(kind),
             Store::Loads | Store::Votes | Store::Directives => None,
         }
+    }
+
+    /// Reports whether this kind is only read for zones with the schema `hosts`.
+    pub fn is_for_hosts(self) -> bool {
+        matches!(self.indexed(), Some(IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace))
     }
 
     pub fn is_namespaced(self) -> bool {
@@ -231,6 +237,7 @@ pub enum IndexedKind {
     ServiceImport,
     Route(RouteKind),
     Gateway(GatewayKind),
+    Namespace,
 }
 
 /// Label key that marks the Leases and ConfigMaps through which Signpost instances vote on endpoint health.
@@ -416,6 +423,19 @@ const LISTENER_SET: KindSpec = KindSpec {
     group: &GATEWAY_GROUP,
     resource: "listenersets",
     store: Store::Index(IndexedKind::Gateway(GatewayKind::ListenerSet)),
+    ..HTTP_ROUTE
+};
+
+/// Without the permission to read Namespaces, the status of a route decides whether a listener's selector admits it.
+const NAMESPACE: KindSpec = KindSpec {
+    name: "Namespace",
+    plural: "Namespaces",
+    label: "namespace",
+    group: &CORE_GROUP,
+    resource: "namespaces",
+    scope: KindScope::Cluster,
+    requirement: Requirement::Optional,
+    store: Store::Index(IndexedKind::Namespace),
     ..HTTP_ROUTE
 };
 

@@ -241,12 +241,12 @@ impl Index {
         self.clusters[cluster.index()].hosts().has_routes()
     }
 
-    /// Returns the keys of a cluster's objects of `kind`, in no particular order. `kind` is a route, Gateway or Ingress.
+    /// Returns the keys of a cluster's objects of `kind`, in no particular order. `kind` must be for host names.
     pub fn host_object_keys(&self, cluster: ClusterId, kind: ObjectKind) -> Vec<ObjectKey> {
         self.clusters[cluster.index()].hosts().keys(kind)
     }
 
-    /// Returns a cluster's route, Gateway or Ingress with this kind and key (see [`Requirement::Hosts`]).
+    /// Returns a cluster's object with this key, if `kind` is [for host names](ObjectKind::is_for_hosts).
     pub fn host_object(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         self.clusters[cluster.index()].hosts().object(kind, key)
     }

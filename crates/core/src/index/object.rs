@@ -9,7 +9,8 @@ use super::kind::ObjectKind;
 use crate::model::directive::Directive;
 use crate::model::votes::{Heartbeat, VoteReport};
 use crate::model::{
-    EndpointSlice, Gateway, Label, LoadReport, Route, Service, ServiceExport, ServiceImport, ServiceKey, text,
+    EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
+    text,
 };
 
 /// Decoded Kubernetes object of a cluster.
@@ -22,6 +23,7 @@ pub enum Object {
     /// Route of the Gateway API, or Ingress. Host names from a Service's annotations are stored in `Service::route`.
     Route(Route),
     Gateway(Gateway),
+    Namespace(Namespace),
     Load(LoadReport),
     Heartbeat(Heartbeat),
     Report(VoteReport),
@@ -66,6 +68,7 @@ impl Object {
             Object::Import(_) => ObjectKind::ServiceImport,
             Object::Route(route) => route.key.kind.into(),
             Object::Gateway(gateway) => gateway.key.kind.into(),
+            Object::Namespace(_) => ObjectKind::Namespace,
             Object::Load(LoadReport { service: Some(_), .. }) => ObjectKind::ServiceLoad,
             Object::Load(LoadReport { service: None, .. }) => ObjectKind::ClusterLoad,
             Object::Heartbeat(_) => ObjectKind::Lease,
@@ -82,6 +85,7 @@ impl Object {
             Object::Import(import) => ObjectKey::from(&import.key),
             Object::Route(route) => ObjectKey::new(&route.key.namespace, &route.key.name),
             Object::Gateway(gateway) => ObjectKey::new(&gateway.key.namespace, &gateway.key.name),
+            Object::Namespace(namespace) => ObjectKey { namespace: "".into(), name: namespace.name.as_str().into() },
             Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from(key),
             Object::Load(LoadReport { service: None, .. }) => {
                 ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }

@@ -14,10 +14,11 @@ use bumpalo::Bump;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::hosts::Address;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service,
-    ServiceBinding, ServiceKey,
+    AnnotationOverrides, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure, GatewayAddresses, Label, Port,
+    Protocol, Service, ServiceBinding, ServiceKey,
 };
 
 /// Service and EndpointSlices that a cluster has for one service key.
@@ -56,21 +57,51 @@ impl StoredEntry<'_> {
     /// event, but a wrong "not ready" would remove the cluster from answers. Conditions from two copies are
     /// not combined, because the result could be an endpoint that neither copy calls ready.
     pub fn readiness(&self, rules: ReadinessRules) -> Readiness {
+        self.readiness_with(rules, !self.is_headless())
+    }
+
+    /// Returns whether the Service has a ready endpoint for `port`, or for any port if that is `None`.
+    pub fn port_state(&self, port: Option<&BackendPort>, rules: ReadinessRules) -> PortState {
+        let Some(service) = &self.service else { return PortState::MissingService };
+        let is_named = |other: &Port| match port {
+            Some(BackendPort::Number(number)) => other.number == *number && other.protocol == Protocol::Tcp,
+            Some(BackendPort::Name(name)) => other.name.as_ref() == Some(name),
+            None => false,
+        };
+        // Only manifests and headless Services can lack ports.
+        let is_missing = port.is_some() && !service.ports.is_empty() && !service.ports.to_ports().any(|p| is_named(&p));
+        match self.readiness_with(rules, true) {
+            _ if service.is_external_name => PortState::Unknown,
+            Readiness { ready: false, .. } => PortState::Unready,
+            _ if is_missing => PortState::MissingPort,
+            Readiness { has_foreign_ports: true, .. } if port.is_some() => PortState::UnreadyPort,
+            Readiness { unready_ports, .. } if unready_ports.iter().any(is_named) => PortState::UnreadyPort,
+            Readiness { .. } => PortState::Ready,
+        }
+    }
+
+    fn readiness_with(&self, rules: ReadinessRules, needs_ports: bool) -> Readiness {
         let Some(service) = &self.service else { return Readiness::default() };
         if self.slices.is_empty() {
             let ready = if service.has_selector { rules.without_slices } else { rules.without_selector };
-            return Readiness { ready, unready_ports: Vec::new() };
+            return Readiness { ready, ..Readiness::default() };
         }
         let required = if rules.unready_endpoints { EndpointState::Unready } else { EndpointState::Ready };
-        let mut incomplete = Vec::new();
-        for slice in self.slices.iter().filter(|slice| slice.state >= required) {
+        let (mut incomplete, mut is_starting) = (Vec::new(), false);
+        for slice in self.slices.iter() {
             // Kubernetes lists the ports in the order of the Service.
-            if service.is_headless() || slice.ports.names().eq(service.ports.names()) {
-                return Readiness { ready: true, unready_ports: Vec::new() };
+            if slice.state < required {
+                is_starting |= slice.is_starting;
+            } else if !needs_ports || slice.has_all_ports || slice.ports.names().eq(service.ports.names()) {
+                return Readiness { ready: true, ..Readiness::default() };
+            } else {
+                incomplete.push(slice.ports);
             }
-            incomplete.push(slice.ports);
         }
-        if incomplete.is_empty() { Readiness::default() } else { service.readiness_by_port(&incomplete, rules) }
+        match incomplete.is_empty() {
+            true => Readiness { is_starting, ..Readiness::default() },
+            false => service.readiness_by_port(&incomplete),
+        }
     }
 }
 
@@ -78,11 +109,30 @@ impl StoredEntry<'_> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Readiness {
     pub ready: bool,
+    /// True if the Service is not ready, but [publishes its pods](crate::model::ClusterBackend::is_starting).
+    pub is_starting: bool,
+    /// True if the Service counts as ready although its endpoints only have ports of other names.
+    pub has_foreign_ports: bool,
     /// Ports without a ready endpoint, if the Service is ready because of its other ports.
     pub unready_ports: Vec<Port>,
 }
 
-/// Rules for the readiness of Services whose EndpointSlices or slice ports are missing. They follow from the
+/// State of the Service and port to which a route forwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PortState {
+    Ready,
+    /// The Service has the type ExternalName, so its endpoints are unknown.
+    Unknown,
+    /// The Service has ready endpoints, but does not have the port.
+    MissingPort,
+    /// The Service has ready endpoints only for other ports.
+    UnreadyPort,
+    /// The Service has no ready endpoint.
+    Unready,
+    MissingService,
+}
+
+/// Rules for the readiness of Services whose EndpointSlices are missing. They follow from the
 /// cluster's [`SlicePolicy`](super::SlicePolicy), its other objects and its grace periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadinessRules {
@@ -92,8 +142,6 @@ pub(super) struct ReadinessRules {
     /// selector, it gets no grace period after losing its last slice, because no controller recreates the slice. For
     /// example, Patroni's slice disappears while it has no leader.
     pub without_selector: bool,
-    /// True if a Service is ready although no slice has any of its ports.
-    pub without_ports: bool,
     /// True if unready endpoints count as ready, because [most services became unready at once](super::readiness_losses).
     pub unready_endpoints: bool,
 }
@@ -107,6 +155,9 @@ pub(super) struct StoredService<'a> {
     pub cluster_addresses: Option<PackedList<'a, IpAddr>>,
     pub ingress: PackedList<'a, IpAddr>,
     pub hostnames: PackedList<'a, &'a str>,
+    pub replaced_status: Option<Box<GatewayAddresses>>,
+    pub is_internal: bool,
+    pub is_external_name: bool,
     pub ports: PackedList<'a, StoredPort<'a>>,
     pub has_selector: bool,
     pub exported: bool,
@@ -128,6 +179,9 @@ impl<'a> StoredService<'a> {
             },
             ingress: PackedList::new(&service.ingress, arena),
             hostnames: PackedList::new(service.hostnames.iter().map(|name| &**name), arena),
+            replaced_status: service.replaced_status.clone(),
+            is_internal: service.is_internal,
+            is_external_name: service.is_external_name,
             ports: PackedList::new(service.ports.iter().map(StoredPort::new), arena),
             has_selector: service.has_selector,
             exported: service.exported,
@@ -150,6 +204,9 @@ impl<'a> StoredService<'a> {
             },
             ingress: self.ingress.iter().collect(),
             hostnames: self.hostnames.iter().map(Arc::from).collect(),
+            replaced_status: self.replaced_status.clone(),
+            is_internal: self.is_internal,
+            is_external_name: self.is_external_name,
             ports: self.ports.to_ports().collect(),
             has_selector: self.has_selector,
             exported: self.exported,
@@ -171,6 +228,13 @@ impl<'a> StoredService<'a> {
         !self.ingress.is_empty() || !self.hostnames.is_empty()
     }
 
+    /// Returns the addresses in the Service's status. Those in annotations prove nothing, because anybody can write them.
+    pub fn assigned_addresses(&self) -> impl Iterator<Item = Address<'_>> {
+        let own = self.ingress.iter().map(Address::Ip).chain(self.hostnames.iter().map(Address::Name));
+        let replaced = self.replaced_status.iter().flat_map(|status| Address::all([&**status]));
+        own.filter(|_| self.replaced_status.is_none()).chain(replaced)
+    }
+
     /// Returns the probe settings; `None`: the defaults.
     pub fn probe(&self) -> Option<Arc<ProbeSpec>> {
         // The stored text has the number of its port, so parsing needs no port names.
@@ -179,17 +243,17 @@ impl<'a> StoredService<'a> {
 
     /// Returns whether the Service is ready, and which of its ports have no ready endpoint. `slices` has the port list of
     /// each EndpointSlice with a ready endpoint; these lists can differ from the Service's ports.
-    fn readiness_by_port(&self, slices: &[PackedList<'_, StoredPort<'_>>], rules: ReadinessRules) -> Readiness {
+    fn readiness_by_port(&self, slices: &[PackedList<'_, StoredPort<'_>>]) -> Readiness {
         let served: BTreeSet<(Protocol, &[u8])> = slices.iter().flat_map(|ports| ports.names()).collect();
         let ports = self.ports.to_ports().zip(self.ports.names());
         let unready_ports: Vec<Port> = ports.filter(|(_, name)| !served.contains(name)).map(|(port, _)| port).collect();
         if unready_ports.is_empty() || unready_ports.len() < self.ports.names().count() {
-            return Readiness { ready: true, unready_ports };
+            return Readiness { ready: true, unready_ports, ..Readiness::default() };
         }
         // Slices without a selector can have ports of another name: Cilium writes such slices for the Services
         // of its ingress controller and forwards the traffic itself.
-        let has_own_ports = !self.has_selector && !served.is_empty();
-        Readiness { ready: rules.without_ports || has_own_ports, unready_ports: Vec::new() }
+        let has_foreign_ports = !self.has_selector && !served.is_empty();
+        Readiness { ready: has_foreign_ports, has_foreign_ports, ..Readiness::default() }
     }
 }
 
@@ -200,6 +264,9 @@ pub(super) struct StoredSlice<'a> {
     pub name: &'a [u8],
     /// `Ready` if any endpoint is ready, else `Unready` or `NoEndpoint`. Readiness checks need not decode `endpoints`.
     state: EndpointState,
+    /// True if an endpoint is ready but not serving, which is how Kubernetes applies `publishNotReadyAddresses`.
+    is_starting: bool,
+    has_all_ports: bool,
     pub endpoint_count: usize,
     pub endpoints: PackedList<'a, Endpoint>,
     pub ports: PackedList<'a, StoredPort<'a>>,
@@ -216,6 +283,8 @@ impl<'a> StoredSlice<'a> {
         StoredSlice {
             name: slice.name.as_bytes(),
             state: endpoints.iter().map(state).max().unwrap_or(EndpointState::NoEndpoint),
+            is_starting: endpoints.iter().any(|endpoint| endpoint.ready && !endpoint.serving),
+            has_all_ports: slice.has_all_ports,
             endpoint_count: endpoints.len(),
             endpoints: PackedList::new(endpoints, arena),
             ports: PackedList::new(slice.ports.iter().map(StoredPort::new), arena),
@@ -234,6 +303,7 @@ impl<'a> StoredSlice<'a> {
             service: key.name.clone(),
             endpoints: self.endpoints.iter().collect(),
             ports: self.ports.to_ports().collect(),
+            has_all_ports: self.has_all_ports,
         }
     }
 }

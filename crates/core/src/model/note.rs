@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 
 use strum::{IntoStaticStr, VariantArray};
 
-use super::{ClusterId, Condition, GatewayKey, Label, MAX_PORTS, ServiceKey};
+use super::{BackendPort, ClusterId, Condition, GatewayKey, Label, MAX_PORTS, ServiceKey};
 
 /// Maximum number of Services that one message to operators lists by name.
 const MAX_NAMED_SERVICES: usize = 3;
@@ -106,6 +106,10 @@ pub enum Reason {
     UnresolvedGateway { names: String, object: String },
     #[error("{address} is only for clients inside clusters, because it is in the cluster's `insideIngressCidrs`")]
     OnlyInsideClusters { address: IpAddr },
+    #[error("the load balancer is internal, so it is only for clients inside clusters (see signpost.dev/internal)")]
+    InternalLoadBalancer,
+    #[error("{name} is in a zone of this server, and has no address there")]
+    EmptyTarget { name: String },
     /// The load balancer is omitted, because none of its addresses is in the configured ranges. `address` is the first.
     #[error("{address} is withheld, because {}", missing_range(*is_special_purpose))]
     Withheld { address: IpAddr, is_special_purpose: bool },
@@ -123,11 +127,27 @@ pub enum Reason {
     SwitchedOff { route: String },
     #[error("{route} has no ready endpoint in the Service {}", first_services(services, |_| " and others".into()))]
     NoReadyEndpoint { route: String, services: Vec<ServiceKey> },
+    #[error("{route} forwards to port {port} of the Service {service}, which has no such port")]
+    MissingPort { route: String, service: ServiceKey, port: BackendPort },
+    #[error("{route} forwards to port {port} of the Service {service}, which has ready endpoints only for other ports")]
+    UnreadyPort { route: String, service: ServiceKey, port: BackendPort },
+    #[error("the gateway is down: its Service {service} has no ready endpoint for port {port}")]
+    GatewayWithoutEndpoints { service: ServiceKey, port: NonZeroU16 },
+    #[error("the gateway is down: the Service of its target {target} has no ready endpoint")]
+    UnreadyTarget { target: String },
 
     // The claim of a route on a host name is ignored. The route is the subject of the note.
     /// A route's host name is in no zone that publishes routes. This is normal if another DNS provider serves the name.
     #[error("the name is in no zone with the schema `hosts`")]
     OutsideZones,
+    /// `object` is the route itself, or its Gateway or ListenerSet.
+    #[error("the annotation signpost.dev/exclude of {object} excludes the name")]
+    Excluded { object: String },
+    /// `key` is the zone's setting `ingressClasses` or `gatewayClasses`.
+    #[error("the class of {object} is not in the zone's `{key}`")]
+    OtherClass { object: String, key: &'static str },
+    #[error("the route has no backend, and other clusters have routes that lead to the application")]
+    WithoutBackend,
     #[error("this namespace of this cluster may not claim the name; add a rule to `claims` of the zone {zone}")]
     ClaimNotAllowed { zone: String },
     #[error("the wildcard covers {suffix}, which `claims` reserves for other namespaces or clusters")]
@@ -255,10 +275,15 @@ impl Reason {
             NotALoadBalancer | NotAnnotated | NoServiceExport | ExternalName | BeingDeleted | OtherNamespace
             | InvalidService(_) => Category::NotExported,
             PendingLoadBalancer | NoAddress { .. } | OnlyInsideClusters { .. } | Withheld { .. } => Category::NoAddress,
-            UnresolvedLoadBalancer { .. } | UnresolvedGateway { .. } => Category::NoAddress,
+            UnresolvedLoadBalancer { .. } | UnresolvedGateway { .. } | InternalLoadBalancer => Category::NoAddress,
+            EmptyTarget { .. } => Category::InvalidTarget,
             NotAccepted { .. } | UnresolvedRefs { .. } | SwitchedOff { .. } => Category::NotReady,
             NotProgrammed { .. } | ListenerNotProgrammed { .. } | NoReadyEndpoint { .. } => Category::NotReady,
+            MissingPort { .. } | UnreadyPort { .. } | GatewayWithoutEndpoints { .. } | UnreadyTarget { .. } => {
+                Category::NotReady
+            }
             OutsideZones => Category::OutsideZones,
+            Excluded { .. } | OtherClass { .. } | WithoutBackend => Category::Excluded,
             ClaimNotAllowed { .. } | CoversReserved { .. } => Category::ClaimNotAllowed,
             ClaimConflict { .. } => Category::ClaimConflict,
             MissingGateway(_) | UnreadGateway(_) | NoListener(_) | ProbePort(_) => Category::InvalidRoute,
@@ -319,7 +344,11 @@ pub enum Category {
     UndeclaredAddress,
     TooMany,
     ExportConflict,
+    /// Host name of a load balancer that is in one of the server's own zones, but has no address.
+    InvalidTarget,
     OutsideZones,
+    /// Route that is left out on purpose: by an annotation, by its class, or because it has no backend.
+    Excluded,
     ClaimNotAllowed,
     ClaimConflict,
     InvalidRoute,
@@ -356,7 +385,7 @@ impl Category {
 
     /// Reports whether such notes are normal, so that nobody has to correct anything.
     pub fn is_harmless(self) -> bool {
-        matches!(self, Category::UnknownKind | Category::IngressAddress | Category::OutsideZones)
+        matches!(self, Category::UnknownKind | Category::IngressAddress | Category::OutsideZones | Category::Excluded)
     }
 }
 

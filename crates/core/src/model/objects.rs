@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::label::{Label, ServiceKey};
 use super::probe_spec::ProbeSpec;
-use super::{ClusterAddress, Exposure, Load, Port, Route, ServiceBinding, text};
+use super::{ClusterAddress, Exposure, GatewayAddresses, Load, Port, Route, ServiceBinding, text};
 
 /// Service object of one cluster, reduced to the fields that answers need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,16 @@ pub struct Service {
     /// `status.loadBalancer.ingress[].hostname` of the entries without an IP address: lower case, no final dot.
     #[serde(with = "text::list")]
     pub hostnames: Vec<Arc<str>>,
+    /// Addresses in the status, if `ingress` comes from the annotation `signpost.dev/address` instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_status: Option<Box<GatewayAddresses>>,
+    /// True if annotations mark the load balancer as internal. Its host names and its globally routable addresses, such as
+    /// those of IPv6, are then published only to clients inside clusters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_internal: bool,
+    /// True for the type ExternalName. Such a Service has no names of its own, but routes can forward to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_external_name: bool,
     pub ports: Vec<Port>,
     /// True if the Service has a selector. A controller then creates its EndpointSlices.
     pub has_selector: bool,
@@ -57,6 +67,9 @@ impl Service {
             cluster_address: ClusterAddress::Headless,
             ingress: Vec::new(),
             hostnames: Vec::new(),
+            replaced_status: None,
+            is_internal: false,
+            is_external_name: false,
             ports: Vec::new(),
             has_selector: true,
             exported: true,
@@ -82,6 +95,9 @@ pub struct EndpointSlice {
     pub service: Label,
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<Port>,
+    /// True if the endpoints serve every port of the Service, because the slice is from a manifest without the key `ports`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_all_ports: bool,
 }
 
 /// Endpoint of an EndpointSlice. Conditions that are `null` in the API object are replaced by their defaults.
@@ -114,6 +130,15 @@ pub struct AnnotationOverrides {
 impl AnnotationOverrides {
     /// Highest percentage of the cluster's weight, and the default.
     pub const MAX_WEIGHT: u16 = 100;
+
+    /// Returns these settings, with those of `defaults` where they are not set.
+    pub fn or(self, defaults: AnnotationOverrides) -> AnnotationOverrides {
+        AnnotationOverrides {
+            weight: self.weight.or(defaults.weight),
+            ttl: self.ttl.or(defaults.ttl),
+            load: self.load.or(defaults.load),
+        }
+    }
 
     /// Returns `cluster_weight` scaled by the annotation's percentage. The result is 0 only if the weight or the percentage
     /// is 0, because 0 means that the backend is drained.

@@ -1,5 +1,6 @@
 //! Objects that claim host names or receive their traffic, reduced to the fields that answers need.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
@@ -7,7 +8,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AnnotationOverrides, HostName, Label, Reason, ServiceKey, text};
+use super::{AnnotationOverrides, HTTPS_PORT, HostName, Label, Reason, ServiceKey, text};
+
+pub const HTTP_PORT: NonZeroU16 = NonZeroU16::new(80).expect("the port is not 0");
 
 /// Object that claims host names: a route of the Gateway API, an Ingress, or a Service with a host name annotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,14 +19,18 @@ pub struct Route {
     pub key: RouteKey,
     /// Creation time of the Kubernetes object in UTC, as a number with the digits `yyyymmddhhmmss`.
     pub created_at: u64,
-    /// Host names with their backends. An Ingress has one rule for each host name; other kinds have exactly one rule.
+    /// Host names with their backends. An Ingress has one rule for each host name.
     pub rules: Vec<RouteRule>,
     /// Gateways and ListenerSets in `spec.parentRefs`; empty for an Ingress or Service.
     pub parents: Vec<RouteParent>,
-    /// For an Ingress: the addresses of its load balancer. For a Service: addresses to publish instead of those of its load
-    /// balancer, usually none.
+    /// Addresses in the status of an Ingress; empty for other kinds.
     pub addresses: GatewayAddresses,
-    pub annotations: RouteAnnotations,
+    /// Class of an Ingress; `None` if it names none, and for other kinds.
+    #[serde(with = "text::optional")]
+    pub class: Option<Arc<str>>,
+    /// Ports on which the controller of an Ingress is expected to listen; empty for other kinds.
+    pub ports: Vec<(NonZeroU16, ListenerProtocol)>,
+    pub annotations: Box<RouteAnnotations>,
 }
 
 /// Kind, namespace and name of a [`Route`] within its cluster.
@@ -50,13 +57,32 @@ pub enum RouteKind {
 pub struct RouteRule {
     /// Host names. If empty, this is a route of the Gateway API that inherits the host names of its Gateway's listeners.
     pub hosts: Vec<HostName>,
-    /// Backend Services that receive traffic. The list is empty if the route only redirects, or has backends of other
-    /// kinds. For host names from a Service's annotation, the list contains that Service.
-    pub services: Vec<ServiceKey>,
+    /// Backend Services that receive traffic. For host names from a Service's annotation, this is that Service.
+    pub backends: Vec<RouteBackend>,
+    /// True if a backend of another kind receives traffic, such as a ServiceImport. Signpost cannot see its endpoints.
+    pub has_unknown_backend: bool,
+    /// True if the route names a backend that answers no client: it has the weight 0, or only mirrors requests.
+    pub has_idle_backend: bool,
     /// True if the route has backends, but all of them have the weight 0. Its gateway then forwards nothing.
     pub is_switched_off: bool,
     /// True if `spec.tls` of an Ingress covers the host name.
     pub tls: bool,
+}
+
+/// Service to which a route forwards requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteBackend {
+    pub service: ServiceKey,
+    /// Port of the Service; `None`: any port.
+    pub port: Option<BackendPort>,
+}
+
+/// Reference to a TCP port of a Service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BackendPort {
+    Number(NonZeroU16),
+    Name(Label),
 }
 
 /// Entry of a route's `spec.parentRefs`, with the conditions that `status.parents` has for it.
@@ -91,13 +117,18 @@ pub struct Gateway {
     pub key: GatewayKey,
     /// Gateway of a ListenerSet; `None` for a Gateway.
     pub parent: Option<GatewayKey>,
+    /// `spec.gatewayClassName`; `None` for a ListenerSet.
+    #[serde(with = "text::optional")]
+    pub class: Option<Arc<str>>,
     /// Listeners with the protocols HTTP, HTTPS and TLS. Others have no host names.
     pub listeners: Vec<GatewayListener>,
-    /// `status.addresses`, or the addresses of an annotation that replaces them; empty for a ListenerSet.
+    /// Namespaces whose ListenerSets can attach to this Gateway, from `spec.allowedListeners`.
+    pub listener_namespaces: NamespaceSelector,
+    /// `status.addresses`; empty for a ListenerSet.
     pub addresses: GatewayAddresses,
     pub programmed: Condition,
     /// Settings from the Gateway's annotations. They are the defaults for the routes that attach to it.
-    pub annotations: RouteAnnotations,
+    pub annotations: Box<RouteAnnotations>,
 }
 
 /// Kind, namespace and name of a [`Gateway`] within its cluster.
@@ -128,11 +159,32 @@ pub struct GatewayListener {
     pub protocol: ListenerProtocol,
     /// Kinds of routes that can attach, from `allowedRoutes.kinds` or else from the protocol.
     pub route_kinds: Vec<RouteKind>,
-    /// Namespaces whose routes can attach to this listener. `None` if Signpost does not check the namespace: either all are
-    /// allowed, or the listener has a label selector, which only the Gateway's controller evaluates.
-    pub route_namespaces: Option<Vec<Label>>,
-    /// Condition `Programmed` in `status.listeners`. Controllers need not report it, so its absence counts as true.
+    /// Namespaces whose routes can attach to this listener.
+    pub route_namespaces: NamespaceSelector,
+    /// Condition `Programmed` in `status.listeners`. Controllers need not report it.
     pub programmed: Condition,
+}
+
+/// Namespace with its labels, by which listeners select routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Namespace {
+    pub name: Label,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// Label selector for namespaces. A namespace must meet all requirements, so the default selects all namespaces.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NamespaceSelector(pub Vec<LabelRequirement>);
+
+/// Term of a label selector, with the operator `In`, `NotIn`, `Exists` or `DoesNotExist`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LabelRequirement {
+    pub key: String,
+    /// Values of which the label must have one; `None`: the label only has to exist.
+    pub values: Option<Vec<String>>,
+    /// True for the operators `NotIn` and `DoesNotExist`.
+    pub is_negated: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -144,42 +196,95 @@ pub enum ListenerProtocol {
 }
 
 /// Addresses at which a Gateway or an ingress controller receives traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct GatewayAddresses {
     pub ips: Vec<IpAddr>,
     /// Names of load balancers, as in [`Service::hostnames`](super::Service::hostnames).
     #[serde(with = "text::list")]
     pub hostnames: Vec<Arc<str>>,
+    /// True if the load balancer is [internal](super::Service::is_internal); `None`: the object does not say.
+    pub is_internal: Option<bool>,
 }
 
 /// Settings in the annotations of a route or Gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct RouteAnnotations {
     pub overrides: AnnotationOverrides,
     /// Probe settings as text that [`ProbeSpec::parse_for_route`](super::probe_spec::ProbeSpec::parse_for_route) accepts.
     #[serde(with = "text::optional")]
     pub probe: Option<Arc<str>>,
+    /// Addresses to publish instead of those in the status; usually empty.
+    pub target: GatewayAddresses,
+    /// True if `signpost.dev/exclude` excludes all host names of the object.
+    pub is_excluded: bool,
+    /// Host names and wildcards that `signpost.dev/exclude` lists.
+    pub excluded_hosts: Vec<HostName>,
 }
 
-/// Routes, Gateways and Services that serve a host name in one cluster. All lists are sorted and have no duplicates.
+/// Routes, Gateways and Services behind one backend of a host name. All lists are sorted and have no duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostOrigin {
     pub routes: Vec<RouteKey>,
     /// Gateways whose addresses are published for the host name; empty for Ingresses and Services.
     pub gateways: Vec<GatewayKey>,
-    /// Backend Services of the routes. The load that they report also counts as the load of the host name.
+    /// Backend Services of the host name in this cluster. The load that they report also counts as the load of the host name.
     pub services: Vec<ServiceKey>,
     /// True if traffic for the host name passes a gateway, so that even clients inside the cluster get external addresses.
     /// False if a Service declares the host name itself: those clients then get the Service's clusterIP or pods.
     pub is_behind_gateway: bool,
-    /// Reason why this cluster cannot take traffic for the host name; `None` if it can.
+    /// Reason why this backend is not ready; `None` if it is.
     pub unready: Option<Reason>,
+    /// True unless the application or its gateway is known to have no ready endpoint. If no backend of the host name is
+    /// ready, answers prefer those with endpoints.
+    pub has_endpoints: bool,
 }
 
-impl Route {
-    /// True if all backends of the route have the weight 0, see [`RouteRule::is_switched_off`].
-    pub fn is_switched_off(&self) -> bool {
-        self.rules.iter().any(|rule| rule.is_switched_off)
+impl RouteRule {
+    /// Reports whether the rule leads to an application. Redirects and the routes of ACME solvers do not.
+    pub fn has_backends(&self) -> bool {
+        !self.backends.is_empty() || self.has_unknown_backend || self.is_switched_off
+    }
+}
+
+impl RouteAnnotations {
+    /// Reports whether `signpost.dev/exclude` keeps the object from publishing `host`.
+    pub fn excludes(&self, host: &HostName) -> bool {
+        self.is_excluded || self.excluded_hosts.iter().any(|excluded| excluded.covers(host))
+    }
+}
+
+impl NamespaceSelector {
+    /// Label that Kubernetes gives each namespace, with its name as the value.
+    const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+
+    /// Returns the selector for exactly these namespaces.
+    pub fn only(names: &[&Label]) -> NamespaceSelector {
+        let (key, values) = (Self::NAME_LABEL.to_owned(), Some(names.iter().map(ToString::to_string).collect()));
+        NamespaceSelector(vec![LabelRequirement { key, values, is_negated: false }])
+    }
+
+    /// Reports whether the selector may match the namespace `name`. If the Namespace object is unknown, only requirements
+    /// on its name can exclude it.
+    pub fn may_match(&self, name: &Label, namespace: Option<&Namespace>) -> bool {
+        self.0.iter().all(|LabelRequirement { key, values, is_negated }| {
+            let value = match namespace {
+                _ if key == Self::NAME_LABEL => Some(name.as_str()),
+                Some(namespace) => namespace.labels.get(key).map(String::as_str),
+                None => return true,
+            };
+            let is_listed =
+                |value: &str| values.as_ref().is_none_or(|values| values.iter().any(|other| other == value));
+            value.is_some_and(is_listed) != *is_negated
+        })
+    }
+}
+
+impl ListenerProtocol {
+    /// Returns the port that clients use if a URL names none.
+    pub fn default_port(self) -> NonZeroU16 {
+        if self == ListenerProtocol::Http { HTTP_PORT } else { HTTPS_PORT }
     }
 }
 
@@ -223,6 +328,15 @@ impl fmt::Display for RouteKey {
 impl fmt::Display for GatewayKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.kind.name(), self.namespace, self.name)
+    }
+}
+
+impl fmt::Display for BackendPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BackendPort::Number(number) => number.fmt(f),
+            BackendPort::Name(name) => name.fmt(f),
+        }
     }
 }
 

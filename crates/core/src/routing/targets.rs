@@ -164,6 +164,30 @@ impl TargetSample {
 }
 
 impl<'a> ServiceView<'a> {
+    /// Prepares `scratch` for an SRV answer that lists the [starting](crate::model::ClusterBackend::is_starting) clusters
+    /// behind all others. Their probes are ignored, because a member of etcd only listens after it has found its own record.
+    #[inline]
+    pub fn list_starting_last(&self, scratch: &mut Scratch) {
+        let Scratch { candidates, summary, .. } = scratch;
+        if !candidates.iter().any(|candidate| self.is_starting(candidate)) {
+            return;
+        }
+        let last = candidates.iter().filter(|c| c.state.ready && c.state.has_address()).map(|c| c.state.band).max();
+        for state in candidates.iter_mut().filter(|c| self.is_starting(c)).map(|c| &mut c.state) {
+            state.down = Default::default();
+            // Without a ready cluster, the answer has all clusters anyway.
+            if let Some(last) = last {
+                (state.ready, state.band) = (true, last.later_by(1));
+            }
+        }
+        summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
+    }
+
+    #[inline]
+    fn is_starting(&self, candidate: &VisibleCandidate) -> bool {
+        !candidate.has(flag::READY) && self.entry.ports(candidate.ports).is_starting()
+    }
+
     /// Returns the service's SRV records for the requested ports, or `None` if there are none.
     pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
         let has = |candidate: &VisibleCandidate| match requested {
@@ -290,7 +314,7 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) {
-        scratch.swap_bands_by_load(random, |candidate| targets.selection.includes(&candidate.state));
+        scratch.swap_bands_by_load(random, |c| targets.selection.includes(&c.state) && !self.is_starting(c));
         scratch.draw_address_order(random, affinity);
         let (mut count, mut longest, mut length, mut worst_priority) = (0, 0, 0, 0);
         self.for_each_target(targets, scratch, |target| {

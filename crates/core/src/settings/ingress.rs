@@ -63,7 +63,16 @@ impl IngressRanges {
         }
     }
 
-    /// Returns the clients to which `address` is published.
+    /// Returns the clients to which `address` is published if its load balancer `is_internal` or not. Only `everywhere`
+    /// can publish an address of an internal load balancer to external clients, as companies do in their own networks.
+    pub fn visibility_of(&self, address: IpAddr, is_internal: bool) -> Visibility {
+        match self.visibility(address) {
+            Visibility::Everywhere if is_internal && !is_special_purpose(address) => Visibility::InsideClusters,
+            visibility => visibility,
+        }
+    }
+
+    /// Returns the clients to which the configured ranges publish `address`.
     pub fn visibility(&self, address: IpAddr) -> Visibility {
         if !is_special_purpose(address) {
             return match &self.global {

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::ingress::published_address;
-use super::values::{earlier_use, is_not, quoted, zone_name};
+use super::values::{earlier_use, is_not, is_topology, quoted, zone_name};
 use super::{ClaimRule, ClusterNames, Key, PathKind};
+use crate::model::probe_spec::ProbeSpec;
 use crate::model::{FederatedKey, HostName, HostNameError, Label, ServiceKey};
 use crate::names::{Name, NameError};
 
@@ -43,6 +45,12 @@ pub struct ZoneConfig {
     pub services: HashMap<FederatedKey, ServiceConfig>,
     /// Rules that permit Ingresses and routes to use host names in this zone; empty unless the zone serves such names.
     pub claims: Vec<ClaimRule>,
+    /// Classes of the Ingresses that publish host names in this zone; `None`: all Ingresses, even those without a class.
+    pub ingress_classes: Option<Vec<Arc<str>>>,
+    /// Classes of the Gateways that publish host names in this zone; `None`: all.
+    pub gateway_classes: Option<Vec<Arc<str>>>,
+    /// Probe for each host name whose routes, Ingresses and Gateways set none; `None`: one TCP probe per gateway address.
+    pub probe: Option<ProbeSpec>,
     /// True if HTTPS and SVCB records are generated from Gateway listeners with TLS and from `appProtocol` of Services.
     pub https_records: bool,
     /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
@@ -167,6 +175,11 @@ impl ZoneConfig {
             hostnames: BalancerNameMode::read(&at.key("hostnames"), schema).unwrap_or(BalancerNameMode::Addresses),
             services: HashMap::new(),
             claims: ClaimRule::read_all(&at.key("claims"), &name, schema == Hosts, clusters),
+            ingress_classes: read_classes(&at.key("ingressClasses")),
+            gateway_classes: read_classes(&at.key("gatewayClasses")),
+            probe: at
+                .key("probe")
+                .parse(|text| ProbeSpec::parse_for_route(text).map_err(|error| format!("{} {error}", quoted(text)))),
             https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
             name,
@@ -188,6 +201,10 @@ impl ZoneConfig {
         );
         if self.schema == Schema::Mcs && self.name.child(LONGEST_MCS_LABEL).is_err() {
             at.key("name").report(is_not(&self.name.to_string(), &format!("a zone name: {}", NameError::LongName)));
+        }
+        for name in ["ingressClasses", "gatewayClasses", "probe"] {
+            let is_misplaced = self.schema != Schema::Hosts && at.key(name).is_set();
+            at.key(name).report_if(is_misplaced, format_args!("`{name}` needs the schema `hosts`"));
         }
         for (name, reason) in [("services", ""), ("httpsRecords", ", which has no generated records")] {
             if self.schema == Schema::Static && at.key(name).is_set() {
@@ -284,6 +301,12 @@ impl BalancerNameMode {
         );
         Some(mode)
     }
+}
+
+/// Reads a list of IngressClasses or GatewayClasses. Returns `None` for the word `all`, which is the default.
+fn read_classes(at: &Key<'_>) -> Option<Vec<Arc<str>>> {
+    let class = |text: &str| is_topology(text).then(|| text.into()).ok_or_else(|| is_not(text, "the name of a class"));
+    at.unless_all().map(|at| at.values(100, "classes", class))
 }
 
 /// Parses a host name or wildcard that must be in the zone.

@@ -10,11 +10,12 @@ use super::entry::{
 };
 use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
+use super::views::{backends_in_view, is_in_view};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
 use crate::health;
 use crate::load::Shedding;
 use crate::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Note, Port, Reason, sorted_unique,
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Note, Port, Reason, sorted_unique,
 };
 use crate::names::Name;
 use crate::settings::{self, ClusterConfig, Config, Visibility};
@@ -62,6 +63,8 @@ struct BackendRules<'a> {
     /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
     replacement: &'a [IpAddr],
     overrides: &'a RuntimeOverrides<'a>,
+    /// Backends of the service before those of one cluster are merged. Probes belong to these.
+    backends: &'a [ClusterBackend],
 }
 
 impl BackendRules<'_> {
@@ -70,7 +73,67 @@ impl BackendRules<'_> {
         let ranges = &self.clusters[backend.cluster.index()].ingress;
         let is_internal = |address: &IpAddr| ranges.visibility(*address) == Visibility::InsideClusters;
         let exposed = backend.exposure == Exposure::LoadBalancer && self.replacement.is_empty();
-        exposed && !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal)
+        exposed
+            && (backend.is_internal || !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal))
+    }
+
+    /// Returns the backends of a host name with the clients that get them, if these must be chosen for each view. Returns
+    /// `None` in the usual case, in which each backend is used as it is.
+    fn select_by_view(&self) -> Option<Vec<(ClientGroup, ClusterBackend)>> {
+        let has_several = self.backends.windows(2).any(|pair| pair[0].cluster == pair[1].cluster);
+        if !has_several && self.backends.iter().all(|backend| backend.grade() != Grade::Doubtful) {
+            return None;
+        }
+        let [external, internal] = [false, true].map(|internal| {
+            let mut backends = backends_in_view(self.backends, self.clusters, internal, self.overrides.health);
+            let is_visible = |own: &&ClusterBackend| is_in_view(own, &self.clusters[own.cluster.index()], internal);
+            // Routing only knows ready and unready, so the best grade in the view counts as ready.
+            if backends.iter().filter(is_visible).all(|backend| !backend.ready) {
+                backends.iter_mut().for_each(|backend| backend.ready |= backend.grade() == Grade::Doubtful);
+            }
+            backends
+        });
+        let for_clients = |(external, internal)| match external == internal {
+            true => vec![(ClientGroup::All, external)],
+            false => vec![(ClientGroup::External, external), (ClientGroup::Internal, internal)],
+        };
+        Some(external.into_iter().zip(internal).flat_map(for_clients).collect())
+    }
+
+    /// Returns the health of an address of `backend`, which may be merged from several gateways.
+    fn health(&self, backend: &ClusterBackend, address: IpAddr) -> health::Health {
+        let has_address = |own: &&ClusterBackend| own.cluster == backend.cluster && own.ingress.contains(&address);
+        let source = backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address));
+        (self.overrides.health)(source.unwrap_or(backend), address)
+    }
+
+    /// Appends the candidates of a backend. `parts` describe it for internal clients; others get the addresses `external`.
+    fn push_for_clients(
+        &self,
+        encoder: &mut Encoder,
+        backend: &ClusterBackend,
+        parts: CandidateParts<'_>,
+        external: &[IpAddr],
+    ) {
+        let is_split = self.is_split(backend);
+        if !is_split || parts.clients == ClientGroup::Internal {
+            return encoder.push(&parts);
+        }
+        let (ingress, health) = self.apply_health(backend, external, parts.aliases);
+        encoder.push(&CandidateParts {
+            clients: ClientGroup::External,
+            ingress: &ingress,
+            health,
+            // External clients only get the host name if an address is published. They use no clusterIPs and pods.
+            aliases: if ingress.is_empty() { &[] } else { parts.aliases },
+            cluster_ips: &[],
+            hosts: &[],
+            pod_addresses: &[],
+            ..parts
+        });
+        if parts.clients == ClientGroup::All {
+            encoder.push(&CandidateParts { clients: ClientGroup::Internal, ..parts });
+        }
     }
 
     /// Returns the backend's `addresses` [ordered by health](order_by_health), and a summary of their health.
@@ -80,7 +143,7 @@ impl BackendRules<'_> {
         addresses: &'i [IpAddr],
         aliases: &[Name],
     ) -> (Cow<'i, [IpAddr]>, IngressHealth) {
-        let (addresses, mut health) = order_by_health(addresses, |address| (self.overrides.health)(backend, address));
+        let (addresses, mut health) = order_by_health(addresses, |address| self.health(backend, address));
         if !aliases.is_empty() {
             // Clients resolve an alias for both families, so it is down only if all addresses are.
             let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
@@ -133,9 +196,15 @@ impl Compiler {
         };
         let settings = settings(service, &names.zone.policy, service_config, hostnames);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
-        let rules = BackendRules { clusters, hostnames, replacement, overrides };
-        let split = service.backends.iter().filter(|backend| rules.is_split(backend)).count();
-        let candidates = service.backends.len() + split + service.imports.len();
+        let rules = BackendRules { clusters, hostnames, replacement, overrides, backends: &service.backends };
+        let selected = rules.select_by_view();
+        let unchanged = if selected.is_some() { &[] } else { &service.backends[..] };
+        let backends = || {
+            let selected = selected.iter().flatten().map(|(clients, backend)| (*clients, backend));
+            unchanged.iter().map(|backend| (ClientGroup::All, backend)).chain(selected)
+        };
+        let is_split = |(clients, backend): &(ClientGroup, &_)| *clients == ClientGroup::All && rules.is_split(backend);
+        let candidates = backends().count() + backends().filter(is_split).count() + service.imports.len();
         self.encoder.begin(names.zone.key(names.owner), candidates, settings);
         self.visible_addresses.clear();
         self.local_addresses.clear();
@@ -155,16 +224,23 @@ impl Compiler {
                 cluster_ips: &import.addresses,
                 is_behind_gateway: false,
                 ports: &import.ports,
+                is_starting: false,
                 bindings: &[],
                 hosts: &[],
                 pod_addresses: &[],
             });
         }
         let ready_ports = ReadyPorts::new(service, clusters);
-        for backend in &service.backends {
+        for (clients, backend) in backends() {
             let cluster = &clusters[backend.cluster.index()];
             let ports = ready_ports.as_ref().map(|ready_ports| ready_ports.published(backend, cluster));
-            self.encode_backend(backend, ports.as_deref().unwrap_or(&backend.ports), &rules, names, &mut totals);
+            let ports = ports.as_deref().unwrap_or(&backend.ports);
+            self.encode_backend(backend, clients, ports, &rules, names, &mut totals);
+        }
+        // An undeclared address is worth a warning even if the cluster has another gateway.
+        for backend in service.backends.iter().filter(|_| selected.is_some()) {
+            self.ingress.set(backend, &clusters[backend.cluster.index()]);
+            names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
         }
         let RecordTotals { omitted, most_records: records } = totals;
         if omitted > 0 {
@@ -176,21 +252,23 @@ impl Compiler {
         }
     }
 
-    /// Appends a backend (the service in one cluster) to the entry; twice if [its addresses differ by
-    /// client](BackendRules::is_split).
+    /// Appends a backend (the service in one cluster) for `clients` to the entry; twice if [its addresses differ among
+    /// them](BackendRules::is_split).
     fn encode_backend(
         &mut self,
         backend: &ClusterBackend,
+        clients: ClientGroup,
         ports: &[Port],
         rules: &BackendRules<'_>,
         names: &mut NameChecker<'_>,
         totals: &mut RecordTotals,
     ) {
-        let BackendRules { clusters, hostnames, replacement, overrides } = *rules;
+        let BackendRules { clusters, hostnames, replacement, overrides, .. } = *rules;
         let cluster = &clusters[backend.cluster.index()];
         self.ingress.set(backend, cluster);
         names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
-        if backend.exposure == Exposure::LoadBalancer && replacement.is_empty() && self.ingress.external.is_empty() {
+        let needs_address = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
+        if needs_address && clients != ClientGroup::Internal && self.ingress.external.is_empty() {
             names.notes.extend(self.ingress.no_external_address(backend, hostnames));
         }
         // A global load balancer replaces the ingress addresses of all clusters, so every backend is
@@ -220,7 +298,7 @@ impl Compiler {
         let (ingress, health) = rules.apply_health(backend, internal, &aliases);
         let parts = CandidateParts {
             cluster: backend.cluster,
-            clients: ClientGroup::All,
+            clients,
             weight: backend.overrides.backend_weight(cluster.weight),
             flags,
             shedding: (overrides.shedding)(backend.cluster),
@@ -230,32 +308,13 @@ impl Compiler {
             cluster_ips: &self.cluster_ips,
             is_behind_gateway: backend.is_behind_gateway(),
             ports: if names.zone.has_hosts() { &[] } else { ports },
+            is_starting: backend.is_starting && !headless && !names.zone.has_hosts(),
             // The ports of pods can differ from those of their Service.
             bindings: if names.zone.policy.https_records && !headless { &backend.bindings } else { &[] },
             hosts: &hosts,
             pod_addresses: &pod_addresses,
         };
-        if rules.is_split(backend) {
-            // External clients do not use clusterIPs and pods.
-            let (ingress, health) = rules.apply_health(backend, external, &aliases);
-            let (cluster_ips, hosts, pod_addresses) = (&[], &[], &[]);
-            let (clients, ingress) = (ClientGroup::External, &ingress[..]);
-            // External clients only get the host name if an address is published.
-            let aliases = if ingress.is_empty() { &[] } else { &aliases[..] };
-            self.encoder.push(&CandidateParts {
-                clients,
-                ingress,
-                health,
-                aliases,
-                cluster_ips,
-                hosts,
-                pod_addresses,
-                ..parts
-            });
-            self.encoder.push(&CandidateParts { clients: ClientGroup::Internal, ..parts });
-        } else {
-            self.encoder.push(&parts);
-        }
+        rules.push_for_clients(&mut self.encoder, backend, parts, external);
     }
 
     /// Reports whether one client could get the same address from two backends of the service. Equal clusterIPs of two

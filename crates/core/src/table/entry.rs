@@ -32,7 +32,7 @@
 //!              hosts (4 each), addresses, offset of each host (4), hosts
 //! host         label length (1), label, flags (1), number of IPv4 and IPv6 addresses (2 each),
 //!              offset of the port list (4), addresses
-//! port list    number of ports (2) with DISTINCT_NAMES and WITH_BINDINGS in the highest bits, ports, bindings
+//! port list    number of ports (2) below the flags DISTINCT_NAMES, WITH_BINDINGS and STARTING; ports, bindings
 //! port         flags and protocol (1), number (2), name length (1), name
 //! bindings     only with WITH_BINDINGS: their number (1), then for each: port (2), ALPN (1), scheme length (1), scheme
 //! ```

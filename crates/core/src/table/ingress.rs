@@ -46,7 +46,7 @@ impl IngressAddresses {
             if is_repeated {
                 continue;
             }
-            let lists: &mut [&mut Vec<IpAddr>] = match cluster.ingress.visibility(address) {
+            let lists: &mut [&mut Vec<IpAddr>] = match cluster.ingress.visibility_of(address, backend.is_internal) {
                 Visibility::Everywhere => &mut [external, internal],
                 Visibility::InsideClusters => &mut [internal],
                 Visibility::Nowhere => &mut [undeclared],
@@ -72,12 +72,14 @@ impl IngressAddresses {
         });
         let names = backend.hostnames.join(", ");
         let reason = match (&self.internal[..], &self.undeclared[..]) {
+            (&[address, ..], _) if backend.is_internal && !is_special_purpose(address) => Reason::InternalLoadBalancer,
             (&[address, ..], _) => Reason::OnlyInsideClusters { address },
             (_, &[address, ..]) => Reason::Withheld { address, is_special_purpose: is_special_purpose(address) },
             _ if names.is_empty() && origin.is_some_and(|origin| origin.unready.is_some()) => return None,
             _ if names.is_empty() => {
                 subject.take().map_or(Reason::PendingLoadBalancer, |object| Reason::NoAddress { object })
             }
+            _ if mode == BalancerNameMode::Cname && backend.is_internal => Reason::InternalLoadBalancer,
             _ if mode == BalancerNameMode::Cname => return None,
             _ => match subject.take() {
                 Some(object) => Reason::UnresolvedGateway { names, object },

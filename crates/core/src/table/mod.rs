@@ -32,6 +32,7 @@ mod ready_ports;
 mod response_limit;
 mod rrsets;
 mod static_names;
+mod views;
 mod zone;
 
 use std::hash::{BuildHasher, Hasher};
@@ -55,7 +56,8 @@ pub use publisher::{Publisher, Retired};
 pub use reader::{ClientContext, NameHash, PinnedTable, TableReader, ZoneIndex};
 pub use response_limit::{LimitExemption, ResponseLimit, ResponseRate};
 pub use rrsets::{PreparedRrset, PreparedRrsets};
-pub use static_names::replaces_service;
+pub use static_names::{NameSource, replaces_service};
+pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
 use crate::location::{ClientTable, Proximity};

@@ -14,6 +14,7 @@ use super::compile::Compiler;
 use super::entry::RuntimeState;
 use super::exports::Exports;
 use super::namespaces::NameWriter;
+use super::static_names::{NameSource, name_sources};
 use super::{AnswerTable, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone, hash_key, map};
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
@@ -331,6 +332,14 @@ impl Publisher {
     /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
         GeoMapPublisher(self.reader.clone())
+    }
+
+    /// Returns where the addresses of the host name `name` can come from, in the order in which they apply. Returns `None`
+    /// if another server is responsible for the name.
+    pub fn name_sources(&self, name: &str) -> Option<Vec<NameSource>> {
+        let name = Name::parse(name).ok()?;
+        let zone = self.table.zones.iter().find(|zone| name.is_at_or_below(&zone.apex))?;
+        (!zone.is_occluded(&name)).then(|| name_sources(&name, zone, &self.config))
     }
 
     pub fn config(&self) -> &Arc<Config> {

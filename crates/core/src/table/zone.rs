@@ -464,7 +464,7 @@ fn additional_addresses(rrset: &RrSet, data: &ZoneData) -> Vec<AdditionalRrset> 
     additional
 }
 
-fn parse_address(rdata: &[u8]) -> Option<IpAddr> {
+pub(super) fn parse_address(rdata: &[u8]) -> Option<IpAddr> {
     match rdata.len() {
         4 => <[u8; 4]>::try_from(rdata).ok().map(IpAddr::from),
         16 => <[u8; 16]>::try_from(rdata).ok().map(IpAddr::from),

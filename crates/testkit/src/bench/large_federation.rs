@@ -81,6 +81,7 @@ impl LargeFederation {
             service: key.name,
             endpoints: (0..self.endpoints).map(endpoint).collect(),
             ports: ports(number, |(_, _, target)| target),
+            has_all_ports: false,
         }
     }
 

@@ -1,6 +1,8 @@
 //! Routes, Gateways, Ingresses, and the host names of Services.
 
-use signpost_core::model::{Alpn, Condition, Gateway, GatewayAddresses, Reason, Route, ServiceBinding};
+use signpost_core::model::{
+    Alpn, Condition, Gateway, GatewayAddresses, Label, NamespaceSelector, Reason, Route, RouteRule, ServiceBinding,
+};
 
 use super::*;
 
@@ -68,15 +70,19 @@ fn joined<T: ToString>(items: &[T]) -> String {
 /// Formats the rules as `HOSTS SERVICES [tls]`.
 fn rules(route: &Route) -> Vec<String> {
     let tls = |tls| if tls { " tls" } else { "" };
-    route
-        .rules
-        .iter()
-        .map(|rule| format!("{} {}{}", joined(&rule.hosts), joined(&rule.services), tls(rule.tls)))
-        .collect()
+    let services = |rule: &RouteRule| joined(&rule.backends.iter().map(|backend| &backend.service).collect::<Vec<_>>());
+    route.rules.iter().map(|rule| format!("{} {}{}", joined(&rule.hosts), services(rule), tls(rule.tls))).collect()
 }
 
 fn addresses(addresses: &GatewayAddresses) -> String {
     format!("{} {}", joined(&addresses.ips), joined(&addresses.hostnames))
+}
+
+/// Returns those of four namespaces that the selector admits. Their Namespace objects are unknown.
+fn admitted(selector: &NamespaceSelector) -> String {
+    let names = ["a", "b", "infra", "shop"].map(|name| Label::parse(name).unwrap());
+    let names: Vec<_> = names.into_iter().filter(|name| selector.may_match(name, None)).collect();
+    if names.len() == 4 { "all".to_owned() } else { joined(&names) }
 }
 
 fn list(count: usize, item: impl Fn(usize) -> String) -> String {
@@ -194,7 +200,7 @@ fn listeners_allow_routes_by_protocol_kind_and_namespace() {
         ("TLS", selector("{matchLabels: {team: a}}"), "[Tls] all"),
         ("TLS", selector("{matchLabels: {kubernetes.io/metadata.name: a, team: b}}"), "[Tls] a"),
         ("TLS", selector(&format!("{{matchExpressions: [{by_name}]}}")), "[Tls] a,b"),
-        ("TLS", selector(&format!("{{matchExpressions: [{not_by_name}]}}")), "[Tls] all"),
+        ("TLS", selector(&format!("{{matchExpressions: [{not_by_name}]}}")), "[Tls] b,infra,shop"),
         (
             "TLS",
             selector(&format!("{{matchLabels: {{kubernetes.io/metadata.name: c}}, matchExpressions: [{by_name}]}}")),
@@ -205,7 +211,7 @@ fn listeners_allow_routes_by_protocol_kind_and_namespace() {
             format!("[{{name: a, port: 1, protocol: {protocol}, allowedRoutes: {allowed}}}, {{protocol: UDP}}]");
         let (gateway, _) = gateway_of(ObjectKind::Gateway, &format!("spec: {{listeners: {listeners}}}"));
         let [listener] = &gateway.listeners[..] else { panic!("{gateway:?}") };
-        let namespaces = listener.route_namespaces.as_deref().map_or("all".to_owned(), joined);
+        let namespaces = admitted(&listener.route_namespaces);
         assert_eq!(format!("{:?} {namespaces}", listener.route_kinds), expected, "{allowed}");
     }
 }
@@ -226,7 +232,7 @@ status:
     assert_eq!(addresses(&gateway.addresses), "198.51.100.7 lb.example.net");
     assert_eq!(omitted, ["status.addresses[2].value", "status.addresses[3].value"]);
     let conditions = [&gateway.programmed, &gateway.listeners[0].programmed, &gateway.listeners[1].programmed];
-    assert_eq!(conditions, [&Condition::True, &Condition::True, &Condition::False("Invalid".into())]);
+    assert_eq!(conditions, [&Condition::True, &Condition::Missing, &Condition::False("Invalid".into())]);
 }
 
 #[test]
@@ -234,7 +240,7 @@ fn a_listener_set_has_a_parent_and_no_addresses() {
     let patch = "{metadata: {namespace: shop}, spec: {parentRef: {name: edge, namespace: infra}}}";
     let (set, _) = gateway_of(ObjectKind::ListenerSet, patch);
     assert_eq!(set.parent.unwrap().to_string(), "Gateway infra/edge");
-    assert_eq!(joined(set.listeners[0].route_namespaces.as_deref().unwrap()), "shop");
+    assert_eq!(admitted(&set.listeners[0].route_namespaces), "shop");
     assert_eq!((set.addresses, set.programmed), (GatewayAddresses::default(), Condition::Missing));
 }
 
@@ -264,7 +270,8 @@ fn annotations_replace_addresses_and_ttls() {
     ] {
         let (gateway, omitted) =
             gateway_of(ObjectKind::Gateway, &format!("metadata: {{annotations: {{{annotations}}}}}"));
-        let actual = (addresses(&gateway.addresses), gateway.annotations.overrides.ttl, omitted.len());
+        let published = [&gateway.annotations.target, &gateway.addresses].into_iter().find(|list| !list.is_empty());
+        let actual = (addresses(published.unwrap()), gateway.annotations.overrides.ttl, omitted.len());
         assert_eq!(actual, (expected.to_owned(), ttl, problems), "{annotations}");
     }
     let (route, omitted) = http_route(
@@ -274,10 +281,7 @@ fn annotations_replace_addresses_and_ttls() {
         (route.annotations.probe.as_deref(), route.annotations.overrides.weight),
         (Some("https path=/ status=200-299 port=8443"), Some(7))
     );
-    assert_eq!(
-        (route.addresses.is_empty(), omitted),
-        (true, vec!["metadata.annotations[signpost.dev/address]".to_owned()])
-    );
+    assert_eq!((addresses(&route.annotations.target).as_str(), omitted.len()), ("192.0.2.1 ", 0));
 }
 
 #[test]
@@ -316,9 +320,9 @@ fn long_lists_are_cut_and_reported_once() {
     let (route, omitted) = http_route(&format!(
         "spec: {{hostnames: [{names}], parentRefs: [{parents}], rules: [{{backendRefs: [{backends}]}}]}}"
     ));
-    let lengths = (route.rules[0].hosts.len(), route.parents.len(), route.rules[0].services.len());
+    let lengths = (route.rules[0].hosts.len(), route.parents.len(), route.rules[0].backends.len());
     assert_eq!(lengths, (MAX_HOSTS, MAX_PARENTS, MAX_BACKENDS));
-    assert_eq!(omitted, ["spec.hostnames", "spec.parentRefs", "spec.rules"]);
+    assert_eq!(omitted, ["spec.hostnames", "spec.rules", "spec.parentRefs"]);
 
     let patch = format!("spec: {{rules: [{}]}}", list(MAX_HOSTS + 2, |n| format!("{{host: h{n}.example.com}}")));
     let (route, omitted) = route_of(ObjectKind::Ingress, INGRESS, &patch);
@@ -341,7 +345,10 @@ fn annotations_of_external_dns_only_affect_the_host_names_of_a_service() {
     );
     let (route, omitted) = route_of(ObjectKind::Service, SERVICE, &patch);
     assert_eq!((rules(&route), omitted.len()), (vec!["a.example.com,b.example.com shop/web".to_owned()], 0));
-    assert_eq!((addresses(&route.addresses).as_str(), route.annotations.overrides.ttl), ("192.0.2.9 ", Some(60)));
+    assert_eq!(
+        (addresses(&route.annotations.target).as_str(), route.annotations.overrides.ttl),
+        ("192.0.2.9 ", Some(60))
+    );
     assert_eq!(route.key.to_string(), "Service shop/web");
 
     let without_hosts = cluster(ExportRule::LoadBalancer, &[]);
@@ -358,4 +365,72 @@ fn all_services_are_converted_with_their_bindings() {
     let all_versions = Alpn::HTTP1.union(Alpn::H2).union(Alpn::H3);
     assert_eq!(service.bindings, [ServiceBinding::https(NonZeroU16::new(443).unwrap(), all_versions)]);
     assert_eq!((service.exported, service.route), (false, None));
+}
+
+#[test]
+fn the_newest_entry_for_the_gateway_is_the_status_of_a_parent() {
+    let entry = |reference: &str, generation: u8, minute: u8, [accepted, resolved]: [&str; 2]| {
+        let common = format!("observedGeneration: {generation}, lastTransitionTime: '2026-01-01T00:0{minute}:00Z'");
+        let conditions = format!(
+            "[{{type: Accepted, status: '{accepted}', {common}}}, {{type: ResolvedRefs, status: '{resolved}', {common}}}]"
+        );
+        format!("{{parentRef: {{name: main, {reference}}}, conditions: {conditions}}}")
+    };
+    let (works, refused, unresolved) = (["True", "True"], ["False", "True"], ["True", "False"]);
+    for (case, entries, expected) in [
+        ("an added sectionName", vec![entry("sectionName: a", 1, 0, works)], works),
+        ("an added port with a refusal", vec![entry("port: 80", 1, 0, refused)], refused),
+        ("the exact entry", vec![entry("sectionName: a", 1, 0, works), entry("", 1, 0, refused)], refused),
+        (
+            "one of two listeners",
+            vec![entry("sectionName: a", 1, 0, works), entry("sectionName: b", 1, 1, refused)],
+            works,
+        ),
+        ("a former controller", vec![entry("", 2, 0, refused), entry("", 1, 1, works)], refused),
+        ("its exact entry", vec![entry("port: 80", 2, 0, unresolved), entry("", 1, 0, works)], unresolved),
+        ("its entry for the same generation", vec![entry("", 1, 1, unresolved), entry("", 1, 0, works)], unresolved),
+        ("the refusal of a foreign controller", vec![entry("", 1, 0, works), entry("", 1, 1, refused)], works),
+    ] {
+        let (route, _) = http_route(&format!("status: {{parents: [{}]}}", entries.join(", ")));
+        let actual = [&route.parents[0].accepted, &route.parents[0].resolved_refs].map(|own| *own == Condition::True);
+        assert_eq!(actual, expected.map(|status| status == "True"), "{case}");
+    }
+    let patch = format!(
+        "{{spec: {{parentRefs: [{{name: main, port: 80}}, {{name: main}}]}}, status: {{parents: [{}]}}}}",
+        entry("", 1, 0, works)
+    );
+    assert_eq!(http_route(&patch).0.parents[0].accepted, Condition::Missing, "the entry belongs to another parent");
+}
+
+#[test]
+fn an_ingress_shows_its_ports_in_several_ways() {
+    const ALB: &str = "alb.ingress.kubernetes.io";
+    let annotated = |annotation: &str| format!("metadata: {{annotations: {{{annotation}}}}}");
+    for (patch, expected, problems) in [
+        ("{}".to_owned(), "[(80, Http)]", 0),
+        ("spec: {tls: [{secretName: default}]}".to_owned(), "[(80, Http), (443, Tls)]", 0),
+        (annotated(&format!("{ALB}/certificate-arn: arn")), "[(443, Tls)]", 0),
+        (
+            annotated(&format!(r#"{ALB}/listen-ports: '[{{"HTTP": 8080}}, {{"HTTPS": 8443}}]'"#)),
+            "[(8080, Http), (8443, Tls)]",
+            0,
+        ),
+        (annotated(&format!("{ALB}/listen-ports: '443'")), "[(80, Http)]", 1),
+        (annotated("kubernetes.io/ingress.allow-http: 'false'"), "[(80, Http), (443, Tls)]", 0),
+        (annotated("networking.gke.io/managed-certificates: shop"), "[(80, Http), (443, Tls)]", 0),
+        (annotated("traefik.ingress.kubernetes.io/router.tls: 'false'"), "[(80, Http)]", 0),
+    ] {
+        let (route, omitted) = route_of(ObjectKind::Ingress, INGRESS, &patch);
+        assert_eq!((format!("{:?}", route.ports).as_str(), omitted.len()), (expected, problems), "{patch}");
+    }
+}
+
+#[test]
+fn invalid_annotations_publish_nothing() {
+    for value in ["'yes'", "''", "'a.example.com, a b'"] {
+        let (route, omitted) = http_route(&format!("metadata: {{annotations: {{signpost.dev/exclude: {value}}}}}"));
+        assert_eq!((route.annotations.is_excluded, omitted.len()), (true, 1), "{value}");
+    }
+    let (gateway, omitted) = gateway_of(ObjectKind::Gateway, "metadata: {annotations: {signpost.dev/internal: 'no'}}");
+    assert_eq!((gateway.addresses.is_internal, omitted.len()), (Some(true), 1));
 }

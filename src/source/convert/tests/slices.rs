@@ -20,6 +20,7 @@ fn a_slice_is_converted_completely() {
                 serving: true,
             }],
             ports: vec![port("http", Protocol::Tcp, 8080)],
+            has_all_ports: false,
         }
     );
     let empty = good_slice("{endpoints: null, ports: null}");

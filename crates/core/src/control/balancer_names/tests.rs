@@ -106,26 +106,13 @@ fn unused_hostnames_are_forgotten() {
 }
 
 #[test]
-fn names_in_own_zones_are_not_resolved() {
-    let mut hostnames = hostnames();
-    for name in ["own.example", "svc.ns.own.example"] {
-        hostnames.set_hostnames(&key("a"), &[backend(&[name])], at(0));
-        assert_eq!(hostnames.next_deadline(), None, "{name}");
-    }
-    hostnames.set_hostnames(&key("a"), &[backend(&["notown.example"])], at(0));
-    assert_eq!(hostnames.next_deadline(), Some(at(0)));
-}
-
-#[test]
 fn all_names_can_be_looked_up_again() {
     let mut hostnames = hostnames();
-    hostnames.set_hostnames(&key("a"), &[backend(&["lb.example", "own.example"])], at(0));
+    hostnames.set_hostnames(&key("a"), &[backend(&["lb.example", "other.example"])], at(0));
     hostnames.tick(at(0));
     assert_eq!(hostnames.next_deadline(), None);
     hostnames.look_up_all(at(1));
     assert_eq!(hostnames.next_deadline(), Some(at(1)));
-    hostnames.own_zones.clear();
-    hostnames.look_up_all(at(2));
     assert_eq!(hostnames.clusters[&Label::parse("c").unwrap()].due.len(), 2);
 }
 

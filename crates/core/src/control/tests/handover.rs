@@ -74,7 +74,14 @@ fn a_mass_loss_of_readiness_continues() {
             let endpoint = Endpoint { addresses: vec![[10, 1, 0, 1].into()], hostname: None, ready, serving: ready };
             let ports = vec![Port { name: None, protocol: Protocol::Tcp, number: 80.try_into().unwrap() }];
             let (namespace, service) = (Label::parse("ns").unwrap(), Label::parse(&name).unwrap());
-            let slice = EndpointSlice { namespace, name: name.into(), service, endpoints: vec![endpoint], ports };
+            let slice = EndpointSlice {
+                namespace,
+                name: name.into(),
+                service,
+                endpoints: vec![endpoint],
+                ports,
+                has_all_ports: false,
+            };
             old.apply_all(0, Update::Apply(Object::Slice(slice)));
         }
     }

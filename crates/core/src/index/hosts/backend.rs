@@ -1,74 +1,49 @@
-//! Backend of a host name in one cluster: the addresses, readiness and protocols that follow from its routes.
+//! Backends of a host name in one cluster: one for each gateway, with its addresses, ports and probe.
 
+use std::cmp::Reverse;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use super::StoredKey;
-use super::listeners::serving_listeners;
+use super::owners::ClusterRules;
+use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port};
 use crate::index::cluster::ClusterObjects;
-use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec, RequestKind};
 use crate::model::{
-    Alpn, AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Condition, Exposure, Gateway,
-    GatewayAddresses, GatewayKey, GatewayListener, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port,
-    Protocol, Reason, Route, RouteKind, RouteParent, ServiceBinding, ServiceKey, sorted_unique,
+    Alpn, AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, Gateway, GatewayAddresses,
+    GatewayKey, Grade, HTTP_PORT, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port, Protocol, Reason,
+    Route, RouteKind, ServiceBinding, ServiceKey, prefer, sorted_unique,
 };
-use crate::settings::Namespaces;
+use crate::settings::Visibility;
 
-const HTTP_PORT: NonZeroU16 = NonZeroU16::new(80).expect("the port is not 0");
 /// Label that replaces `*` when a wildcard host name is sent as the HTTP host or TLS server name of a health probe.
 const PROBE_LABEL: &str = "signpost-probe";
+/// Maximum number of backends of a host name in one cluster. The best ones are used.
+const MAX_BACKENDS: usize = 16;
 
-/// Builder that combines one cluster's routes and Gateways for a host name into its addresses, ports and readiness.
+/// Builder of one cluster's backends for a host name.
 pub(super) struct BackendBuilder<'a> {
     pub host: &'a HostName,
-    pub cluster: ClusterId,
+    pub id: ClusterId,
+    pub cluster: &'a ClusterRules,
     pub objects: &'a ClusterObjects,
-    /// Namespaces of the cluster that are read.
-    pub namespaces: &'a Namespaces,
-    pub notes: &'a mut Vec<Note>,
-}
-
-/// Way by which traffic for the host name enters the cluster: an Ingress, or a route with one of its parents.
-struct Attachment<'a> {
-    route: &'a Route,
-    /// Gateway whose addresses receive the traffic; `None` for an Ingress.
-    gateway: Option<&'a Gateway>,
-    ports: Vec<(NonZeroU16, ListenerProtocol)>,
-    is_accepted: bool,
-    services: Vec<ServiceKey>,
-    unready: Option<Reason>,
-}
-
-impl Attachment<'_> {
-    fn addresses(&self) -> &GatewayAddresses {
-        self.gateway.map_or(&self.route.addresses, |gateway| &gateway.addresses)
-    }
-
-    fn gateway_key(&self) -> Option<&GatewayKey> {
-        self.gateway.map(|gateway| &gateway.key)
-    }
+    /// Probe from the configuration of the zone.
+    pub zone_probe: Option<&'a ProbeSpec>,
+    /// True if a route with backends has the name in any cluster. Routes without backends then only add their ports.
+    pub has_application: bool,
+    /// Ports on which other clusters have a ready path for the name.
+    pub ports_elsewhere: Vec<NonZeroU16>,
+    pub notes: Vec<Note>,
 }
 
 impl<'a> BackendBuilder<'a> {
-    /// Returns the cluster's addresses, ports and readiness for the host name, or `None` if none of `routes` leads to a
-    /// Gateway, Ingress or Service. `routes` must be sorted oldest first.
-    pub fn build(mut self, routes: &[&'a Route]) -> Option<ClusterBackend> {
-        let attachments: Vec<Attachment<'a>> = routes.iter().flat_map(|route| self.attach(route)).collect();
-        let of_gateways = (!attachments.is_empty()).then(|| self.gateway_backend(&attachments));
-        let services = routes.iter().filter(|route| route.key.kind == RouteKind::Service);
-        let backends = of_gateways.into_iter().chain(services.filter_map(|route| self.service_backend(route)));
-        // The first ready one is used, so that a name can move from a Service to a gateway without a gap.
-        backends.min_by_key(|backend| (!backend.ready, backend.ingress.is_empty() && backend.hostnames.is_empty()))
-    }
-
     fn report(&mut self, route: &Route, reason: Reason) {
-        self.notes.push(Note { cluster: Some(self.cluster), subject: Some(route.key.to_string()), reason });
+        self.notes.push(Note { cluster: Some(self.id), subject: Some(route.key.to_string()), reason });
     }
 
-    /// Returns the entry points of a route's traffic: the Ingress itself, or the route's parent Gateways.
-    fn attach(&mut self, route: &'a Route) -> Vec<Attachment<'a>> {
+    /// Returns the paths of a route's traffic: one for an Ingress, or one for each parent that serves the host name.
+    pub fn paths(&mut self, route: &'a Route) -> Vec<Path<'a>> {
         if route.key.kind == RouteKind::Ingress {
-            return vec![self.attach_ingress(route)];
+            return vec![Path::of_ingress(route, self.host, self.objects)];
         }
         let (mut attachments, mut without_listener) = (Vec::new(), None);
         for parent in &route.parents {
@@ -76,85 +51,85 @@ impl<'a> BackendBuilder<'a> {
             let Some(gateway) = owner.parent.as_ref().map_or(Some(owner), |key| self.find_gateway(route, key)) else {
                 continue;
             };
-            let listeners = serving_listeners(route, parent, owner, self.host);
-            if listeners.is_empty() {
-                without_listener = Some(&parent.gateway);
-                continue;
+            match self.objects.hosts().gateways.serving_listeners(route, parent, owner, self.host) {
+                listeners if listeners.is_empty() => without_listener = Some(&parent.gateway),
+                listeners => attachments.push(Attachment { parent, gateway, owner, listeners }),
             }
-            let services: Vec<ServiceKey> = route.rules.iter().flat_map(|rule| rule.services.clone()).collect();
-            let unready = status_problem(route, parent, [gateway, owner], &listeners)
-                .or_else(|| self.missing_address(StoredKey::Gateway(gateway.key.clone()), &gateway.addresses))
-                .or_else(|| self.missing_endpoint(route, &services));
-            let ports = listeners.iter().map(|listener| (listener.port, listener.protocol)).collect();
-            let is_accepted = parent.accepted == Condition::True;
-            attachments.push(Attachment { route, gateway: Some(gateway), ports, is_accepted, services, unready });
         }
         // The parents of a route can serve different ones of its host names.
         if let Some(gateway) = without_listener.filter(|_| attachments.is_empty() && *self.host != HostName::unnamed())
         {
             self.report(route, Reason::NoListener(gateway.clone()));
         }
-        attachments
+        let path =
+            |attachment, has_own_target| Path::of_route(route, self.host, attachment, has_own_target, self.objects);
+        let mut paths: Vec<Path<'a>> = attachments.iter().map(|attachment| path(attachment, false)).collect();
+        if !route.annotations.target.is_empty() {
+            // The target stands in front of the public gateways, so a private one beside them keeps its addresses.
+            let mut replaced: Vec<_> = paths.iter_mut().zip(&attachments).collect();
+            prefer(&mut replaced, |(path, _)| self.may_be_public(path));
+            replaced.into_iter().for_each(|(replaced, attachment)| *replaced = path(attachment, true));
+        }
+        paths
     }
 
-    fn attach_ingress(&self, route: &'a Route) -> Attachment<'a> {
-        let rules = || route.rules.iter().filter(|rule| rule.hosts.contains(self.host));
-        let services: Vec<ServiceKey> = rules().flat_map(|rule| rule.services.clone()).collect();
-        let mut ports = vec![(HTTP_PORT, ListenerProtocol::Http)];
-        // The HTTP versions of an ingress controller are unknown, as are those behind a TLS listener.
-        ports.extend(rules().any(|rule| rule.tls).then_some((HTTPS_PORT, ListenerProtocol::Tls)));
-        let unready = self
-            .missing_address(StoredKey::Route(route.key.clone()), &route.addresses)
-            .or_else(|| self.missing_endpoint(route, &services));
-        Attachment { route, gateway: None, ports, is_accepted: true, services, unready }
+    /// Reports whether external clients may get an address of the path's gateway.
+    fn may_be_public(&self, path: &Path<'_>) -> bool {
+        let is_public =
+            |address| self.cluster.ingress.visibility_of(address, path.is_internal) == Visibility::Everywhere;
+        path.addresses.ips.iter().copied().any(is_public) || path.addresses.ips.is_empty() && !path.is_internal
     }
 
     fn find_gateway(&mut self, route: &Route, key: &GatewayKey) -> Option<&'a Gateway> {
-        let gateway = self.objects.hosts().gateways.get(key);
+        let gateway = self.objects.hosts().gateways.by_key.get(key);
         if gateway.is_none() {
-            let is_read = self.namespaces.allows(key.namespace.as_str());
+            let is_read = self.cluster.namespaces.allows(key.namespace.as_str());
             let reason = if is_read { Reason::MissingGateway } else { Reason::UnreadGateway };
             self.report(route, reason(key.clone()));
         }
         gateway
     }
 
-    fn missing_address(&self, key: StoredKey, addresses: &GatewayAddresses) -> Option<Reason> {
-        let is_missing = addresses.is_empty() || self.objects.hosts().lost_addresses.contains_key(&key);
-        is_missing.then(|| match key {
-            StoredKey::Route(key) => Reason::NoAddress { object: key.to_string() },
-            StoredKey::Gateway(key) => Reason::NoAddress { object: key.to_string() },
-        })
+    /// Returns the cluster's backends, best first: those of its gateways, and those of the Services among `routes`. Both
+    /// `routes` and their `paths` must be sorted oldest first.
+    pub fn build(&mut self, routes: &[&'a Route], paths: &[Path<'a>]) -> Vec<ClusterBackend> {
+        let backends = paths.iter().flat_map(|path| &path.rule.backends);
+        let services = sorted_unique(backends.map(|backend| backend.service.clone()));
+        // Routes are ranked by age, so the gateways are ordered by their first path.
+        let mut numbered: Vec<(usize, &Path<'a>)> = paths.iter().enumerate().collect();
+        let entrance = |(_, path): &(usize, &Path<'a>)| (path.gateway_key(), path.addresses);
+        numbered.sort_by_key(entrance);
+        let mut groups: Vec<_> = numbered.chunk_by(|one, other| entrance(one) == entrance(other)).collect();
+        groups.sort_by_key(|group| group[0].0);
+        let groups = groups.into_iter().map(|group| group.iter().map(|(_, path)| *path).collect());
+        let mut backends: Vec<_> = groups.filter_map(|group| self.gateway_backend(group, &services)).collect();
+        let annotated = routes.iter().filter(|route| route.key.kind == RouteKind::Service);
+        backends.extend(annotated.filter_map(|route| self.service_backend(route)));
+        if let ([], Some(path)) = (&backends[..], paths.first()) {
+            self.report(path.route, Reason::WithoutBackend);
+        }
+        backends.sort_by_key(|backend| Reverse(backend.grade()));
+        backends.truncate(MAX_BACKENDS);
+        backends
     }
 
-    fn missing_endpoint(&self, route: &Route, services: &[ServiceKey]) -> Option<Reason> {
-        if route.is_switched_off() {
-            return Some(Reason::SwitchedOff { route: route.key.to_string() });
-        }
-        let is_ready = services.is_empty() || services.iter().any(|service| self.objects.is_ready(service));
-        (!is_ready).then(|| Reason::NoReadyEndpoint { route: route.key.to_string(), services: services.to_vec() })
-    }
-
-    /// Returns the cluster's addresses, ports and readiness for the host name, from the Gateways and Ingresses in `all`.
-    fn gateway_backend(&mut self, all: &[Attachment<'a>]) -> ClusterBackend {
-        // A route that only redirects to HTTPS is always ready. It must not hide that the application is not.
-        let mut used: Vec<&Attachment<'a>> = all.iter().collect();
-        prefer(&mut used, |attachment| !attachment.services.is_empty() || attachment.route.is_switched_off());
-        prefer(&mut used, |attachment| attachment.unready.is_none());
-        let gateways = sorted_unique(used.iter().map(|attachment| attachment.gateway_key()));
-        let ports_of = |gateway: Option<&GatewayKey>| {
-            let mut attachments = all.iter().filter(|other| other.gateway_key() == gateway).collect();
-            prefer(&mut attachments, |attachment| attachment.is_accepted);
-            sorted_unique(attachments.iter().flat_map(|attachment| attachment.ports.clone()))
-        };
-        // Clients may use the address of any Gateway, so only the ports of all of them count.
-        let mut ports = ports_of(gateways[0]);
-        for other in gateways[1..].iter().map(|gateway| ports_of(*gateway)) {
-            ports.retain(|port| other.contains(port));
-        }
+    /// Returns the backend for `all` paths through one gateway, or `None` if none of them leads to the application.
+    fn gateway_backend(&mut self, mut all: Vec<&Path<'a>>, services: &[ServiceKey]) -> Option<ClusterBackend> {
+        let mut used = all.clone();
+        used.retain(|path| path.rule.has_backends() || !self.has_application);
+        let grade = used.iter().map(|path| path.grade).max()?;
+        used.retain(|path| path.grade == grade);
+        let unready =
+            used[0].unready.clone().or_else(|| broken_port(&all, &|port| self.ports_elsewhere.contains(&port)));
+        let routes = sorted_unique(all.iter().map(|path| path.route.key.clone()));
+        prefer(&mut all, |path| path.is_accepted);
+        prefer(&mut all, |path| path.ports.iter().any(|(port, _)| path.serves(*port)));
+        let mut ports = sorted_unique(all.iter().flat_map(|path| path.ports.iter().copied()));
         // The default probe uses the first port, which should be the one that clients use.
         ports.sort_by_key(|(number, protocol)| (*protocol == ListenerProtocol::Http, *number != HTTPS_PORT));
-        let mut bindings = ports.iter().filter_map(|(number, protocol)| binding(*number, *protocol)).collect();
+        // Browsers insist on TLS if there is an HTTPS record, so an Ingress must have a certificate for the name.
+        let with_tls = all.iter().filter(|path| path.gateway.is_some() || path.rule.tls);
+        let mut bindings = with_tls.flat_map(|path| &path.ports).filter_map(binding).collect();
         ServiceBinding::normalize(&mut bindings);
         let mut probe = self.gateway_probe(&used, &ports);
         let mut numbers: Vec<NonZeroU16> = ports.iter().map(|(number, _)| *number).collect();
@@ -162,73 +137,88 @@ impl<'a> BackendBuilder<'a> {
         if let Some(port) = probe.as_deref().and_then(ProbeSpec::port_of_default) {
             (probe, numbers) = (None, vec![port]);
         }
-        let of_gateways = used.iter().filter_map(|attachment| Some(&attachment.gateway?.annotations));
-        let annotations = used.iter().map(|attachment| &attachment.route.annotations).chain(of_gateways);
-        ClusterBackend {
+        let first = used[0];
+        let annotations =
+            used.iter().map(|path| &path.route.annotations).chain(first.gateway.map(|own| &own.annotations));
+        Some(ClusterBackend {
             exposure: Exposure::LoadBalancer,
             cluster_address: ClusterAddress::Virtual(Vec::new()),
-            ingress: sorted_unique(used.iter().flat_map(|attachment| attachment.addresses().ips.iter().copied())),
-            hostnames: sorted_unique(
-                used.iter().flat_map(|attachment| attachment.addresses().hostnames.iter().cloned()),
-            ),
+            ingress: sorted_unique(first.addresses.ips.iter().copied()),
+            hostnames: sorted_unique(first.addresses.hostnames.iter().cloned()),
+            is_internal: first.is_internal,
             ports: numbers.into_iter().map(|number| Port { name: None, protocol: Protocol::Tcp, number }).collect(),
-            ready: used[0].unready.is_none(),
-            overrides: annotations.map(|annotations| annotations.overrides).fold(Default::default(), first_overrides),
+            ready: unready.is_none(),
+            overrides: annotations
+                .map(|annotations| annotations.overrides)
+                .fold(Default::default(), AnnotationOverrides::or),
             probe,
             bindings,
             origin: Some(Box::new(HostOrigin {
-                routes: sorted_unique(all.iter().map(|attachment| attachment.route.key.clone())),
-                gateways: gateways.into_iter().flatten().cloned().collect(),
-                services: sorted_unique(all.iter().flat_map(|attachment| attachment.services.iter().cloned())),
+                routes,
+                gateways: first.gateway_key().into_iter().cloned().collect(),
+                services: services.to_vec(),
                 is_behind_gateway: true,
-                unready: used[0].unready.clone(),
+                unready,
+                has_endpoints: grade > Grade::WithoutEndpoints,
             })),
-            ..ClusterBackend::empty(self.cluster)
-        }
+            ..ClusterBackend::empty(self.id)
+        })
     }
 
-    /// Returns the health probe for the host name, as configured by an annotation on the routes or Gateways in `used`.
-    /// Routes take precedence, the oldest first. A route's probe may only name one of the listener `ports`.
-    fn gateway_probe(
-        &mut self,
-        used: &[&Attachment<'a>],
-        ports: &[(NonZeroU16, ListenerProtocol)],
-    ) -> Option<Arc<ProbeSpec>> {
+    /// Returns the health probe for the host name: that of the oldest route in `used` that has one, or else that of the
+    /// Gateway or the zone. `ports` are the ports on which the gateway serves the name.
+    fn gateway_probe(&mut self, used: &[&Path<'a>], ports: &[GatewayPort]) -> Option<Arc<ProbeSpec>> {
         let parse = |text: &Option<Arc<str>>| ProbeSpec::parse_for_route(text.as_deref()?).ok();
-        let of_route = used.iter().find_map(|attachment| {
-            let probe = parse(&attachment.route.annotations.probe)?;
-            // The Gateway can belong to another team, so a route only selects among the ports that serve it.
-            match probe.port.filter(|port| !ports.iter().any(|(number, _)| number == port)) {
-                Some(port) => self.report(attachment.route, Reason::ProbePort(port)),
+        let of_route = used.iter().find_map(|path| {
+            let probe = parse(&path.route.annotations.probe)?;
+            // The Gateway can belong to another team, so a route only selects among the ports that clients can use.
+            let is_permitted = |port| [HTTP_PORT, HTTPS_PORT].contains(&port) || ports.iter().any(|own| own.0 == port);
+            match probe.port.filter(|port| !is_permitted(*port)) {
+                Some(port) => self.report(path.route, Reason::ProbePort(port)),
                 None => return Some(probe),
             }
             None
         });
-        let mut probe =
-            of_route.or_else(|| used.iter().find_map(|attachment| parse(&attachment.gateway?.annotations.probe)))?;
-        if let ProbeMethod::Request(request) = &probe.method {
-            let matching = ports.iter().find(|(_, protocol)| request.tls == (*protocol != ListenerProtocol::Http));
-            probe.port = probe.port.or(matching.map(|(number, _)| *number));
+        let is_inherited = of_route.is_none();
+        let mut probe = of_route.or_else(|| parse(&used[0].gateway?.annotations.probe)).or(self.zone_probe.cloned())?;
+        if let ProbeMethod::Request(request) = &mut probe.method {
+            let serves_http =
+                used.iter().any(|path| matches!(path.route.key.kind, RouteKind::Http | RouteKind::Ingress));
+            // Requests to an application without endpoints would only add failures to the circuit breaker.
+            let is_pointless = used[0].grade == Grade::WithoutEndpoints;
+            if is_inherited && (is_pointless || !serves_http && matches!(request.kind, RequestKind::Http { .. })) {
+                return None;
+            }
+            let port_for = |tls: bool| ports.iter().find(|(_, protocol)| tls == (*protocol != ListenerProtocol::Http));
+            // One setting for many names must fit those that have only HTTP or only HTTPS.
+            request.tls ^= is_inherited && probe.port.is_none() && port_for(request.tls).is_none();
+            let default = if request.tls { HTTPS_PORT } else { HTTP_PORT };
+            probe.port = probe.port.or(Some(port_for(request.tls).map_or(default, |(number, _)| *number)));
         }
         Some(self.with_host(probe))
     }
 
     /// Returns the cluster's addresses, ports and readiness for a host name that a Service claims by annotation.
     fn service_backend(&self, route: &Route) -> Option<ClusterBackend> {
-        let services = route.rules.first()?.services.clone();
-        let mut backend = self.objects.backend(self.cluster, services.first()?)?;
-        if !route.addresses.is_empty() {
-            let GatewayAddresses { ips, hostnames } = route.addresses.clone();
+        let rule = route.rules.first()?;
+        let service = &rule.backends.first()?.service;
+        let mut backend = self.objects.backend(self.id, service)?;
+        if !route.annotations.target.is_empty() {
+            let GatewayAddresses { ips, hostnames, is_internal } = route.annotations.target.clone();
             (backend.exposure, backend.ingress, backend.hostnames) = (Exposure::LoadBalancer, ips, hostnames);
+            backend.is_internal = is_internal == Some(true);
         }
         // The annotation is the consent to the export. The load of the Service applies through `HostOrigin::services`.
         backend.exported = true;
-        backend.overrides =
-            AnnotationOverrides { load: None, ..first_overrides(backend.overrides, route.annotations.overrides) };
+        backend.overrides = AnnotationOverrides { load: None, ..backend.overrides.or(route.annotations.overrides) };
         backend.probe = backend.probe.map(|probe| self.with_host(ProbeSpec::clone(&probe)));
-        let unready = self.missing_endpoint(route, &services);
-        let routes = vec![route.key.clone()];
-        backend.origin = Some(Box::new(HostOrigin { routes, services, unready, ..HostOrigin::default() }));
+        backend.origin = Some(Box::new(HostOrigin {
+            routes: vec![route.key.clone()],
+            services: vec![service.clone()],
+            unready: backend_fault(route, rule, self.objects).filter(|_| !backend.ready).map(|(_, reason)| reason),
+            has_endpoints: backend.ready,
+            ..HostOrigin::default()
+        }));
         Some(backend)
     }
 
@@ -241,53 +231,11 @@ impl<'a> BackendBuilder<'a> {
     }
 }
 
-/// Returns the first status condition of the route, its Gateway or its listeners that prevents traffic. `gateways` are the
-/// Gateway and the route's direct parent, which can be a ListenerSet.
-fn status_problem(
-    route: &Route,
-    parent: &RouteParent,
-    gateways: [&Gateway; 2],
-    listeners: &[&GatewayListener],
-) -> Option<Reason> {
-    if let Some(gateway) = gateways.into_iter().find(|gateway| gateway.programmed != Condition::True) {
-        return Some(Reason::NotProgrammed { gateway: gateway.key.clone(), condition: gateway.programmed.clone() });
-    }
-    if parent.accepted != Condition::True {
-        let (gateway, condition) = (parent.gateway.clone(), parent.accepted.clone());
-        return Some(Reason::NotAccepted { route: route.key.to_string(), gateway, condition });
-    }
-    if let Condition::False(_) = parent.resolved_refs {
-        return Some(Reason::UnresolvedRefs { route: route.key.to_string(), condition: parent.resolved_refs.clone() });
-    }
-    // Each port needs a working listener: without a certificate, a cluster serves HTTP but fails all HTTPS clients.
-    let works = |listener: &&GatewayListener| !matches!(listener.programmed, Condition::False(_));
-    let broken =
-        listeners.iter().find(|listener| !listeners.iter().any(|other| other.port == listener.port && works(other)))?;
-    let (listener, condition) = (broken.name.to_string(), broken.programmed.clone());
-    Some(Reason::ListenerNotProgrammed { gateway: parent.gateway.clone(), listener, condition })
-}
-
-fn binding(port: NonZeroU16, protocol: ListenerProtocol) -> Option<ServiceBinding> {
+fn binding(&(port, protocol): &GatewayPort) -> Option<ServiceBinding> {
     match protocol {
         ListenerProtocol::Http => None,
         // Over TCP, the TLS handshake still negotiates the version (RFC 9460 section 7.1.2).
         ListenerProtocol::Https => Some(ServiceBinding::https(port, Alpn::HTTP1.union(Alpn::H2))),
         ListenerProtocol::Tls => Some(ServiceBinding::https(port, Alpn::HTTP1)),
-    }
-}
-
-/// Returns the values of `first`, and those of `second` that `first` lacks.
-fn first_overrides(first: AnnotationOverrides, second: AnnotationOverrides) -> AnnotationOverrides {
-    AnnotationOverrides {
-        weight: first.weight.or(second.weight),
-        ttl: first.ttl.or(second.ttl),
-        load: first.load.or(second.load),
-    }
-}
-
-/// Keeps only the preferred items, unless there are none.
-fn prefer<T>(items: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
-    if items.iter().any(&is_preferred) {
-        items.retain(is_preferred);
     }
 }

@@ -3,12 +3,20 @@
 //! Among the routes that the zone's `claims` allow, the oldest one decides which namespace owns the name. Routes of this
 //! namespace count in all clusters ("namespace sameness"). The status of a route has no effect on ownership, so that the
 //! failure of an application or Gateway never passes a name to another namespace.
+//!
+//! Routes without backends, such as redirects and the routes of ACME solvers, count only if the name has no other route.
 
+use std::sync::Arc;
+
+use super::HostObjects;
 use super::backend::BackendBuilder;
+use super::paths::rule_for;
 use crate::index::cluster::ClusterRef;
-use crate::model::{ClusterId, FederatedService, HostName, Label, Note, Reason, Route};
+use crate::model::{
+    ClusterId, FederatedService, Gateway, Grade, HostName, Label, Note, Reason, Route, RouteKind, sorted_unique,
+};
 use crate::names::Name;
-use crate::settings::{ClaimRule, Claimant, Config, Namespaces, Schema, check_claim};
+use crate::settings::{Claimant, Config, IngressRanges, Namespaces, Schema, ZoneConfig, check_claim};
 
 /// Maximum number of notes (explanations of ignored routes or addresses) that are reported for one host name.
 const MAX_NOTES: usize = 20;
@@ -16,52 +24,75 @@ const MAX_NOTES: usize = 20;
 /// Configured rules that restrict which routes may publish a given host name.
 #[derive(Debug, Default)]
 pub(in crate::index) struct HostRules {
-    /// All DNS zones. Each zone that serves host names of Ingresses and routes has rules that restrict who may use them.
-    zones: Vec<(Name, Option<Vec<ClaimRule>>)>,
+    /// All DNS zones, without the settings of single services.
+    zones: Vec<ZoneConfig>,
     clusters: Vec<ClusterRules>,
 }
 
+/// Settings of a cluster that affect its host names.
 #[derive(Debug)]
-struct ClusterRules {
+pub(super) struct ClusterRules {
     name: Label,
     is_registered: bool,
-    namespaces: Namespaces,
+    pub namespaces: Namespaces,
+    pub ingress: IngressRanges,
 }
 
 impl HostRules {
     pub fn new(config: &Config) -> HostRules {
-        let zones = config.zones.iter();
+        let zones = config.zones.iter().map(|zone| ZoneConfig { services: Default::default(), ..zone.clone() });
         let clusters = config.clusters.iter().map(|cluster| ClusterRules {
             name: cluster.name.clone(),
             is_registered: cluster.is_registered(),
             namespaces: cluster.namespaces.clone(),
+            ingress: cluster.ingress.clone(),
         });
-        HostRules {
-            zones: zones
-                .map(|zone| (zone.name.clone(), (zone.schema == Schema::Hosts).then(|| zone.claims.clone())))
-                .collect(),
-            clusters: clusters.collect(),
-        }
+        HostRules { zones: zones.collect(), clusters: clusters.collect() }
     }
 
     /// Merges the routes for `host` from all `clusters` into one service to answer from; `None` if there are none.
     pub fn join(&self, host: &HostName, clusters: &[ClusterRef<'_>]) -> Option<FederatedService> {
-        let mut claims: Vec<(ClusterId, Route)> = Vec::new();
-        for (id, cluster) in clusters {
-            claims.extend(cluster.hosts().routes_of(host).map(|route| (*id, route)));
+        let mut claims: Vec<Claim<'_>> = Vec::new();
+        for &(cluster, objects) in clusters {
+            let objects = objects.hosts();
+            let claim = |route| Claim { cluster, objects, has_backends: rule_for(&route, host).has_backends(), route };
+            claims.extend(objects.routes_of(host).map(claim));
         }
         if claims.is_empty() {
             return None;
         }
         let mut service = FederatedService::new(host.clone(), Vec::new());
-        if *host != HostName::unnamed() {
-            self.retain_owners(host, &mut claims, &mut service.notes);
-        }
-        for (id, objects) in clusters {
+        let is_named = *host != HostName::unnamed();
+        let zone = is_named.then(|| self.retain_owners(host, &mut claims, &mut service.notes)).flatten();
+        let has_application = claims.iter().any(|claim| claim.has_backends);
+        let mut parts = Vec::with_capacity(clusters.len());
+        for &(id, objects) in clusters {
             let routes: Vec<&Route> =
-                claims.iter().filter(|(cluster, _)| cluster == id).map(|(_, route)| route).collect();
-            let (namespaces, notes) = (&self.clusters[id.index()].namespaces, &mut service.notes);
-            service.backends.extend(BackendBuilder { host, cluster: *id, objects, namespaces, notes }.build(&routes));
+                claims.iter().filter(|claim| claim.cluster == id).map(|claim| &claim.route).collect();
+            let mut builder = BackendBuilder {
+                host,
+                id,
+                cluster: &self.clusters[id.index()],
+                objects,
+                zone_probe: zone.and_then(|zone| zone.probe.as_ref()),
+                has_application,
+                ports_elsewhere: Vec::new(),
+                notes: Vec::new(),
+            };
+            let paths: Vec<_> = routes.iter().flat_map(|route| builder.paths(route)).collect();
+            parts.push((builder, routes, paths));
+        }
+        let working = sorted_unique(parts.iter().flat_map(|(builder, _, paths)| {
+            let paths = paths.iter().filter(|path| path.grade == Grade::Ready);
+            paths.flat_map(|path| &path.ports).map(|(port, _)| (*port, builder.id))
+        }));
+        for (mut builder, routes, paths) in parts {
+            if paths.iter().any(|path| !path.broken_ports.is_empty()) {
+                builder.ports_elsewhere =
+                    working.iter().filter(|(_, id)| *id != builder.id).map(|(port, _)| *port).collect();
+            }
+            service.backends.extend(builder.build(&routes, &paths));
+            service.notes.extend(builder.notes);
         }
         service.notes.sort();
         service.notes.dedup();
@@ -69,35 +100,87 @@ impl HostRules {
         Some(service)
     }
 
-    /// Removes the routes that may not use `host`, and explains why in `notes`. Sorts the others, oldest first.
-    fn retain_owners(&self, host: &HostName, claims: &mut Vec<(ClusterId, Route)>, notes: &mut Vec<Note>) {
-        let mut retain = |claims: &mut Vec<(ClusterId, Route)>, check: &dyn Fn(ClusterId, &Route) -> Option<Reason>| {
-            claims.retain(|(cluster, route)| {
-                let Some(reason) = check(*cluster, route) else { return true };
-                notes.push(Note { cluster: Some(*cluster), subject: Some(route.key.to_string()), reason });
-                false
-            });
-        };
+    /// Removes the routes that may not use `host`, and explains why in `notes`. Sorts the others, oldest first. Returns the
+    /// zone that publishes the name.
+    fn retain_owners(
+        &self,
+        host: &HostName,
+        claims: &mut Vec<Claim<'_>>,
+        notes: &mut Vec<Note>,
+    ) -> Option<&ZoneConfig> {
         let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
-        let zones = self.zones.iter().filter(|(zone, _)| name.is_at_or_below(zone));
-        let Some((zone, Some(rules))) = zones.max_by_key(|(zone, _)| zone.as_wire().len()) else {
-            return retain(claims, &|_, _| Some(Reason::OutsideZones));
-        };
-        retain(claims, &|cluster, route| {
-            let claimant = Claimant { cluster: &self.clusters[cluster.index()].name, namespace: &route.key.namespace };
-            check_claim(rules, zone, &name, claimant).err()
+        let zones = self.zones.iter().filter(|zone| name.is_at_or_below(&zone.name));
+        let zone = zones.max_by_key(|zone| zone.name.as_wire().len()).filter(|zone| zone.schema == Schema::Hosts);
+        let mut refused = Vec::new();
+        claims.retain_mut(|claim| {
+            let reason = zone.map_or(Some(Reason::OutsideZones), |zone| {
+                claim.remove_excluded(host, zone).or_else(|| {
+                    let (cluster, namespace) = (&self.clusters[claim.cluster.index()].name, &claim.route.key.namespace);
+                    check_claim(&zone.claims, &zone.name, &name, Claimant { cluster, namespace }).err()
+                })
+            });
+            reason.map(|reason| refused.push((claim.has_backends, claim.note(reason)))).is_none()
         });
         // Each cluster states the age of its own routes, so registered clusters come after configured ones. Names break
         // ties, so that all instances agree.
-        claims.sort_by_cached_key(|(cluster, route)| {
+        claims.sort_by_cached_key(|Claim { cluster, route, has_backends, .. }| {
             let cluster = &self.clusters[cluster.index()];
-            (cluster.is_registered, route.created_at, route.key.namespace.clone(), &cluster.name, route.key.clone())
+            let age = (cluster.is_registered, route.created_at);
+            (!has_backends, age, route.key.namespace.clone(), &cluster.name, route.key.clone())
         });
-        let Some((cluster, owner)) = claims.first().map(|(cluster, route)| (*cluster, route.key.clone())) else {
-            return;
+        let has_application = claims.first().is_some_and(|claim| claim.has_backends);
+        let counts = |has_backends: bool| has_backends || !has_application;
+        notes.extend(refused.into_iter().filter(|(has_backends, _)| counts(*has_backends)).map(|(_, note)| note));
+        if let Some((cluster, owner)) = claims.first().map(|claim| (claim.cluster, claim.route.key.clone())) {
+            let foreign = claims.extract_if(.., |claim| claim.route.key.namespace != owner.namespace);
+            notes.extend(foreign.filter(|claim| counts(claim.has_backends)).map(|claim| {
+                let (cluster, owner) = (self.clusters[cluster.index()].name.clone(), owner.to_string());
+                claim.note(Reason::ClaimConflict { cluster, owner })
+            }));
+        }
+        zone
+    }
+}
+
+/// Route of one cluster that asks for a host name.
+struct Claim<'a> {
+    cluster: ClusterId,
+    objects: &'a HostObjects,
+    route: Route,
+    /// True if the route leads to an application for this name.
+    has_backends: bool,
+}
+
+impl Claim<'_> {
+    fn note(&self, reason: Reason) -> Note {
+        Note { cluster: Some(self.cluster), subject: Some(self.route.key.to_string()), reason }
+    }
+
+    /// Removes the parents that annotations or the zone's classes exclude. Returns a reason if the whole route is excluded.
+    fn remove_excluded(&mut self, host: &HostName, zone: &ZoneConfig) -> Option<Reason> {
+        let Claim { route, objects, .. } = self;
+        let is_listed = |classes: &Option<Vec<Arc<str>>>, class: &Option<Arc<str>>| {
+            classes.as_ref().is_none_or(|classes| class.as_ref().is_some_and(|class| classes.contains(class)))
         };
-        let conflict =
-            Reason::ClaimConflict { cluster: self.clusters[cluster.index()].name.clone(), owner: owner.to_string() };
-        retain(claims, &|_, route| (route.key.namespace != owner.namespace).then(|| conflict.clone()));
+        if route.annotations.excludes(host) {
+            return Some(Reason::Excluded { object: route.key.to_string() });
+        }
+        if route.key.kind == RouteKind::Ingress && !is_listed(&zone.ingress_classes, &route.class) {
+            return Some(Reason::OtherClass { object: route.key.to_string(), key: "ingressClasses" });
+        }
+        let exclusion = |gateway: &Gateway| match gateway.parent {
+            _ if gateway.annotations.excludes(host) => Some(Reason::Excluded { object: gateway.key.to_string() }),
+            None if !is_listed(&zone.gateway_classes, &gateway.class) => {
+                Some(Reason::OtherClass { object: gateway.key.to_string(), key: "gatewayClasses" })
+            }
+            None | Some(_) => None,
+        };
+        let (gateways, mut reason) = (&objects.gateways.by_key, None);
+        route.parents.retain(|parent| {
+            let Some(direct) = gateways.get(&parent.gateway) else { return true };
+            let own = exclusion(direct).or_else(|| exclusion(gateways.get(direct.parent.as_ref()?)?));
+            own.map(|own| reason = Some(own)).is_none()
+        });
+        reason.filter(|_| route.parents.is_empty())
     }
 }

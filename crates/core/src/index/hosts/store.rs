@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
 
-use crate::model::{GatewayKey, HostName, Route, RouteKey, RouteParent, ServiceKey};
+use crate::model::{GatewayAddresses, GatewayKey, HostName, Label, Route, RouteKey, RouteParent, ServiceKey};
 use crate::pacing::paced;
 
 /// Routes of one cluster.
@@ -33,13 +34,33 @@ struct StoredRoute {
 /// Position in [`RouteStore::routes`].
 pub(super) type RouteId = u32;
 
-/// Search key for routes: a route's own key, or a host name, Service or Gateway that the route refers to.
+/// Search key for routes: a route's own key, or something that the route refers to.
 #[derive(Hash)]
 pub(super) enum Reference<'a> {
     Key(&'a RouteKey),
     Host(&'a HostName),
     Service(&'a ServiceKey),
     Gateway(&'a GatewayKey),
+    /// Address in the status or the annotations of the route.
+    Address(Address<'a>),
+    /// Namespace of a route that has parents, whose listeners may select it by its labels.
+    Namespace(&'a Label),
+}
+
+/// IP address or host name of a load balancer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in crate::index) enum Address<'a> {
+    Ip(IpAddr),
+    Name(&'a str),
+}
+
+impl<'a> Address<'a> {
+    /// Returns all addresses and host names in `lists`.
+    pub fn all<const N: usize>(lists: [&'a GatewayAddresses; N]) -> impl Iterator<Item = Address<'a>> {
+        lists.into_iter().flat_map(|list| {
+            list.ips.iter().copied().map(Address::Ip).chain(list.hostnames.iter().map(|name| Address::Name(name)))
+        })
+    }
 }
 
 impl RouteStore {
@@ -99,7 +120,11 @@ impl RouteStore {
 
     /// Returns the ids of the routes that have `reference`. In rare cases, a hash collision adds unrelated routes.
     pub fn ids(&self, reference: Reference<'_>) -> impl Iterator<Item = RouteId> + use<'_> {
-        let hash = self.hash(reference);
+        self.ids_at(self.hash(reference))
+    }
+
+    /// Returns the ids of the routes that have a reference with this [hash](RouteStore::hash).
+    pub fn ids_at(&self, hash: u32) -> impl Iterator<Item = RouteId> + use<'_> {
         self.references.range((hash, 0)..=(hash, RouteId::MAX)).map(|(_, id)| *id)
     }
 
@@ -136,7 +161,7 @@ impl RouteStore {
         }
     }
 
-    fn hash(&self, reference: Reference<'_>) -> u32 {
+    pub fn hash(&self, reference: Reference<'_>) -> u32 {
         FixedState::with_seed(self.seed).hash_one(reference) as u32
     }
 }
@@ -148,9 +173,13 @@ impl StoredRoute {
 }
 
 fn references<'a>(route: &'a Route, names: &'a [HostName]) -> impl Iterator<Item = Reference<'a>> {
-    let services = route.rules.iter().flat_map(|rule| &rule.services).map(Reference::Service);
+    let services =
+        route.rules.iter().flat_map(|rule| &rule.backends).map(|backend| Reference::Service(&backend.service));
     let gateways = route.parents.iter().map(|parent| Reference::Gateway(&parent.gateway));
-    names.iter().map(Reference::Host).chain(services).chain(gateways).chain([Reference::Key(&route.key)])
+    let addresses = Address::all([&route.addresses, &route.annotations.target]).map(Reference::Address);
+    let namespace = (!route.parents.is_empty()).then_some(Reference::Namespace(&route.key.namespace));
+    let names = names.iter().map(Reference::Host);
+    names.chain(services).chain(gateways).chain(addresses).chain(namespace).chain([Reference::Key(&route.key)])
 }
 
 /// Decodes a stored route. `T` is the route's type, or the type of its first fields if only those are needed.

@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::control::new_index;
 use crate::model::{
-    Condition, FederatedService, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, ListenerProtocol,
-    Route, RouteKey, RouteKind, RouteParent, RouteRule,
+    Condition, FederatedService, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, LabelRequirement,
+    ListenerProtocol, Namespace, NamespaceSelector, Route, RouteBackend, RouteKey, RouteKind, RouteParent, RouteRule,
 };
 use crate::names::Name;
 use crate::settings::{ClaimRule, ClusterConfig, Namespaces, Schema, ZoneConfig};
@@ -45,14 +45,20 @@ fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&str>
         port: 443.try_into().unwrap(),
         protocol: ListenerProtocol::Https,
         route_kinds: vec![RouteKind::Http],
-        route_namespaces: None,
+        route_namespaces: NamespaceSelector(vec![LabelRequirement {
+            key: "banned".into(),
+            values: None,
+            is_negated: true,
+        }]),
         programmed: Condition::Missing,
     };
     Object::Gateway(Gateway {
         key: gateway_key(kind),
         parent: (kind == GatewayKind::ListenerSet).then(|| gateway_key(GatewayKind::Gateway)),
+        class: None,
         listeners: vec![listener],
-        addresses: GatewayAddresses { ips: address.iter().map(|a| a.parse().unwrap()).collect(), hostnames: vec![] },
+        listener_namespaces: NamespaceSelector::default(),
+        addresses: GatewayAddresses { ips: address.iter().map(|a| a.parse().unwrap()).collect(), ..Default::default() },
         programmed: Condition::True,
         annotations: Default::default(),
     })
@@ -67,7 +73,7 @@ fn route(name: &str, created_at: u64, hosts: &[&str], parent: GatewayKind) -> Ro
         created_at,
         rules: vec![RouteRule {
             hosts: hosts.iter().map(|h| host(h)).collect(),
-            services: vec![key("web")],
+            backends: vec![RouteBackend { service: key("web"), port: None }],
             ..RouteRule::default()
         }],
         parents: vec![RouteParent {
@@ -78,6 +84,8 @@ fn route(name: &str, created_at: u64, hosts: &[&str], parent: GatewayKind) -> Ro
             resolved_refs,
         }],
         addresses: GatewayAddresses::default(),
+        class: None,
+        ports: Vec::new(),
         annotations: Default::default(),
     }
 }
@@ -175,7 +183,20 @@ fn any_update() -> impl Strategy<Value = Update> {
         route.iter_mut().for_each(|route| route.key.kind = RouteKind::Service);
         Update::Apply(Object::Service(Service { route: route.map(Box::new), ..service("web lb=104.16.0.9") }))
     });
-    let texts = vec!["slice web-1 web 10.1.0.1", "slice web-1 web 10.1.0.1!", "services:", "slices:"];
+    let mut texts = vec!["slice web-1 web 10.1.0.1", "slice web-1 web 10.1.0.1!", "services:", "slices:"];
+    // The Service of the gateway itself.
+    texts.extend(["service gw lb=104.16.0.1 port=443", "service gw lb=104.16.0.2 port=443", "service gw port=443"]);
+    texts.extend(["slice gw-1 gw 10.1.0.2 port=443", "slice gw-1 gw 10.1.0.2! port=443"]);
+    let namespace = any::<bool>().prop_map(|is_banned| {
+        let labels = is_banned.then(|| ("banned".to_owned(), String::new())).into_iter().collect();
+        Update::Apply(Object::Namespace(Namespace { name: label("ns"), labels }))
+    });
+    let ingress = (labels(), prop::option::of(Just([104, 16, 0, 1].into()))).prop_map(|(label, address)| {
+        let mut ingress = Route { parents: vec![], ..route("ingress", 1, &[label], GatewayKind::Gateway) };
+        (ingress.key.kind, ingress.addresses.ips) = (RouteKind::Ingress, address.into_iter().collect());
+        ingress.ports.push((443.try_into().unwrap(), ListenerProtocol::Tls));
+        Update::Apply(Object::Route(ingress))
+    });
     prop_oneof![
         any_route().prop_map(Update::Apply),
         name().prop_map(|name| Update::Delete(ObjectKind::HttpRoute, object_key(name))),
@@ -188,6 +209,9 @@ fn any_update() -> impl Strategy<Value = Update> {
             .prop_map(|(kind, host, address)| Update::Apply(gateway(kind, host, address))),
         kind().prop_map(|kind| Update::Delete(kind.into(), object_key("infra/gw"))),
         annotated,
+        namespace,
+        ingress,
+        prop::sample::select(texts.clone()).prop_map(|text| update(text).unwrap()),
         prop::sample::select(texts).prop_map(|text| update(text).unwrap()),
     ]
 }

@@ -75,7 +75,7 @@ fn named_ports(names: &str) -> Vec<Port> {
     (1..).zip(names.split(',')).map(|(number, name)| Port { name: Some(label(name)), ..port(number) }).collect()
 }
 
-/// Parses an EndpointSlice: its name and service, followed by `port=N`, `ports=NAME,NAME` or endpoints of the form
+/// Parses an EndpointSlice: its name and service, followed by `port=N`, `ports=NAME,NAME`, `allports` or endpoints of the form
 /// `address[,address][@hostname][!]`. `!` means neither ready nor serving, `!ready` not ready, and `!serving`
 /// not serving.
 pub(super) fn slice(text: &str) -> EndpointSlice {
@@ -88,10 +88,15 @@ pub(super) fn slice(text: &str) -> EndpointSlice {
         service: owner.name,
         endpoints: vec![],
         ports: vec![],
+        has_all_ports: false,
     };
     for word in words {
         if let Some(number) = word.strip_prefix("port=") {
             slice.ports.push(port(number.parse().unwrap()));
+            continue;
+        }
+        if word == "allports" {
+            slice.has_all_ports = true;
             continue;
         }
         if let Some(names) = word.strip_prefix("ports=") {

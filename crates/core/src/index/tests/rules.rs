@@ -12,7 +12,7 @@ fn a_service_without_expected_slices_becomes_unready_after_a_grace_period() {
                 (0, "slice s a 10.1.0.1", "", "", None),
                 (1, "service a", "a", "a ready", None),
                 (2, "slice s a 10.1.0.1!ready", "a", "a unready", None),
-                (3, "slice s a 10.1.0.1!serving", "", "a unready", None),
+                (3, "slice s a 10.1.0.1!serving", "a", "a unready", None),
                 (4, "slice s a 10.1.0.1!serving 10.1.0.2", "a", "a ready", None),
                 (5, "slice s a 10.1.0.2", "", "a ready", None),
                 (6, "slice s a", "a", "a unready", None),
@@ -229,9 +229,10 @@ fn an_endpoint_counts_only_for_the_ports_of_its_slice() {
         run_scenario(name, SlicePolicy::Expected, steps);
     }
     let steps: &[ScenarioStep] = &[
-        (0, "slice s a 10.1.0.1", "", "", None),
+        (0, "slice s a 10.1.0.1 allports", "", "", None),
         (1, "service a ports=http,metrics", "a", "a ready :1 :2", None),
         (2, "slice s a 10.1.0.1 ports=http", "a", "a ready :1 :2 !metrics", None),
+        (3, "slice s a 10.1.0.1", "a", "a unready :1 :2", None),
     ];
     run_scenario("manifests may omit the ports of slices", SlicePolicy::Optional, steps);
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::bindings::append_bindings;
 use super::candidate::ingress_flag;
 use super::port_comparison::PortComparison;
-use super::ports::{DISTINCT_NAMES, PORT_COUNT, WITH_BINDINGS};
+use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
     ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES, PORTS_AT,
     RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE, UNREADY,
@@ -33,6 +33,8 @@ pub(in crate::table) struct CandidateParts<'a> {
     /// True if the service is behind a gateway: clients in its own cluster then get the ingress addresses as well.
     pub is_behind_gateway: bool,
     pub ports: &'a [Port],
+    /// True if SRV answers list the cluster last although it is not ready.
+    pub is_starting: bool,
     pub bindings: &'a [ServiceBinding],
     /// Ready pods of a headless service, grouped by hostname and sorted by it.
     pub hosts: &'a [HostParts<'a>],
@@ -99,13 +101,13 @@ impl Encoder {
     /// ordered by cluster. Addresses beyond [`MAX_CANDIDATE_ADDRESSES`] are omitted.
     pub fn push(&mut self, parts: &CandidateParts<'_>) {
         debug_assert!(self.next < self.candidates);
-        let ports = self.append_ports(parts.ports, parts.bindings);
+        let ports = self.append_ports(parts.ports, parts.bindings, parts.is_starting);
         // Port lists of hosts come first, because pods must directly follow the addresses.
         let mut host_ports: Vec<u32> = Vec::with_capacity(parts.hosts.len());
         for (n, host) in parts.hosts.iter().enumerate() {
             // Most pods share one list in memory.
             let same = n.checked_sub(1).filter(|before| std::ptr::eq(&*parts.hosts[*before].ports, &*host.ports));
-            let at = same.map_or_else(|| self.append_ports(&host.ports, &[]), |before| host_ports[before]);
+            let at = same.map_or_else(|| self.append_ports(&host.ports, &[], false), |before| host_ports[before]);
             host_ports.push(at);
         }
         if !parts.aliases.is_empty() {
@@ -189,12 +191,13 @@ impl Encoder {
     }
 
     /// Encodes ports and their HTTPS/SVCB data, unless the service already has an equal list. Returns the list's offset.
-    fn append_ports(&mut self, ports: &[Port], bindings: &[ServiceBinding]) -> u32 {
+    fn append_ports(&mut self, ports: &[Port], bindings: &[ServiceBinding], is_starting: bool) -> u32 {
         let ports = &ports[..ports.len().min(usize::from(PORT_COUNT))];
         let at = self.octets.len();
         let has_distinct_names = self.port_comparison.compare(ports);
         let mut head = ports.len() as u16 | if has_distinct_names { DISTINCT_NAMES } else { 0 };
         head |= if bindings.is_empty() { 0 } else { WITH_BINDINGS };
+        head |= if is_starting { STARTING } else { 0 };
         self.octets.extend_from_slice(&head.to_le_bytes());
         for (port, flags) in ports.iter().zip(&self.port_comparison.flags) {
             let name = port.name.as_ref().map_or(&[][..], Label::as_bytes);

@@ -11,8 +11,10 @@ const PORT_HEADER: usize = 4;
 pub(super) const DISTINCT_NAMES: u16 = 1 << 15;
 /// Flag of a port list: service bindings (the data of HTTPS and SVCB records) follow the ports.
 pub(super) const WITH_BINDINGS: u16 = 1 << 14;
+/// Flag of a port list: its cluster is [starting](crate::model::ClusterBackend::is_starting).
+pub(super) const STARTING: u16 = 1 << 13;
 /// Mask for the number of ports in the first 16 bits of an encoded port list.
-pub(super) const PORT_COUNT: u16 = WITH_BINDINGS - 1;
+pub(super) const PORT_COUNT: u16 = STARTING - 1;
 /// Flag of an encoded port: another port with the same number represents it in SRV answers that list all ports.
 pub(crate) const REPEATED_NUMBER: u8 = 1 << 6;
 /// Flag of an encoded port: an earlier port of the list has the same name, protocol and number.
@@ -89,6 +91,11 @@ impl<'a> PortList<'a> {
     /// Reports whether no two ports share name and protocol, so each `_port._proto` has one SRV record per target.
     pub fn has_distinct_names(self) -> bool {
         u16_at(self.octets, self.offset) & DISTINCT_NAMES != 0
+    }
+
+    /// Reports whether SRV answers list the cluster last although it is not ready.
+    pub fn is_starting(self) -> bool {
+        u16_at(self.octets, self.offset) & STARTING != 0
     }
 
     /// Returns the position of this list within the service's encoded entry.

@@ -1,0 +1,304 @@
+//! The rule for whether a cluster can serve a host name.
+//!
+//! A request follows a path: load balancer, gateway, listener, route, backend. Each link gives evidence for the path,
+//! gives evidence against it, or is unknown.
+//!
+//! | link | for | against | unknown |
+//! |---|---|---|---|
+//! | load balancer | the status has an address | it has none | |
+//! | gateway | its Service has a ready endpoint | it has none | no Service has the gateway's address and port |
+//! | listener | it or its Gateway is `Programmed` | one of them is not, or both have no status | an Ingress has no listeners |
+//! | route | it is `Accepted` | it is not, or `ResolvedRefs` is false | an Ingress has no conditions |
+//! | backend | a ready endpoint has the route's port | none has, or all weights are 0 | ExternalName and other kinds |
+//!
+//! A path is ready if there is no evidence against it. Endpoints are stronger evidence than conditions, because
+//! controllers set a condition for the fault of a single rule, too. An unready path with endpoints therefore has the
+//! [grade](Grade) between those of ready paths and paths without endpoints. `table::views` selects the paths of each view.
+
+use std::num::NonZeroU16;
+
+use super::{Address, StoredKey};
+use crate::index::cluster::ClusterObjects;
+use crate::index::stored::PortState;
+use crate::model::{
+    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayListener, Grade, HostName, ListenerProtocol, Reason,
+    Route, RouteBackend, RouteParent, RouteRule, ServiceKey, prefer,
+};
+
+/// Port of a load balancer, with the protocol that the gateway expects on it.
+pub(super) type GatewayPort = (NonZeroU16, ListenerProtocol);
+
+/// Way by which requests for a host name reach an application: an Ingress, or a route with one of its parents.
+pub(super) struct Path<'a> {
+    pub route: &'a Route,
+    /// Part of the route that applies to the host name.
+    pub rule: &'a RouteRule,
+    /// Gateway that receives the requests; `None` for an Ingress.
+    pub gateway: Option<&'a Gateway>,
+    /// Addresses to publish.
+    pub addresses: &'a GatewayAddresses,
+    pub is_internal: bool,
+    /// Ports on which the gateway serves the host name. If all listeners have a fault, these are their ports.
+    pub ports: Vec<GatewayPort>,
+    /// Ports that should serve the host name, but whose listeners have a fault, such as a missing certificate.
+    pub broken_ports: Vec<(NonZeroU16, Reason)>,
+    pub is_accepted: bool,
+    /// First evidence against the path; `None` if it is ready.
+    pub unready: Option<Reason>,
+    pub grade: Grade,
+}
+
+/// Parent of a route that serves a host name.
+pub(super) struct Attachment<'a> {
+    pub parent: &'a RouteParent,
+    pub gateway: &'a Gateway,
+    /// Direct parent of the route: `gateway` or one of its ListenerSets.
+    pub owner: &'a Gateway,
+    /// Listeners of `owner` that serve the host name.
+    pub listeners: Vec<&'a GatewayListener>,
+}
+
+/// LoadBalancer Service that has an address of a gateway.
+pub(in crate::index) struct GatewayService {
+    pub key: ServiceKey,
+    pub is_internal: bool,
+    /// TCP ports, each with false if it is known to have no ready endpoint.
+    pub ports: Vec<(NonZeroU16, bool)>,
+}
+
+impl GatewayService {
+    /// Returns whether `port` may have a ready endpoint, or `None` if the Service lacks the port.
+    fn serves(&self, port: NonZeroU16) -> Option<bool> {
+        self.ports.iter().find(|(number, _)| *number == port).map(|(_, may_be_ready)| *may_be_ready)
+    }
+}
+
+impl<'a> Path<'a> {
+    /// Returns the path through an Ingress.
+    pub fn of_ingress(route: &'a Route, host: &HostName, objects: &ClusterObjects) -> Path<'a> {
+        let mut path = Path::new(route, host, None, true);
+        path.ports.clone_from(&route.ports);
+        path.check_gateway(&[], objects);
+        path.check_backends(objects);
+        path
+    }
+
+    /// Returns the path through a route's parent. If `has_own_target` is false, the route's annotation `target` is ignored.
+    pub fn of_route(
+        route: &'a Route,
+        host: &HostName,
+        attachment: &Attachment<'a>,
+        has_own_target: bool,
+        objects: &ClusterObjects,
+    ) -> Path<'a> {
+        let Attachment { parent, gateway, owner, ref listeners } = *attachment;
+        let (mut path, gateways) = (Path::new(route, host, Some(gateway), has_own_target), [gateway, owner]);
+        path.check_listeners(gateways, listeners);
+        path.check_conditions(parent, objects);
+        path.check_gateway(listeners, objects);
+        path.check_backends(objects);
+        path
+    }
+
+    /// Returns a path without ports and without evidence against it.
+    fn new(route: &'a Route, host: &HostName, gateway: Option<&'a Gateway>, has_own_target: bool) -> Path<'a> {
+        let status = gateway.map_or(&route.addresses, |gateway| &gateway.addresses);
+        let mut targets =
+            has_own_target.then_some(&route.annotations).into_iter().chain(gateway.map(|gateway| &gateway.annotations));
+        Path {
+            route,
+            rule: rule_for(route, host),
+            gateway,
+            addresses: targets.find(|own| !own.target.is_empty()).map_or(status, |own| &own.target),
+            is_internal: false,
+            ports: Vec::new(),
+            broken_ports: Vec::new(),
+            is_accepted: true,
+            unready: None,
+            grade: Grade::Ready,
+        }
+    }
+
+    pub fn gateway_key(&self) -> Option<&'a GatewayKey> {
+        self.gateway.map(|gateway| &gateway.key)
+    }
+
+    /// Records evidence against the path, which limits it to `grade`.
+    fn count_against(&mut self, grade: Grade, reason: Reason) {
+        self.grade = self.grade.min(grade);
+        self.unready.get_or_insert(reason);
+    }
+
+    /// Reports whether the gateway serves the host name on `port` by this path.
+    pub fn serves(&self, port: NonZeroU16) -> bool {
+        self.ports.iter().any(|(own, _)| *own == port) && self.broken_ports.iter().all(|(own, _)| *own != port)
+    }
+
+    fn check_listeners(&mut self, gateways: [&Gateway; 2], listeners: &[&GatewayListener]) {
+        let mut working = listeners.to_vec();
+        prefer(&mut working, |listener| !matches!(listener.programmed, Condition::False(_)));
+        // If the status confirms only some listeners, the others are new and may not work yet.
+        prefer(&mut working, |listener| listener.programmed == Condition::True);
+        for gateway in gateways {
+            // Traefik omits the condition of the Gateway while any of its listeners has a fault.
+            let is_confirmed = working.iter().any(|listener| listener.programmed == Condition::True);
+            if gateway.programmed != Condition::True && !(gateway.programmed == Condition::Missing && is_confirmed) {
+                let (gateway, condition) = (gateway.key.clone(), gateway.programmed.clone());
+                self.count_against(Grade::Doubtful, Reason::NotProgrammed { gateway, condition });
+            }
+        }
+        for listener in listeners.iter().filter(|listener| matches!(listener.programmed, Condition::False(_))) {
+            let (gateway, condition) = (gateways[1].key.clone(), listener.programmed.clone());
+            let reason = Reason::ListenerNotProgrammed { gateway, listener: listener.name.to_string(), condition };
+            if working.contains(listener) {
+                self.count_against(Grade::Doubtful, reason.clone());
+            }
+            if working.contains(listener) || working.iter().all(|other| other.port != listener.port) {
+                self.broken_ports.push((listener.port, reason));
+            }
+        }
+        self.ports = working.iter().map(|listener| (listener.port, listener.protocol)).collect();
+    }
+
+    fn check_conditions(&mut self, parent: &RouteParent, objects: &ClusterObjects) {
+        let route = || self.route.key.to_string();
+        self.is_accepted = parent.accepted == Condition::True;
+        if !self.is_accepted {
+            let (gateway, condition) = (parent.gateway.clone(), parent.accepted.clone());
+            self.count_against(Grade::Doubtful, Reason::NotAccepted { route: route(), gateway, condition });
+        } else if let Condition::False(reason) = &parent.resolved_refs
+            && !self.blames_idle_backend(reason, objects)
+        {
+            let condition = parent.resolved_refs.clone();
+            self.count_against(Grade::Doubtful, Reason::UnresolvedRefs { route: route(), condition });
+        }
+    }
+
+    /// Reports whether `ResolvedRefs: False` with this `reason` can only concern a backend that answers no client, such as
+    /// a canary with the weight 0 whose Service does not exist yet.
+    fn blames_idle_backend(&self, reason: &str, objects: &ClusterObjects) -> bool {
+        let is_blameless = |RouteBackend { service, port }: &RouteBackend| match reason {
+            "BackendNotFound" => !matches!(
+                objects.port_state(service, port.as_ref()),
+                PortState::MissingService | PortState::MissingPort
+            ),
+            "RefNotPermitted" => service.namespace == self.route.key.namespace,
+            _ => false,
+        };
+        self.rule.has_idle_backend && !self.rule.has_unknown_backend && self.rule.backends.iter().all(is_blameless)
+    }
+
+    /// Checks the load balancer and the gateway's pods. A gateway that has crashed cannot update its own status.
+    fn check_gateway(&mut self, listeners: &[&GatewayListener], objects: &ClusterObjects) {
+        let (key, status) = match self.gateway {
+            Some(gateway) => (StoredKey::Gateway(gateway.key.clone()), &gateway.addresses),
+            None => (StoredKey::Route(self.route.key.clone()), &self.route.addresses),
+        };
+        let has_target = !std::ptr::eq(status, self.addresses);
+        if !has_target && (status.is_empty() || objects.hosts().lost_addresses.contains_key(&key)) {
+            let object = self.gateway_key().map_or_else(|| self.route.key.to_string(), ToString::to_string);
+            self.count_against(Grade::Doubtful, Reason::NoAddress { object });
+        }
+        let mut services = self.find_services(self.addresses, objects);
+        let declared = self.addresses.is_internal.or(self.gateway.and_then(|own| own.annotations.target.is_internal));
+        let repeats_status =
+            || Address::all([self.addresses]).any(|own| Address::all([status]).any(|other| other == own));
+        let declared = declared.or(status.is_internal.filter(|_| repeats_status()));
+        self.is_internal = declared.unwrap_or_else(|| services.iter().any(|service| service.is_internal));
+        if services.is_empty() && has_target {
+            services = self.find_services(status, objects);
+        }
+        self.translate_ports(listeners, &services);
+        let without_endpoints = self.ports.iter().find_map(|&(port, _)| {
+            let service = services.iter().find(|service| service.serves(port) == Some(false))?.key.clone();
+            let has_other = services.iter().any(|service| service.serves(port) == Some(true));
+            (!has_other).then_some(Reason::GatewayWithoutEndpoints { service, port })
+        });
+        if let Some(reason) = without_endpoints {
+            self.count_against(Grade::WithoutEndpoints, reason);
+        }
+    }
+
+    /// Returns the gateway's own Services among those with one of `addresses`. On k3s and with MetalLB, unrelated Services
+    /// have the same address and other ports.
+    fn find_services(&self, addresses: &GatewayAddresses, objects: &ClusterObjects) -> Vec<GatewayService> {
+        let likeness = |service: &GatewayService| {
+            let has = |port| service.serves(port).is_some();
+            let exact = self.ports.iter().any(|(port, _)| has(*port));
+            let is_beside = self.gateway.is_some_and(|gateway| gateway.key.namespace == service.key.namespace);
+            (exact || self.ports.iter().any(|(_, protocol)| has(protocol.default_port()))).then_some((is_beside, exact))
+        };
+        let mut services = objects.load_balancers(Address::all([addresses]));
+        let best = services.iter().filter_map(likeness).max();
+        services.retain(|service| best.is_some() && likeness(service) == best);
+        services
+    }
+
+    /// Replaces the ports of listeners by those of the load balancer. In Traefik's chart, the listeners have the ports of
+    /// the container, 8000 and 8443, and the Service has 80 and 443.
+    fn translate_ports(&mut self, listeners: &[&GatewayListener], services: &[GatewayService]) {
+        let Some(gateway) = self.gateway else { return };
+        let is_exposed = |port| services.iter().any(|service| service.serves(port).is_some());
+        let translate = |port: &mut NonZeroU16| {
+            let listener = listeners.iter().find(|listener| listener.port == *port);
+            let Some(default) = listener.map(|listener| listener.protocol.default_port()) else { return };
+            if !is_exposed(*port) && is_exposed(default) && gateway.listeners.iter().all(|other| other.port != default)
+            {
+                *port = default;
+            }
+        };
+        self.ports.iter_mut().for_each(|(port, _)| translate(port));
+        self.broken_ports.iter_mut().for_each(|(port, _)| translate(port));
+    }
+
+    fn check_backends(&mut self, objects: &ClusterObjects) {
+        if let Some((grade, reason)) = backend_fault(self.route, self.rule, objects) {
+            self.count_against(grade, reason);
+        }
+    }
+}
+
+/// Returns the fault of a port that none of the `paths` through one gateway serves, although another cluster does. Clients
+/// use such a port. A listener that still waits for its certificate in all clusters is harmless.
+pub(super) fn broken_port(paths: &[&Path<'_>], is_served_elsewhere: &dyn Fn(NonZeroU16) -> bool) -> Option<Reason> {
+    let mut broken = paths.iter().flat_map(|path| &path.broken_ports);
+    let is_needed = |port| is_served_elsewhere(port) && !paths.iter().any(|path| path.serves(port));
+    broken.find(|(port, _)| is_needed(*port)).map(|(_, reason)| reason.clone())
+}
+
+/// Returns the rule of `route` that applies to `host`. All rules of a route of the Gateway API have the same backends.
+pub(super) fn rule_for<'a>(route: &'a Route, host: &HostName) -> &'a RouteRule {
+    let own = route.rules.iter().find(|rule| rule.hosts.contains(host));
+    own.or(route.rules.first()).expect("a route that claims a host name has a rule")
+}
+
+/// Returns the evidence against the backends of a rule, with the grade that it leaves. One working backend is enough.
+pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterObjects) -> Option<(Grade, Reason)> {
+    if rule.is_switched_off {
+        return Some((Grade::WithoutEndpoints, Reason::SwitchedOff { route: route.key.to_string() }));
+    }
+    if rule.has_unknown_backend || rule.backends.is_empty() {
+        return None;
+    }
+    let mut of_port = None;
+    for RouteBackend { service, port } in &rule.backends {
+        match (objects.port_state(service, port.as_ref()), port.clone()) {
+            (PortState::Ready | PortState::Unknown, _) => return None,
+            // Some controllers, such as ingress-nginx, also accept the number of the target port.
+            (PortState::MissingPort, Some(port)) => {
+                let (route, service) = (route.key.to_string(), service.clone());
+                of_port = Some((Grade::Doubtful, Reason::MissingPort { route, service, port }));
+            }
+            (PortState::UnreadyPort, Some(port)) if of_port.is_none() => {
+                let (route, service) = (route.key.to_string(), service.clone());
+                of_port = Some((Grade::WithoutEndpoints, Reason::UnreadyPort { route, service, port }));
+            }
+            (PortState::MissingPort | PortState::UnreadyPort | PortState::Unready | PortState::MissingService, _) => {}
+        }
+    }
+    of_port.or_else(|| {
+        let mut services: Vec<ServiceKey> = rule.backends.iter().map(|backend| backend.service.clone()).collect();
+        services.dedup();
+        Some((Grade::WithoutEndpoints, Reason::NoReadyEndpoint { route: route.key.to_string(), services }))
+    })
+}

@@ -1,0 +1,74 @@
+//! Choice among the backends that one cluster has for a host name, one for each of its gateways.
+//!
+//! A private gateway beside a public one is common. Each view therefore judges the cluster only by the gateways that have
+//! an address for its clients. This happens after the host names of load balancers are resolved, because only their
+//! addresses show whether they are private.
+
+use std::net::IpAddr;
+
+use super::IngressAddresses;
+use crate::health::Health;
+use crate::model::{AnnotationOverrides, ClusterBackend, Exposure, HostOrigin, ServiceBinding, prefer, sorted_unique};
+use crate::settings::ClusterConfig;
+
+/// Returns one backend per cluster for the clients inside clusters (`internal`) or outside. `backends` must be ordered by
+/// cluster. `health` returns the health of a backend's address.
+pub fn backends_in_view(
+    backends: &[ClusterBackend],
+    clusters: &[ClusterConfig],
+    internal: bool,
+    health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
+) -> Vec<ClusterBackend> {
+    let is_failing = |backend: &ClusterBackend| {
+        let verdicts = backend.ingress.iter().map(|address| health(backend, *address));
+        verdicts.filter(|verdict| *verdict != Health::Unreached).min().is_some_and(|best| best >= Health::Suspect)
+    };
+    let select = |backends: &[ClusterBackend]| {
+        let cluster = &clusters[backends[0].cluster.index()];
+        let mut chosen: Vec<&ClusterBackend> = backends.iter().collect();
+        prefer(&mut chosen, |backend| is_in_view(backend, cluster, internal));
+        let grade = chosen.iter().map(|backend| backend.grade()).max();
+        chosen.retain(|backend| Some(backend.grade()) == grade);
+        // A name can move from a Service to a gateway without a gap.
+        prefer(&mut chosen, |backend| backend.is_behind_gateway());
+        if !chosen[0].is_behind_gateway() {
+            prefer(&mut chosen, |backend| !backend.ingress.is_empty() || !backend.hostnames.is_empty());
+            chosen.truncate(1);
+        }
+        // An internal load balancer can have an address for external clients too, but its others must stay hidden.
+        prefer(&mut chosen, |backend| !internal && !backend.is_internal);
+        prefer(&mut chosen, |backend| internal && !is_in_view(backend, cluster, false) && !is_failing(backend));
+        chosen[1..].iter().fold(chosen[0].clone(), |merged, other| merge(merged, other))
+    };
+    backends.chunk_by(|one, other| one.cluster == other.cluster).map(select).collect()
+}
+
+/// Reports whether a backend has an address for the clients inside clusters (`internal`) or outside.
+pub(super) fn is_in_view(backend: &ClusterBackend, cluster: &ClusterConfig, internal: bool) -> bool {
+    let addresses = IngressAddresses::new(backend, cluster);
+    let is_unresolved = backend.ingress.is_empty() && !backend.hostnames.is_empty();
+    match internal {
+        true => !addresses.internal.is_empty() || is_unresolved || !backend.is_behind_gateway(),
+        false if backend.exposure == Exposure::ClusterOnly => false,
+        false => !addresses.external.is_empty() || is_unresolved && !backend.is_internal,
+    }
+}
+
+/// Adds the addresses of `other` to `merged`. Both are gateways of the same cluster with the same grade.
+fn merge(mut merged: ClusterBackend, other: &ClusterBackend) -> ClusterBackend {
+    merged.ingress = sorted_unique(merged.ingress.iter().chain(&other.ingress).copied());
+    merged.hostnames = sorted_unique(merged.hostnames.iter().chain(&other.hostnames).cloned());
+    merged.is_internal |= other.is_internal;
+    merged.overrides = AnnotationOverrides::or(merged.overrides, other.overrides);
+    // Clients may use the address of either gateway, so only the protocols of both count.
+    let common = |own: &ServiceBinding| {
+        let same = other.bindings.iter().find(|other| (&other.scheme, other.port) == (&own.scheme, own.port))?;
+        Some(ServiceBinding { alpn: own.alpn.intersection(same.alpn), ..own.clone() })
+    };
+    merged.bindings = merged.bindings.iter().filter_map(common).collect();
+    if let Some((origin, HostOrigin { routes, gateways, .. })) = merged.origin.as_mut().zip(other.origin.as_deref()) {
+        origin.routes = sorted_unique(origin.routes.iter().chain(routes).cloned());
+        origin.gateways = sorted_unique(origin.gateways.iter().chain(gateways).cloned());
+    }
+    merged
+}
