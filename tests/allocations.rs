@@ -18,8 +18,11 @@ use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::health::Health;
 use signpost_core::load::Shedding;
-use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, FederatedService, Region, View, ViewRule};
-use signpost_core::settings::{PlaceList, RateLimitConfig};
+use signpost_core::model::{
+    Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, HostName, HostOrigin,
+    Region, ServiceBinding, View, ViewRule,
+};
+use signpost_core::settings::{PlaceList, RateLimitConfig, Schema};
 use signpost_core::table::{RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::{headless, parse_query};
 use signpost_core::test_support::test_query::TestQuery;
@@ -246,6 +249,33 @@ fn answers_allocate_nothing() {
         assert!(published.load(Ordering::Relaxed) >= MIN_PUBLICATIONS, "the publisher makes progress");
         assert_eq!(allocations, 0, "allocations in {answers} answers with a concurrent publisher");
     });
+}
+
+#[test]
+fn answers_for_host_names_allocate_nothing() {
+    let mut config = config((0..3).map(|i| cluster(&format!("c{i}"), "r")).collect());
+    config.zones[0].schema = Schema::Hosts;
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let behind_gateway = |mut backend: ClusterBackend| {
+        backend.cluster_address = ClusterAddress::Virtual(Vec::new());
+        backend.bindings = vec![ServiceBinding::https(HTTPS_PORT, Alpn::H2)];
+        backend.origin = Some(Box::new(HostOrigin { is_behind_gateway: true, ..HostOrigin::default() }));
+        backend
+    };
+    // The wildcard takes the full path.
+    for host in ["shop.example.com", "*.example.com"] {
+        let key = FederatedKey::Host(HostName::parse(host).unwrap());
+        server.publish(key, backends(1).into_iter().map(behind_gateway).collect());
+    }
+    let queries = ["shop A", "shop AAAA", "shop HTTPS", "other A", "other HTTPS"];
+    let queries = queries.map(|text| (parse_query(text).to_vec(), Transport::Udp, RcodeClass::NoError)).into();
+    let TestServer { reader, responder, .. } = server;
+    let mut answer_loop = AnswerLoop { reader, responder, buffer: vec![0; 65_535], queries };
+    // The first use of the table registers this thread as a reader.
+    answer_loop.round();
+    let before = ALLOCATIONS.get();
+    let answers = answer_loop.round();
+    assert_eq!(ALLOCATIONS.get() - before, 0, "allocations in {answers} answers");
 }
 
 /// Sends the queries in groups, each after the PROXY header, and checks the response code of each answer. Returns the

@@ -77,7 +77,7 @@ pub struct QuerySlot {
     zone_label: u8,
     /// True if the fast path is disabled, see [`Responder::full_path_only`].
     full_path_only: bool,
-    /// Position of the labels `SERVICE.NAMESPACE` in the name.
+    /// Position of the labels `SERVICE.NAMESPACE` in the name, or of a host name's labels before the zone.
     service: NamePart,
     /// Closest enclosing zone of the name.
     zone: ZoneIndex,
@@ -237,24 +237,29 @@ impl Responder {
         }
         cold_path();
         if let Some(entry) = entry
-            && let Some(action) = self.answer_among_ready(index, table, entry, buffer)
+            && let Some(action) = match entry.has_uniform_gateways() {
+                true => self.answer_other_compact::<true>(index, table, entry, buffer),
+                false => self.answer_other_compact::<false>(index, table, entry, buffer),
+            }
         {
             return action;
         }
         self.answer_full_path(index, table, entry, buffer)
     }
 
-    /// Answers the query in slot `index` on the fast path, for a service (`entry`) that is unready in some clusters.
-    /// Returns `None` if the fast path cannot answer, for example because the ready clusters differ in weight or ports.
+    /// Answers the query in slot `index` on the fast path, if `entry` is a host name with uniform gateways (`GATEWAYS`) or
+    /// a service that is unready in some clusters. Returns `None` if the fast path cannot answer, for example because the
+    /// clusters differ in weight or ports.
+    // Each of the two cases is a function of its own, so that it leaves the registers to the other cases.
     #[inline(never)]
-    fn answer_among_ready(
+    fn answer_other_compact<const GATEWAYS: bool>(
         &mut self,
         index: usize,
         table: &PinnedTable<'_>,
         entry: ServiceEntry<'_>,
         buffer: &mut [u8],
     ) -> Option<ResponseAction> {
-        if !entry.is_uniform_among_ready() {
+        if !GATEWAYS && !entry.is_partly_ready() {
             return None;
         }
         let slot = &self.slots[index];
@@ -262,13 +267,11 @@ impl Responder {
         let Client { address, policy, .. } = &slot.client;
         let view = table.view(policy.view, address, slot.plain.subnet().is_some());
         let client_context = || table.client_context(view, || slot.client_address());
-        let (length, rcode) = slot.fast_answer(table.zone_at(slot.zone)).answer_uniform::<true>(
-            table,
-            client_context,
-            entry,
-            buffer,
-            &mut self.random,
-        )?;
+        let (answer, random) = (slot.fast_answer(table.zone_at(slot.zone)), &mut self.random);
+        let (length, rcode) = match GATEWAYS {
+            true => answer.answer_gateways(table, client_context, entry, buffer, random)?,
+            false => answer.answer_uniform::<true>(table, client_context, entry, buffer, random)?,
+        };
         let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
@@ -371,12 +374,23 @@ impl QuerySlot {
         if self.full_path_only {
             return;
         }
-        let Some((front, (index, zone))) = self.plain.read(buffer, length, |name| table.find_service_zone(name)) else {
+        let found = self.plain.read(
+            buffer,
+            length,
+            #[inline(always)]
+            |name, only_innermost| table.find_apex(name, only_innermost),
+        );
+        let Some((front, (index, zone))) = found else {
             cold_path();
             return;
         };
-        self.service = front.last_two;
-        self.hash = table.hash_name(zone, self.plain.part(front.last_two));
+        self.service = match front.labels {
+            2 => front.last_two,
+            _ if zone.has_hosts() => front.all(),
+            0 | 1 => return,
+            _ => front.last_two,
+        };
+        self.hash = table.hash_name(zone, self.plain.part(self.service));
         (self.zone, self.zone_label) = (index, zone.label());
         self.stage = ReadStage::Parsed;
         let needs_full_path = table.needs_full_path() || self.client.transport != Transport::Udp;

@@ -37,5 +37,5 @@ pub(crate) use candidate::VisibleCandidate;
 pub use selection::Band;
 pub(crate) use selection::Selection;
 pub(crate) use targets::{RequestedPorts, SrvNumbers, TargetName, Targets};
-pub(crate) use uniform::{CandidateLoads, EqualCandidates, RankedAddress, UniformTargets};
+pub(crate) use uniform::{CandidateLoads, EqualCandidates, RankedAddress, RankedGateways, UniformTargets};
 pub(crate) use view::{Scratch, ServiceView};

@@ -1,11 +1,15 @@
-//! Fast path for most queries: UDP queries for a service's own name or, with the type SRV, its named ports.
+//! Fast path for most queries over UDP: those for a service's own name, SRV queries for its named ports, and A, AAAA and
+//! HTTPS queries for host names.
 //!
-//! The zone file must have no records at or above such names, so that the answer depends only on the
-//! service's entry in the table. The answers equal those of the full path octet for octet, which tests check.
+//! The answer must depend only on the name's entry in the table. For services, the zone file must therefore have no
+//! records at or above such names. A host name that the zone file overrides has no compact entry, which the fast path
+//! requires. The answers equal those of the full path octet for octet, which tests check.
 //! The full path answers all queries that the fast path cannot answer.
 //!
 //! Most functions for A queries are marked `inline(always)`. Otherwise, unrelated changes alter the
 //! compiler's decisions, which costs 38 to 88 instructions per query.
+
+mod gateways;
 
 use std::mem;
 
@@ -35,6 +39,10 @@ const MAX_UNIFORM_ANSWER: usize = MAX_UNIFORM_CANDIDATES * A_RECORD;
 pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> bool {
     // The answer's OPT record may only need a client subnet and a cookie.
     let has_simple_edns = plain.edns.as_ref().is_none_or(|edns| edns.version == 0 && !edns.nsid);
+    if !zone.allows_fast_path() {
+        // The zone file can have records of other types at a host name, such as MX and CAA.
+        return zone.has_hosts() && matches!(plain.qtype, rtype::A | rtype::AAAA | rtype::HTTPS) && has_simple_edns;
+    }
     let expected_labels = match plain.qtype {
         rtype::A => SERVICE_LABELS,
         rtype::SRV => PORT_LABELS + SERVICE_LABELS,
@@ -42,14 +50,14 @@ pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> boo
         rtype::OPT | rtype::DS | rtype::NXNAME.. => return false,
         _ => SERVICE_LABELS,
     };
-    zone.allows_fast_path() && labels == expected_labels && has_simple_edns
+    labels == expected_labels && has_simple_edns
 }
 
 /// Query that the fast path answers, with its zone and the position of the service's name.
 #[derive(Clone, Copy)]
 pub(super) struct FastAnswer<'a> {
     pub plain: &'a PlainQuery,
-    /// Position of the labels `SERVICE.NAMESPACE` in the name.
+    /// Position of the labels `SERVICE.NAMESPACE` in the name, or of a host name's labels before the zone.
     pub service: NamePart,
     /// True if the listener uses client subnets.
     pub use_subnet: bool,
@@ -141,7 +149,7 @@ impl FastAnswer<'_> {
         let client_context = client_context();
         let view = ServiceView::new(table, entry, zone, client_context);
         let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
-        let ranking = view.rank_uniform::<ONLY_READY>(&mut ranked, &mut loads, random);
+        let ranking = view.rank_uniform(ONLY_READY, &mut ranked, &mut loads, random);
         let (length, counts) = match port {
             Some(port) => {
                 let (length, count) =

@@ -49,7 +49,8 @@ impl Responder {
             slot.zone = zone.unwrap_or_default();
             (zone, None)
         } else {
-            (Some(slot.zone), Some(slot.hash))
+            // The hash is only valid in this zone, and a DS query for its apex is answered from the zone above.
+            (Some(slot.zone), (query.qtype != rtype::DS).then_some(slot.hash))
         };
         let client = &slot.client;
         let view = table.view(client.policy.view, &client.address, slot.plain.subnet().is_some());

@@ -9,7 +9,7 @@
 mod addresses;
 pub(super) mod explanation;
 pub(super) mod srv;
-mod svcb;
+pub(super) mod svcb;
 
 use self::svcb::RequestedBinding;
 use crate::model::{HTTPS_PORT, HTTPS_SCHEME, Protocol};

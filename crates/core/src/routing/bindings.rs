@@ -84,7 +84,8 @@ impl<'a> ServiceView<'a> {
                 }
             }
         }
-        addresses.sort_unstable_by_key(|address| address.group);
+        // The offset keeps the clusters of a group in their stored order, as the fast path does.
+        addresses.sort_unstable_by_key(|address| (address.group, address.offset));
         let count = addresses.len().min(self.limits.address_limit(addresses.len(), None)).min(MAX_HINTS);
         if let Some(affinity) = affinity {
             self.order_by_affinity(v4, AddressSource::Service, scratch, affinity);

@@ -3,11 +3,14 @@
 //!
 //! Each candidate has one address, so ranking works on one 64-bit word per candidate instead of a list of
 //! candidates. The answers equal those of the full path octet for octet, with the same random numbers.
+//! `gateways.rs` uses the same ranking for host names, whose gateways can have several addresses.
 
+mod gateways;
 mod ranked;
 
 use std::hint::cold_path;
 
+pub use gateways::RankedGateways;
 pub use ranked::RankedAddress;
 use ranked::{band_length, group_length, sort};
 
@@ -28,7 +31,7 @@ impl ServiceView<'_> {
     /// or as a whole. No cluster may be unresponsive or have lost most of its services either.
     #[inline(always)]
     fn ignores_load(&self) -> bool {
-        self.entry.is_uniform_without_load() && self.unimpaired
+        !self.entry.has_states() && self.unimpaired
     }
 
     /// Fills `ranked` with the address that this client gets for each cluster, in stored order. Returns the filled part.
@@ -49,10 +52,11 @@ impl ServiceView<'_> {
 
     /// Sorts the clusters of a uniform service (equal weights and ports, one address each) by distance and load.
     ///
-    /// `ranked` and `loads` are empty buffers that hold the result. If `ONLY_READY` is true, unready clusters are left out.
+    /// `ranked` and `loads` are empty buffers that hold the result. If `only_ready` is true, unready clusters are left out.
     #[inline(always)]
-    pub fn rank_uniform<'i, const ONLY_READY: bool>(
+    pub fn rank_uniform<'i>(
         &'i self,
+        only_ready: bool,
         ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES],
         loads: &'i mut CandidateLoads,
         random: &mut Random,
@@ -60,7 +64,7 @@ impl ServiceView<'_> {
         let ignores_load = self.ignores_load();
         let ranked = self.candidate_addresses(ranked);
         let depends_on_load = !ignores_load && self.apply_load(ranked, loads);
-        let ranked = if ONLY_READY { keep_ready(self.entry, ranked) } else { ranked };
+        let ranked = if only_ready { keep_ready(self.entry, ranked) } else { ranked };
         sort(ranked);
         let first_band = band_length(ranked, 0);
         let first_band = if depends_on_load && first_band < ranked.len() {
@@ -68,6 +72,8 @@ impl ServiceView<'_> {
         } else {
             first_band
         };
+        // An entry also has states if its clusters only differ in readiness. The ready ones then have equal weights.
+        let ignores_load = ignores_load || only_ready && self.unimpaired && !depends_on_load;
         UniformRanking { view: self, ranked, loads, first_band, ignores_load }
     }
 

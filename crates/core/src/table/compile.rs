@@ -172,7 +172,10 @@ impl Compiler {
         let service_config = config.zones[zone.config_index].services.get(&service.key);
         self.encode(service, &mut names, service_config, &config.clusters, overrides);
         let shares_addresses = self.shares_addresses();
-        Ok(CompiledService { entry: self.encoder.end(shares_addresses), notes: names.notes })
+        Ok(CompiledService {
+            entry: self.encoder.end(shares_addresses, names.is_overridden_host()),
+            notes: names.notes,
+        })
     }
 
     /// Encodes the entry of a service. `service_config` contains the service's settings from the

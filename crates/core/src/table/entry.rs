@@ -50,10 +50,14 @@
 //! states       only with WITH_STATES, for each candidate: bits of its `Shedding` and UNREADY (2)
 //! port list    ports of every candidate
 //! ```
+//!
+//! [Uniform gateways](ServiceEntry::has_uniform_gateways) have this layout too. Their addresses follow the port list, and
+//! [`GatewaySpans`] take the places of both the ingress address and the clusterIP.
 
 mod bindings;
 mod candidate;
 mod encoder;
+mod gateways;
 mod pods;
 mod port_comparison;
 mod ports;
@@ -65,6 +69,7 @@ pub(crate) use bindings::BindingEntry;
 pub(super) use candidate::RuntimeState;
 pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
+pub(crate) use gateways::GatewaySpans;
 pub(crate) use pods::{Host, PodList};
 pub(crate) use ports::{PortEntry, PortList};
 
@@ -91,6 +96,8 @@ const SERVICE_WITH_SHARED_ADDRESSES: u8 = 1;
 /// Value of the octet `kind` for a service that is stored in the compact layout (see the module's documentation).
 const UNIFORM_SERVICE: u8 = 2;
 pub(super) const NAMESPACE: u8 = 3;
+/// Flag in an entry's `kind` octet: the compact layout stores the addresses of gateways.
+const WITH_GATEWAYS: u8 = 1 << 3;
 /// Flag in an entry's `kind` octet: the compact layout stores a state per cluster, because one sheds load or is unready.
 const WITH_STATES: u8 = 1 << 5;
 /// Flag in an entry's `kind` octet: a cluster of a service in the compact layout is not ready. Unready clusters are omitted
@@ -178,19 +185,29 @@ impl<'a> ServiceEntry<'a> {
         self.0[1] & !WITH_STATES == UNIFORM_SERVICE
     }
 
-    /// Reports whether the entry has the compact layout. It is used if `is_uniform` holds, apart from clusters' readiness.
+    /// Reports whether this is a host name whose clusters are like those of a [uniform](ServiceEntry::is_uniform) service,
+    /// but have gateways instead of clusterIPs. The gateways have the same address families, with any number of addresses.
+    /// The clusters need not be ready.
     #[inline]
-    fn is_compact(self) -> bool {
-        self.0[1] & !(WITH_STATES | WITH_UNREADY) == UNIFORM_SERVICE
+    pub fn has_uniform_gateways(self) -> bool {
+        self.0[1] & WITH_GATEWAYS != 0
     }
 
-    /// Reports whether some, but not all, clusters are unready, and the service is otherwise simple (`is_uniform`).
+    /// Reports whether the entry has the compact layout. It is used for uniform gateways, and if `is_uniform` holds apart
+    /// from the clusters' readiness.
     #[inline]
-    pub fn is_uniform_among_ready(self) -> bool {
-        self.0[1] == UNIFORM_SERVICE | WITH_STATES | WITH_UNREADY && self.compact_readiness().any(|ready| ready)
+    fn is_compact(self) -> bool {
+        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS) == UNIFORM_SERVICE
+    }
+
+    /// Reports whether the entry has the compact layout, and some but not all of its clusters are unready.
+    #[inline]
+    pub fn is_partly_ready(self) -> bool {
+        self.0[1] & WITH_UNREADY != 0 && self.compact_readiness().any(|ready| ready)
     }
 
     /// Returns the readiness of each cluster in a compact entry. Yields nothing if all are ready and none sheds load.
+    #[inline(always)]
     pub(crate) fn compact_readiness(self) -> impl Iterator<Item = bool> {
         self.compact_states().map(|bits| bits & UNREADY == 0)
     }
@@ -199,6 +216,12 @@ impl<'a> ServiceEntry<'a> {
     #[inline]
     pub(crate) fn is_uniform_without_load(self) -> bool {
         self.0[1] == UNIFORM_SERVICE
+    }
+
+    /// Reports whether a cluster in a compact entry is unready or sheds load.
+    #[inline]
+    pub(crate) fn has_states(self) -> bool {
+        self.0[1] & WITH_STATES != 0
     }
 
     /// Returns the weight of each cluster in a compact entry, where all weights are equal. A weight of 0 is returned as 1:
@@ -219,7 +242,7 @@ impl<'a> ServiceEntry<'a> {
     #[inline(always)]
     fn compact_states(self) -> impl Iterator<Item = u16> + use<'a> {
         let at = self.compact_states_at();
-        let count = if self.is_uniform_without_load() { 0 } else { self.len().min(MAX_UNIFORM_CANDIDATES) };
+        let count = if self.has_states() { self.len().min(MAX_UNIFORM_CANDIDATES) } else { 0 };
         self.0[at..at + 2 * count].as_chunks().0.iter().map(|&load| u16::from_le_bytes(load))
     }
 
@@ -253,8 +276,26 @@ impl<'a> ServiceEntry<'a> {
     /// Returns the ports that all clusters of the service share. The entry must have the compact layout.
     #[inline(always)]
     pub(crate) fn uniform_ports(self) -> PortList<'a> {
-        let each = 2 + 8 + if self.is_uniform_without_load() { 0 } else { 2 };
+        let each = 2 + 8 + if self.has_states() { 2 } else { 0 };
         PortList { octets: self.0, offset: name_end(self.0) + 2 + each * self.len() }
+    }
+
+    /// Returns the numbers of IPv4 and of IPv6 addresses that all uniform gateways have together.
+    #[inline(always)]
+    pub(crate) fn gateway_address_counts(self) -> [usize; 2] {
+        let (mut ipv4, mut ipv6) = (0, 0);
+        for octets in self.uniform_addresses() {
+            let spans = GatewaySpans(u32_at(octets, 0));
+            ipv4 += spans.family(true).count as usize;
+            ipv6 += spans.family(false).count as usize;
+        }
+        [ipv4, ipv6]
+    }
+
+    /// Returns the part of the entry in which [`GatewaySpans`] locate the addresses of uniform gateways.
+    #[inline(always)]
+    pub(crate) fn gateway_octets(self) -> &'a [u8] {
+        &self.0[self.uniform_ports().offset..]
     }
 
     /// Returns the number of the port `_port._proto` of a compact entry. Returns `None` if no port or several
@@ -298,7 +339,13 @@ impl<'a> ServiceEntry<'a> {
     #[inline(never)]
     fn compact_candidate(self, n: usize) -> CandidateEntry {
         let (at, count) = (name_end(self.0), self.len());
-        let addresses = at + 2 + 2 * count;
+        let ports = self.uniform_ports().offset as u32;
+        let (mut addresses, mut counts, mut ingress_flags) = ((at + 2 + 2 * count + 8 * n) as u32, [1, 0, 1, 0], 0);
+        if self.has_uniform_gateways() {
+            let [ipv4, ipv6] = [true, false].map(|v4| GatewaySpans(u32_at(self.0, addresses as usize)).family(v4));
+            (addresses, counts) = (ports + ipv4.offset, [ipv4.count as u8, ipv6.count as u8, 0, 0]);
+            ingress_flags = candidate::ingress_flag::GATEWAY;
+        }
         let RuntimeState { ready, shedding } =
             RuntimeState::from_bits(self.compact_states().nth(n).unwrap_or_default());
         let ready = if ready { flag::READY } else { 0 };
@@ -306,9 +353,11 @@ impl<'a> ServiceEntry<'a> {
         let mut fields = [0; CANDIDATE_OCTETS];
         fields[..2].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
         fields[2..4].copy_from_slice(&self.0[at..at + 2]);
-        fields[4..PORTS_AT].copy_from_slice(&[ready | flag::EXPOSED | overloaded, shedding.fraction, 1, 0, 1, 0]);
-        fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&(self.uniform_ports().offset as u32).to_le_bytes());
-        fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&((addresses + 8 * n) as u32).to_le_bytes());
+        fields[4..6].copy_from_slice(&[ready | flag::EXPOSED | overloaded, shedding.fraction]);
+        fields[6..PORTS_AT].copy_from_slice(&counts);
+        fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
+        fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&addresses.to_le_bytes());
+        fields[HEALTH_AT] = ingress_flags;
         CandidateEntry { fields }
     }
 

@@ -9,6 +9,7 @@ use super::{Zone, ZoneNode};
 use crate::model::{ClusterBackend, FederatedService, Label, Note, Pod, Port, Reason, sorted_unique};
 use crate::names::{MAX_NAME_LENGTH, Name};
 use crate::settings::{self, ClusterConfig};
+use crate::wire::rtype;
 
 /// Checker for the DNS names of a service. It adds a note for each name that answers must omit.
 pub(super) struct NameChecker<'a> {
@@ -47,6 +48,12 @@ impl NameChecker<'_> {
     /// Reports whether the zone file has records at the service's own name.
     pub fn has_static_records(&self) -> bool {
         self.zone.has_deep_names() && self.zone.node(self.owner).is_some_and(ZoneNode::has_rrsets)
+    }
+
+    /// Reports whether the name is a host name for which the zone file answers A, AAAA or HTTPS queries.
+    pub fn is_overridden_host(&self) -> bool {
+        let overrides = |node: &ZoneNode| node.replaces_service() || node.rrsets.find(rtype::HTTPS, false).is_some();
+        self.zone.has_hosts() && self.zone.node(self.owner).is_some_and(overrides)
     }
 
     /// Warns if the host name is a wildcard such as `*.example.com`, and the zone file has a name such as `a.example.com`.

@@ -115,13 +115,13 @@ impl PinnedTable<'_> {
     }
 
     /// Returns the zone whose apex is at the start of `name` (wire form; other data may follow), and the apex's length in
-    /// octets. Only finds zones that serve services and have no other zone nested in them.
+    /// octets. With `only_innermost`, it only finds zones that have no other zone nested in them.
     #[inline(always)]
-    pub fn find_service_zone(&self, name: &[u8]) -> Option<((ZoneIndex, &Zone), usize)> {
+    pub fn find_apex(&self, name: &[u8], only_innermost: bool) -> Option<((ZoneIndex, &Zone), usize)> {
         for (n, zone) in self.table.zones.iter().enumerate() {
             let apex = zone.apex.as_wire();
             if name.get(..apex.len()).is_some_and(|name| names_equal(name, apex)) {
-                return zone.is_innermost.then_some(((ZoneIndex(n), zone), apex.len()));
+                return (zone.is_innermost || !only_innermost).then_some(((ZoneIndex(n), zone), apex.len()));
             }
         }
         None

@@ -52,7 +52,7 @@ pub struct Zone {
     label: AtomicU8,
     pub(super) apex: Name,
     label_count: usize,
-    /// True if the zone has services and contains no apex of another zone, so all its names belong to it.
+    /// True if the zone contains no apex of another zone, so all its names belong to it.
     pub(super) is_innermost: bool,
     /// True if a query for `SERVICE.NAMESPACE.ZONE` needs only one lookup of the service. This holds if the zone serves
     /// names of this form, contains no other zone, and its zone file cannot override them.
@@ -71,7 +71,8 @@ pub struct Zone {
     /// True if the zone file may have records, delegations or DNAMEs that override or occlude names of services.
     has_deep_names: bool,
     has_wildcards: bool,
-    /// True if the zone can answer for names that are not stored: by wildcards, or by CNAMEs for ACME challenges.
+    /// True if the zone can answer for names that are not stored: by wildcards of the zone file or of routes, or by
+    /// CNAMEs for ACME challenges.
     has_synthesized_names: bool,
     acme_challenges: Option<Name>,
     /// Names in the zone file, which wildcard hosts of Ingresses and routes must not match. Empty in other kinds of zones.
@@ -229,7 +230,7 @@ impl Zone {
             nxdomain_ttl,
             has_deep_names: schema == ZoneSchema::Hosts,
             has_wildcards: false,
-            has_synthesized_names: config.acme_challenges.is_some(),
+            has_synthesized_names: schema == ZoneSchema::Hosts || config.acme_challenges.is_some(),
             acme_challenges: config.acme_challenges.clone(),
             static_children: if schema == ZoneSchema::Hosts { StaticChildren::new(data) } else { Default::default() },
         };
@@ -333,7 +334,7 @@ impl Zone {
     pub(super) fn set_position(&mut self, before: &[Zone]) {
         // Validation allows at most 256 zones.
         self.number = before.len() as u8;
-        self.is_innermost = self.has_services() && !before.iter().any(|zone| zone.apex.is_at_or_below(&self.apex));
+        self.is_innermost = !before.iter().any(|zone| zone.apex.is_at_or_below(&self.apex));
         self.allows_fast_path = self.is_innermost && self.schema == ZoneSchema::Federation && !self.has_deep_names;
     }
 

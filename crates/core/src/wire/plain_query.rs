@@ -35,8 +35,16 @@ pub struct PlainQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NamePrefix {
     pub labels: usize,
-    /// The last two labels: service and namespace.
+    /// The last two labels: service and namespace. A shorter prefix has all its labels here.
     pub last_two: NamePart,
+}
+
+impl NamePrefix {
+    /// Returns the position of all labels.
+    #[inline(always)]
+    pub fn all(self) -> NamePart {
+        NamePart { start: 0, length: self.last_two.end() as u8 }
+    }
 }
 
 /// Position of some labels within a name.
@@ -66,14 +74,15 @@ impl PlainQuery {
     /// Reads the query in `buffer[..length]`. Octets after `length` may have any value. Returns `None` if this parser
     /// cannot read the message.
     ///
-    /// The callback `zone` gets suffixes of the name that start after `SERVICE.NAMESPACE`, so at the third label or later.
-    /// If a suffix is a zone's name, the callback returns the zone and the length of this name.
+    /// The callback `zone` gets suffixes of the name. If a suffix is a zone's name, the callback returns the zone and the
+    /// length of this name. Its second argument is true if longer suffixes were not tried. The callback must then ignore
+    /// zones that contain other zones, so that the result is always the closest enclosing zone.
     #[inline(always)]
     pub fn read<Z>(
         &mut self,
         buffer: &[u8],
         length: usize,
-        zone: impl Fn(&[u8]) -> Option<(Z, usize)>,
+        zone: impl Fn(&[u8], bool) -> Option<(Z, usize)>,
     ) -> Option<(NamePrefix, Z)> {
         // Every buffer that can hold a response can also hold the longest question.
         let message: &[u8; MAX_QUESTION_END] = buffer.first_chunk()?;
@@ -84,7 +93,7 @@ impl PlainQuery {
         }
         self.copy_lowercase_half(message, 0);
         let (prefix, (zone, octets)) =
-            match self.service_labels().and_then(|(prefix, rest)| Some((prefix, zone(rest)?))) {
+            match self.service_labels().and_then(|(prefix, rest)| Some((prefix, zone(rest, true)?))) {
                 Some(found) => found,
                 None => self.walk_labels(message, &zone)?,
             };
@@ -126,28 +135,26 @@ impl PlainQuery {
         (are_labels && end <= HALF_NAME).then_some(end)
     }
 
-    /// Finds the zone of the queried name when the usual forms, such as `SERVICE.NAMESPACE.ZONE`, did not match. Removes
-    /// two leading labels, then three and so on, until the callback `zone` recognises the rest as the name of a zone. This
-    /// function is not inlined, which leaves more registers for the usual forms.
+    /// Finds the zone of the queried name when the usual forms, such as `SERVICE.NAMESPACE.ZONE`, did not match. Tries the
+    /// whole name and then removes one label after the other, until the callback `zone` recognises the rest as the name of
+    /// a zone. This function is not inlined, which leaves more registers for the usual forms.
     #[inline(never)]
     fn walk_labels<Z>(
         &mut self,
         message: &[u8; MAX_QUESTION_END],
-        zone: &impl Fn(&[u8]) -> Option<(Z, usize)>,
+        zone: &impl Fn(&[u8], bool) -> Option<(Z, usize)>,
     ) -> Option<(NamePrefix, (Z, usize))> {
         self.copy_lowercase_half(message, HALF_NAME);
-        let (mut start, mut here) = (0, 0);
-        for labels in 1..=MAX_PREFIX_LABELS {
-            // A label that ends at the end of `name` has no root label behind it.
-            let Some(&length @ 1..=63) = self.name.get(here) else { break };
-            let end = here + 1 + usize::from(length);
-            if labels >= 2
-                && let Some(found) = zone(self.name.get(end..)?)
-            {
-                let last = NamePart { start: start as u8, length: (end - start) as u8 };
-                return Some((NamePrefix { labels, last_two: last }, found));
+        // Offsets of the last two removed labels, and of the rest.
+        let (mut start, mut last, mut end) = (0, 0, 0);
+        for labels in 0..MAX_PREFIX_LABELS + 1 {
+            let rest = self.name.get(end..)?;
+            if let Some(found) = zone(rest, false) {
+                let last_two = NamePart { start: start as u8, length: (end - start) as u8 };
+                return Some((NamePrefix { labels, last_two }, found));
             }
-            (start, here) = (here, end);
+            let Some(&length @ 1..=63) = rest.first() else { break };
+            (start, last, end) = (last, end, end + 1 + usize::from(length));
         }
         None
     }
@@ -202,8 +209,8 @@ mod tests {
     const ZONES: [&str; 3] = ["example.com", "a-longer-name-of-a-federation.example.org", "."];
 
     /// Returns the index of the zone whose name is at the start of `name`, and the length of the zone's name.
-    fn zone(name: &[u8]) -> Option<(usize, usize)> {
-        ZONES.iter().enumerate().find_map(|(n, zone)| {
+    fn zone(name: &[u8], only_innermost: bool) -> Option<(usize, usize)> {
+        ZONES.iter().enumerate().filter(|(_, zone)| !only_innermost || **zone != ".").find_map(|(n, zone)| {
             let apex = Name::parse(zone).unwrap();
             let apex = apex.as_wire();
             name.get(..apex.len()).is_some_and(|name| names_equal(name, apex)).then_some((n, apex.len()))
@@ -223,7 +230,8 @@ mod tests {
         assert_eq!(plain.edns, request.edns);
         let apex = Name::parse(ZONES[zone]).unwrap().label_count();
         assert_eq!(prefix.labels, query.label_count() - apex);
-        assert_eq!(plain.part(prefix.last_two), query.part(apex + 2, apex));
+        assert_eq!(plain.part(prefix.last_two), query.part(apex + prefix.labels.min(2), apex));
+        assert_eq!(plain.part(prefix.all()), query.prefix(apex));
         true
     }
 
@@ -271,7 +279,7 @@ mod tests {
                 }
                 let read = assert_agrees(&mut plain, &message);
                 // Most queries must be read, and not rejected.
-                let is_usual = damage.is_none() && (2..=MAX_PREFIX_LABELS).contains(&labels.len()) && name <= MAX_PLAIN_NAME && end[2..4] == [0, 1];
+                let is_usual = damage.is_none() && labels.len() <= MAX_PREFIX_LABELS && name <= MAX_PLAIN_NAME && end[2..4] == [0, 1];
                 prop_assert!(read || !is_usual, "{labels:?} {zone}");
                 for length in 0..message.len() {
                     assert_agrees(&mut plain, &message[..length]);

@@ -3,6 +3,7 @@
 mod basics;
 mod concurrency;
 mod federations;
+mod hosts;
 mod load;
 mod load_simulation;
 mod location;

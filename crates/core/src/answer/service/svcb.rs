@@ -4,20 +4,22 @@ use super::RrsetEncoder;
 use crate::model::{Alpn, HTTPS_PORT, HTTPS_SCHEME};
 use crate::names::{MAX_NAME_LENGTH, split_first_name};
 use crate::routing::{MAX_HINTS, Selection};
-use crate::table::entry::{BindingEntry, address_size};
+use crate::table::entry::{BindingEntry, MAX_UNIFORM_CANDIDATES, address_size};
 use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
 use crate::wire::{pointer_to, rtype};
 
 /// Maximum number of SVCB or HTTPS records in an answer. Clients try only the first few.
 const MAX_RECORDS: u16 = 8;
+// The fast path writes a record for every band.
+const _: () = assert!(MAX_UNIFORM_CANDIDATES <= MAX_RECORDS as usize);
+/// Length of a parameter's key and length fields.
+pub(in crate::answer) const PARAMETER_HEADER: usize = 4;
 /// Maximum length of an SVCB record's RDATA in octets: priority, target, five parameters, and their values.
-const MAX_DATA: usize = 2 + MAX_NAME_LENGTH + 5 * 4 + 6 + 2 + MAX_HINTS * (4 + 16);
+const MAX_DATA: usize = 2 + MAX_NAME_LENGTH + 5 * PARAMETER_HEADER + 6 + 2 + MAX_HINTS * (4 + 16);
 
 /// Keys of parameters (RFC 9460 section 14.3.2). A record has them in ascending order.
 mod key {
-    pub const ALPN: u16 = 1;
-    pub const NO_DEFAULT_ALPN: u16 = 2;
     pub const PORT: u16 = 3;
     pub const IPV4_HINT: u16 = 4;
     pub const IPV6_HINT: u16 = 6;
@@ -25,7 +27,7 @@ mod key {
 
 /// Protocol and port that the queried name asks for in SVCB or HTTPS records (RFC 9460).
 #[derive(Clone, Copy)]
-pub(super) enum RequestedBinding<'a> {
+pub(in crate::answer) enum RequestedBinding<'a> {
     /// HTTPS on this port: the service's own name for port 443, otherwise `_PORT._https`.
     Https(u16),
     /// Scheme other than HTTPS, which a query asks for with the label `_SCHEME` before the service's name.
@@ -33,6 +35,7 @@ pub(super) enum RequestedBinding<'a> {
 }
 
 impl RequestedBinding<'_> {
+    #[inline]
     pub fn matches(self, binding: &BindingEntry<'_>) -> bool {
         match self {
             RequestedBinding::Https(port) => binding.scheme == HTTPS_SCHEME.as_bytes() && binding.port == port,
@@ -52,25 +55,31 @@ impl RecordData {
         self.octets[self.length..][..octets.len()].copy_from_slice(octets);
         self.length += octets.len();
     }
+}
 
-    fn begin_parameter(&mut self, key: u16, length: usize) {
-        self.push([key, length as u16].map(u16::to_be_bytes).as_flattened());
-    }
+/// Returns the start of a parameter whose value has `length` octets.
+#[inline(always)]
+fn parameter_header(key: u16, length: usize) -> [u8; PARAMETER_HEADER] {
+    (u32::from(key) << 16 | length as u32).to_be_bytes()
+}
 
-    /// Writes the HTTP versions. HTTP/1.1 is the default, which is not listed.
-    fn push_alpn(&mut self, alpn: Alpn) {
-        let listed: &[u8] = match (alpn.contains(Alpn::H3), alpn.contains(Alpn::H2)) {
-            (true, true) => b"\x02h3\x02h2",
-            (true, false) => b"\x02h3",
-            (false, true) => b"\x02h2",
-            (false, false) => return,
-        };
-        self.begin_parameter(key::ALPN, listed.len());
-        self.push(listed);
-        if !alpn.contains(Alpn::HTTP1) {
-            self.begin_parameter(key::NO_DEFAULT_ALPN, 0);
-        }
-    }
+/// Returns the start of the parameter with `count` IPv4 (`v4`) or IPv6 hints.
+#[inline(always)]
+pub(in crate::answer) fn hint_header(v4: bool, count: usize) -> [u8; PARAMETER_HEADER] {
+    parameter_header(if v4 { key::IPV4_HINT } else { key::IPV6_HINT }, count * address_size(v4))
+}
+
+/// Returns the encoded parameters for the HTTP versions: `alpn` (key 1), then `no-default-alpn` (key 2) if HTTP/1.1 is
+/// not supported. HTTP/1.1 is the default, which is not listed.
+#[inline]
+pub(in crate::answer) fn alpn_parameters(alpn: Alpn) -> &'static [u8] {
+    let both: &[u8] = match (alpn.contains(Alpn::H3), alpn.contains(Alpn::H2)) {
+        (true, true) => b"\0\x01\0\x06\x02h3\x02h2\0\x02\0\0",
+        (true, false) => b"\0\x01\0\x03\x02h3\0\x02\0\0",
+        (false, true) => b"\0\x01\0\x03\x02h2\0\x02\0\0",
+        (false, false) => return &[],
+    };
+    if alpn.contains(Alpn::HTTP1) { &both[..both.len() - PARAMETER_HEADER] } else { both }
 }
 
 impl RrsetEncoder<'_, '_> {
@@ -92,19 +101,19 @@ impl RrsetEncoder<'_, '_> {
             data.octets[2..data.length].make_ascii_lowercase();
         }
         if is_https {
-            data.push_alpn(binding.alpn);
+            data.push(alpn_parameters(binding.alpn));
         } else {
-            data.begin_parameter(key::PORT, 2);
+            data.push(&parameter_header(key::PORT, 2));
             data.push(&binding.port.to_be_bytes());
         }
         let (rtype, common_length) = (if is_https { rtype::HTTPS } else { rtype::SVCB }, data.length);
         for (priority, band) in (1..=MAX_RECORDS).zip(view.binding_bands(selection, scratch, random, affinity)) {
             data.octets[..2].copy_from_slice(&priority.to_be_bytes());
             data.length = common_length;
-            for (v4, key) in [(true, key::IPV4_HINT), (false, key::IPV6_HINT)] {
+            for v4 in [true, false] {
                 let count = view.rank_hints(v4, band, selection, scratch, affinity);
                 if count > 0 {
-                    data.begin_parameter(key, count * address_size(v4));
+                    data.push(&hint_header(v4, count));
                     view.draw_addresses(v4, count, scratch, random).for_each(|address| data.push(address));
                 }
             }

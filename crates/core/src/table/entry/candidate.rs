@@ -39,8 +39,8 @@ pub(crate) mod flag {
 
 /// Flags about the ingress (load balancer) addresses of a candidate, which is one cluster that has the service.
 pub(super) mod ingress_flag {
-    /// Families whose addresses are all down: bit 0 is IPv4, bit 1 is IPv6.
-    pub const DOWN: u8 = 0b11;
+    // Bits 0 and 1 are set if all IPv4 or all IPv6 addresses are down, see `PerFamily::to_bits`.
+
     // A cluster has two candidates if external and internal clients get different addresses.
     pub const EXTERNAL_ONLY: u8 = 1 << 2;
     pub const INTERNAL_ONLY: u8 = 1 << 3;

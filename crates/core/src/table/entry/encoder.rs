@@ -8,9 +8,9 @@ use super::candidate::ingress_flag;
 use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
-    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES, PORTS_AT,
-    RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE, UNREADY,
-    WITH_SETTINGS, WITH_STATES, WITH_UNREADY, encode_limits, flag,
+    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GatewaySpans, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES,
+    PORTS_AT, RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE,
+    UNREADY, WITH_GATEWAYS, WITH_SETTINGS, WITH_STATES, WITH_UNREADY, encode_limits, flag,
 };
 use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
@@ -222,26 +222,36 @@ impl Encoder {
     }
 
     /// Finishes the entry and returns it. `shares_addresses` is true if several clusters have the same address.
-    pub fn end(&mut self, shares_addresses: bool) -> &[u8] {
+    /// `is_overridden` is true if the zone file answers some queries for the name, so that the fast path must not.
+    pub fn end(&mut self, shares_addresses: bool, is_overridden: bool) -> &[u8] {
         debug_assert_eq!(self.next, self.candidates);
-        let entry = ServiceEntry(&self.octets);
-        let first = entry.candidates().next().map(|c| (c.weight(), c.ports_at()));
-        let uniform = |c: CandidateEntry| {
-            let has_details = c.fields[HEALTH_AT] & !ingress_flag::DOWN != 0;
-            let flags = c.flags() & !(flag::OVERLOADED | flag::READY);
-            let healthy = c.health() == IngressHealth::default() && !has_details;
-            let is_uniform = healthy && flags == flag::EXPOSED && c.counts() == [1, 1, 0, 0];
-            is_uniform && first == Some((c.weight(), c.ports_at()))
-        };
         if shares_addresses {
             self.octets[1] |= SERVICE_WITH_SHARED_ADDRESSES;
-        } else if self.octets[1] == SERVICE
-            && (1..=MAX_UNIFORM_CANDIDATES).contains(&self.candidates)
-            && entry.candidates().all(uniform)
-        {
+        } else if !is_overridden && self.fits_compact_layout() {
             return self.write_compact();
         }
         &self.octets
+    }
+
+    /// Reports whether the service is [uniform](ServiceEntry::is_uniform) apart from readiness, or has
+    /// [uniform gateways](ServiceEntry::has_uniform_gateways).
+    fn fits_compact_layout(&self) -> bool {
+        if self.octets[1] != SERVICE || !(1..=MAX_UNIFORM_CANDIDATES).contains(&self.candidates) {
+            return false;
+        }
+        let entry = ServiceEntry(&self.octets);
+        let common = |c: CandidateEntry| (c.weight(), c.ports_at(), c.counts().map(|count| count > 0));
+        let first = common(entry.candidate(0));
+        entry.candidates().all(|c| {
+            let has_simple_addresses = match (&c.fields[HEALTH_AT..], c.counts()) {
+                ([0, 0, 0], [1, 1, 0, 0]) => true,
+                ([ingress_flag::GATEWAY, 0, 0], [ipv4, 0, ipv6, 0]) => {
+                    ipv4 + ipv6 > 0 && self.octets.len() <= usize::from(u16::MAX)
+                }
+                _ => false,
+            };
+            has_simple_addresses && c.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED && common(c) == first
+        })
     }
 
     /// Re-encodes the service in the shorter layout for clusters that all have the same weight and ports.
@@ -257,9 +267,17 @@ impl Encoder {
         compact[1] = UNIFORM_SERVICE;
         compact.extend_from_slice(&first.weight().to_le_bytes());
         entry.candidates().for_each(|c| compact.extend_from_slice(&c.cluster().0.to_le_bytes()));
-        compact.extend_from_slice(&octets[addresses..addresses + 8 * count]);
+        let end = if first.is_behind_gateway() {
+            compact[1] |= WITH_GATEWAYS;
+            let spans = entry.candidates().map(|c| [GatewaySpans::new(c).0.to_le_bytes(); 2]);
+            spans.for_each(|spans| compact.extend_from_slice(spans.as_flattened()));
+            octets.len()
+        } else {
+            compact.extend_from_slice(&octets[addresses..addresses + 8 * count]);
+            addresses
+        };
         append_compact_states(compact, entry.candidates().map(CandidateEntry::state));
-        compact.extend_from_slice(&octets[ports..addresses]);
+        compact.extend_from_slice(&octets[ports..end]);
         compact
     }
 }
@@ -282,7 +300,7 @@ impl ServiceEntry<'_> {
         octets.clear();
         if self.is_compact() {
             octets.extend_from_slice(&self.0[..self.compact_states_at()]);
-            octets[1] = UNIFORM_SERVICE;
+            octets[1] &= !(WITH_STATES | WITH_UNREADY);
             append_compact_states(octets, self.candidates().map(changed_state));
             octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
             return;
