@@ -10,8 +10,10 @@
 mod rig;
 
 use rig::Mix;
+use signpost_testkit::bench::browsers::Gateways;
 
 fn main() -> std::process::ExitCode {
     let servers = ["signpost", "gdnsd", "nsd", "knot", "bind", "pdns", "coredns"];
-    rig::main("peers", &servers, &[Mix::Mixed, Mix::A, Mix::NxDomain, Mix::Edns, Mix::Cookie, Mix::Case])
+    let browser = Mix::Browser(Gateways::DualStack);
+    rig::main("peers", &servers, &[Mix::Mixed, Mix::A, Mix::NxDomain, Mix::Edns, Mix::Cookie, Mix::Case, browser])
 }

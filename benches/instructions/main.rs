@@ -19,17 +19,21 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Output};
 use std::time::Duration;
 
+use signpost::daemon::Offline;
 use signpost::metrics::Metrics;
 use signpost::net::rate_limit::RateLimiter;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, Region, View, ViewRule};
+use signpost_core::random::Random;
 use signpost_core::settings::{AnswerMode, RateLimitConfig};
-use signpost_core::table::{GeoMap, RuntimeOverrides};
+use signpost_core::table::{GeoMap, RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::parse_query;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::{self, TestServer, cluster, config, key, load_balancer};
+use signpost_testkit::bench::browsers::{self, Gateways};
+use signpost_testkit::loopback;
 
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/instructions/budget.txt");
 /// Largest accepted ratio to the budget.
@@ -67,7 +71,7 @@ const KINDS: &[Kind] = &[
     // view has this cluster in a separate band.
     ("a-loaded", |n| parse_query(&format!("l{n}.ns A")), View::External, RcodeClass::NoError),
     ("a-loaded-internal", |n| parse_query(&format!("l{n}.ns A")), View::Internal(ClusterId(0)), RcodeClass::NoError),
-    // One cluster is not ready, which requires the full path.
+    // One cluster is not ready.
     ("a-general", |n| parse_query(&format!("g{n}.ns A")), View::External, RcodeClass::NoError),
     // The client subnet belongs to one of three regions, in which the clusters are located. One cluster sheds
     // half of its answers.
@@ -83,6 +87,9 @@ const KINDS: &[Kind] = &[
     // Without EDNS, the answer contains only a part of the records.
     ("srv-part", |_| parse_query("wide.ns SRV"), View::External, RcodeClass::NoError),
 ];
+
+/// Kinds that consist of the A, AAAA and HTTPS queries for host names that [`browsers`] describes.
+const BROWSER_KINDS: [(&str, Gateways); 2] = [("browser", Gateways::DualStack), ("browser-ipv4", Gateways::Ipv4)];
 
 /// Returns a client-subnet option (RFC 7871) with 198.51.`n`.0/24.
 fn subnet(n: usize) -> [u8; 7] {
@@ -128,12 +135,41 @@ fn start_server(with_location: bool) -> TestServer {
 }
 
 /// Answers a number of batches with queries of one kind. This runs in the child process.
-fn answer_batches(kind: &Kind, batches: usize) {
-    let &(name, query, view, expected) = kind;
+fn run_kind(name: &str, batches: usize) {
+    if let Some(&(_, gateways)) = BROWSER_KINDS.iter().find(|kind| kind.0 == name) {
+        return run_browsers(name, gateways, batches);
+    }
+    let kind = KINDS.iter().find(|kind| kind.0 == name);
+    let &(_, query, view, expected) = kind.expect("the parent process passes the name of a kind");
     let TestServer { reader, .. } = start_server(name == WITH_LOCATION);
+    let queries: Vec<Vec<u8>> = (0..SERVICES).map(|n| query(n).to_vec()).collect();
+    answer_batches(name, &reader, &queries, view, [expected; 2], batches);
+}
+
+/// Reads the host names from manifests, and answers a number of batches with queries for them.
+fn run_browsers(name: &str, gateways: Gateways, batches: usize) {
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let config = browsers::write_signpost(directory.path(), loopback(8053), loopback(8054), gateways);
+    let Offline { reader, .. } = Offline::read(&config.expect("the files can be written")).expect("they are valid");
+    let mut random = Random::new(1);
+    let queries: Vec<Vec<u8>> = (0..RUNS[1] * BATCH).map(|_| browsers::query(&mut random)).collect();
+    let for_aaaa = if gateways == Gateways::Ipv4 { RcodeClass::NoData } else { RcodeClass::NoError };
+    answer_batches(name, &reader, &queries, View::External, [RcodeClass::NoError, for_aaaa], batches);
+}
+
+/// Answers `queries` in turn. Each response must have one of the `expected` codes.
+// Callgrind finds this function by its name, and counts only within it.
+#[inline(never)]
+fn answer_batches(
+    name: &str,
+    reader: &TableReader,
+    queries: &[Vec<u8>],
+    view: View,
+    expected: [RcodeClass; 2],
+    batches: usize,
+) {
     let mut responder = Responder::with_slots(1, BATCH);
     let (mut limiter, mut counters) = (RateLimiter::new(1), Metrics::new().udp_worker());
-    let queries: Vec<Vec<u8>> = (0..SERVICES).map(|n| query(n).to_vec()).collect();
     let mut slots = vec![[0u8; 2048]; BATCH];
     let client = Client {
         address: IpAddr::V4(Ipv4Addr::new(104, 9, 9, 9)),
@@ -159,7 +195,7 @@ fn answer_batches(kind: &Kind, batches: usize) {
                 let action = responder.answer_slot(index, table, slot);
                 match limiter.apply(action, &mut responder, index, table, slot, &mut counters) {
                     ResponseAction::Send { outcome, .. } => {
-                        assert_eq!(outcome.rcode, expected, "{name}");
+                        assert!(outcome.rcode == expected[0] || outcome.rcode == expected[1], "{name}: {outcome:?}");
                         assert!(!outcome.truncated, "{name}");
                     }
                     ResponseAction::Drop(cause) => panic!("{name}: {cause:?}"),
@@ -174,15 +210,18 @@ fn valgrind(arguments: &[&str]) -> Result<Output, String> {
     output.map_err(|error| format!("valgrind: {error} (Debian: apt-get install valgrind)"))
 }
 
-/// Returns the instructions of a run under callgrind, including the start.
+/// Returns the instructions of [`answer_batches`] in a run under callgrind, including the creation of its buffers.
 fn count_instructions(name: &str, batches: usize) -> Result<u64, String> {
     let me = std::env::current_exe().map_err(|error| error.to_string())?.display().to_string();
     let batches = batches.to_string();
-    let output = valgrind(&["--tool=callgrind", "--callgrind-out-file=/dev/null", &me, "--child", name, &batches])?;
+    // Reading manifests needs a different number of instructions in each run, because hash tables have random seeds.
+    let counted = "--toggle-collect=instructions::answer_batches";
+    let output =
+        valgrind(&["--tool=callgrind", "--callgrind-out-file=/dev/null", counted, &me, "--child", name, &batches])?;
     let log = String::from_utf8_lossy(&output.stderr);
     let total = log.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
     match total {
-        Some(total) if output.status.success() => Ok(total),
+        Some(total @ 1..) if output.status.success() => Ok(total),
         _ => Err(format!("{name}: valgrind failed: {log}")),
     }
 }
@@ -215,7 +254,7 @@ fn compare(write: bool) -> Result<bool, String> {
         "# Instructions in user space for one query, by callgrind; `cargo bench --bench instructions -- --write` writes this.\n",
     );
     println!("{:<22} {:>12} {:>8}", "kind", "instructions", "budget");
-    for (name, ..) in KINDS {
+    for name in KINDS.iter().map(|kind| kind.0).chain(BROWSER_KINDS.map(|kind| kind.0)) {
         let now = per_query(name)?;
         let _ = writeln!(file, "{name} {now:.0}");
         if write {
@@ -247,8 +286,7 @@ fn main() -> ExitCode {
     if let [flag, name, batches] = &arguments[..]
         && flag == "--child"
     {
-        let kind = KINDS.iter().find(|kind| kind.0 == name).expect("the parent process passes a name from KINDS");
-        answer_batches(kind, batches.parse().expect("the parent process passes a number"));
+        run_kind(name, batches.parse().expect("the parent process passes a number"));
         return ExitCode::SUCCESS;
     }
     // cargo passes --bench to every benchmark.

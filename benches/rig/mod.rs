@@ -122,7 +122,11 @@ fn bench(name: &str, options: &Options) -> io::Result<bool> {
     let mut about = report::machine(server_cores, own);
     println!("{about}");
     let sections = match options.workers {
-        None => compare(options, core, &mut about)?,
+        None => {
+            let mut sections = if options.mixes.is_empty() { Vec::new() } else { compare(options, core, &mut about)? };
+            sections.extend(measure_browsers(options, core)?);
+            sections
+        }
         Some(_) => {
             let section = workers::measure(options, server_cores)?;
             println!("{}", section.text());
@@ -188,6 +192,25 @@ fn compare(options: &Options, core: usize, about: &mut String) -> io::Result<Vec
         sections.push(section);
     }
     Ok(sections)
+}
+
+/// Measures the requested mixes of browsers, if any. Each needs its own Signpost, because their gateways differ.
+fn measure_browsers(options: &Options, core: usize) -> io::Result<Option<Section>> {
+    if options.browser_mixes.is_empty() {
+        return Ok(None);
+    }
+    let mut section =
+        Section { title: "browsers", table: Table::new(COLUMNS, 3), notes: Vec::new(), all_correct: true };
+    for &gateways in &options.browser_mixes {
+        let builds = [None].into_iter().chain(options.baseline.as_deref().map(Some));
+        let servers: Result<Vec<_>, _> = builds.map(|build| Server::for_browsers(build, core, gateways)).collect();
+        let servers = servers.map_err(io::Error::other)?;
+        let mut rig = Rig { options, servers: &servers, core, generator: Generator::new(CLIENTS)?, all_correct: true };
+        section.notes.extend(rig.measure(Mix::Browser(gateways), &mut section.table)?);
+        section.all_correct &= rig.all_correct;
+    }
+    println!("{}", section.text());
+    Ok(Some(section))
 }
 
 /// Running servers and the load generator.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use signpost_testkit::bench::browsers::Gateways;
 use signpost_testkit::bench::client_networks;
 use signpost_testkit::bench::queries::Mix;
 
@@ -26,7 +27,10 @@ pub const HELP: &str = "Options:
   --mix A,B            kinds of queries: A, NXDOMAIN (a new name each time), SRV, mix (80 % A, 10 % SRV, 10 % NXDOMAIN),
                        EDNS (A with an OPT record), cookie (A with a client cookie), server-cookie (A with a valid
                        server cookie, for servers that implement RFC 9018), subnet (A with a client subnet),
-                       mix+subnet (mix with client subnets), case (A with random upper and lower case)
+                       mix+subnet (mix with client subnets), case (A with random upper and lower case),
+                       browser (A, AAAA and HTTPS of host names, with client subnets and mixed case; each gateway has
+                       an IPv4 and an IPv6 address), browser-ipv4 (each has two IPv4 addresses). The last two measure
+                       only Signpost, and not with --places, --load, --dnsperf or --workers
   --servers A,B        servers: signpost, gdnsd, nsd, knot, bind, pdns, coredns
   --baseline FILE      also measures another build of Signpost, to show the effect of a change
   --places N           number of client networks with a known location; default 0. Signpost orders its answers by
@@ -40,7 +44,10 @@ pub const HELP: &str = "Options:
 pub struct Options {
     pub rounds: usize,
     pub time: Duration,
+    /// Mixes that ask for the names of services, which all servers have.
     pub mixes: Vec<Mix>,
+    /// Gateways of each requested [`Mix::Browser`].
+    pub browser_mixes: Vec<Gateways>,
     pub servers: Vec<String>,
     pub write: Option<PathBuf>,
     /// The program of another build of Signpost.
@@ -65,6 +72,7 @@ impl Options {
             rounds: ROUNDS,
             time: TIME,
             mixes: mixes.to_vec(),
+            browser_mixes: Vec::new(),
             servers: servers.iter().map(ToString::to_string).collect(),
             write: None,
             baseline: None,
@@ -103,6 +111,11 @@ impl Options {
         if let (Some(_), Some(argument)) = (options.workers, all.iter().find(compares)) {
             return Err(format!("{argument} cannot be combined with --workers, which measures only Signpost"));
         }
+        options.mixes.retain(|mix| {
+            let Mix::Browser(gateways) = mix else { return true };
+            options.browser_mixes.push(*gateways);
+            false
+        });
         // Signpost comes first, because its answers determine the length of the echo server's answers.
         options.servers.sort_by_key(|name| name != servers::SIGNPOST);
         Ok(options)

@@ -13,6 +13,7 @@ use signpost::metrics::{Metrics, UdpCounters};
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
 use signpost_core::random::Random;
 use signpost_core::wire::batch::DatagramBatch;
+use signpost_testkit::bench::browsers::{self, Gateways};
 use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
 use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};
 use signpost_testkit::process::{Process, ProcessOptions};
@@ -95,6 +96,19 @@ impl Server {
         Server::start(ServerCommand { name, version, program, addresses, prepare: &prepare }, cores)
     }
 
+    /// Starts `signpost serve` on one core with the host names for [`Mix::Browser`]. `baseline` is the program of another
+    /// build.
+    pub fn for_browsers(baseline: Option<&Path>, core: usize, gateways: Gateways) -> Result<Server, String> {
+        let name = baseline.map_or(SIGNPOST, |_| BASELINE);
+        let program = baseline.unwrap_or(Path::new(env!("CARGO_BIN_EXE_signpost")));
+        let prepare = |directory: &Path, address| {
+            let config = browsers::write_signpost(directory, address, loopback(free_port()), gateways)?;
+            Ok(vec!["serve".into(), "--config".into(), config.display().to_string()])
+        };
+        let (version, addresses) = (version(program, &["--version"]), ExpectedAddresses::NearestGateway(gateways));
+        Server::start(ServerCommand { name, version, program, addresses, prepare: &prepare }, &[core])
+    }
+
     /// Starts this program as an echo server with one worker on each core. Its replies have `length` octets.
     pub fn echo(length: usize, cores: &[usize]) -> Result<Server, String> {
         Server::echo_at(loopback(free_port()), length, cores)
@@ -158,7 +172,11 @@ impl Server {
         let client = UdpSocket::bind(loopback(0))?;
         client.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         let mut query = Vec::new();
-        write_burst(Mix::A, 1, 0, &mut query, random);
+        let mix = match self.addresses {
+            ExpectedAddresses::All | ExpectedAddresses::NearestFirst | ExpectedAddresses::Nearest => Mix::A,
+            ExpectedAddresses::NearestGateway(gateways) => Mix::Browser(gateways),
+        };
+        write_burst(mix, 1, 0, &mut query, random);
         client.send_to(&query, self.address)?;
         let mut answer = vec![0; 2048];
         let length = client.recv(&mut answer)?;

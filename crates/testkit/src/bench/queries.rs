@@ -10,6 +10,7 @@ use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use signpost_core::random::Random;
 use signpost_core::wire::{COOKIE_LENGTH, MAX_UDP_PAYLOAD};
 
+use super::browsers::{self, Gateways};
 use super::client_networks::nearest_cluster;
 
 pub const ZONE: &str = "my-federation.my-domain.com";
@@ -61,6 +62,8 @@ pub enum Mix {
     MixedSubnet,
     /// A record, with random upper and lower case in the name, as some resolvers send it.
     Case,
+    /// A, AAAA and HTTPS records of host names. This mix needs a server with the data of [`browsers`].
+    Browser(Gateways),
 }
 
 /// Addresses that a correct answer contains.
@@ -72,6 +75,8 @@ pub enum ExpectedAddresses {
     NearestFirst,
     /// Address of the nearest cluster only.
     Nearest,
+    /// Addresses of the nearest gateway, for [`Mix::Browser`].
+    NearestGateway(Gateways),
 }
 
 /// Kind of one query. The message ID contains it, so that an answer can be checked without its query.
@@ -83,7 +88,7 @@ enum Kind {
 }
 
 impl Mix {
-    pub const ALL: [Mix; 10] = [
+    pub const ALL: [Mix; 12] = [
         Mix::A,
         Mix::NxDomain,
         Mix::Srv,
@@ -94,6 +99,8 @@ impl Mix {
         Mix::Subnet,
         Mix::MixedSubnet,
         Mix::Case,
+        Mix::Browser(Gateways::DualStack),
+        Mix::Browser(Gateways::Ipv4),
     ];
 
     pub fn name(self) -> &'static str {
@@ -108,12 +115,14 @@ impl Mix {
             Mix::Subnet => "subnet",
             Mix::MixedSubnet => "mix+subnet",
             Mix::Case => "case",
+            Mix::Browser(Gateways::DualStack) => "browser",
+            Mix::Browser(Gateways::Ipv4) => "browser-ipv4",
         }
     }
 
     fn kind(self, random: &mut Random) -> Kind {
         match self {
-            Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case => Kind::A,
+            Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case | Mix::Browser(_) => Kind::A,
             Mix::NxDomain => Kind::NxDomain,
             Mix::Srv => Kind::Srv,
             Mix::Mixed | Mix::MixedSubnet => match random.below(10) {
@@ -168,6 +177,7 @@ pub fn write_burst(mix: Mix, count: usize, tag: u16, burst: &mut Vec<u8>, random
     let long = match mix {
         Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case => random.below(2) == 1,
         Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::MixedSubnet => true,
+        Mix::Browser(_) => return (0..count).for_each(|_| write_browser_query(tag, burst, random)),
     };
     for _ in 0..count {
         let start = burst.len() + 12;
@@ -213,6 +223,11 @@ fn randomize_case(question: &mut [u8], random: &mut Random) {
             octet.make_ascii_uppercase();
         }
     }
+}
+
+fn write_browser_query(tag: u16, out: &mut Vec<u8>, random: &mut Random) {
+    out.extend_from_slice(&(WITH_EDNS | tag & TAG_MASK).to_be_bytes());
+    out.extend_from_slice(&browsers::query(random)[2..]);
 }
 
 fn write_query(mix: Mix, long: bool, tag: u16, out: &mut Vec<u8>, random: &mut Random) {
@@ -291,6 +306,15 @@ pub fn check_answer(answer: &[u8], addresses: ExpectedAddresses, count: u64) -> 
     let edns = u16::from(field(0) & WITH_EDNS != 0);
     // QR and AA; RCODE; answers, authority, additional.
     let actual = [field(2), field(6), field(8), field(10)];
+    if let ExpectedAddresses::NearestGateway(gateways) = addresses {
+        // The numbers of records depend on the type. The flag RD is copied from the query.
+        expect_equal("flags", &(field(2) & !0x0100), &0x8400)?;
+        return if count.is_multiple_of(DECODE_INTERVAL) {
+            browsers::check_addresses(answer, gateways)
+        } else {
+            Ok(())
+        };
+    }
     let addresses_expected = if addresses == ExpectedAddresses::Nearest { 1 } else { 3 };
     let expected = match kind {
         Kind::A => [0x8400, addresses_expected, 0, edns],
@@ -343,7 +367,7 @@ fn check_addresses(answer: &[u8], addresses: ExpectedAddresses, kind: Kind) -> R
 }
 
 /// Returns the client subnet of the answer. A scope of 0 is an error: the answer must depend on the subnet.
-fn client_subnet(message: &Message) -> Result<Option<Ipv4Addr>, String> {
+pub(super) fn client_subnet(message: &Message) -> Result<Option<Ipv4Addr>, String> {
     let Some(EdnsOption::Subnet(subnet)) = message.edns.as_ref().and_then(|edns| edns.option(EdnsCode::Subnet)) else {
         return Ok(None);
     };
@@ -356,13 +380,13 @@ fn client_subnet(message: &Message) -> Result<Option<Ipv4Addr>, String> {
     }
 }
 
-fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+pub(super) fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     items.sort();
     items
 }
 
-fn expect_equal<T: PartialEq + std::fmt::Debug>(name: &str, actual: &T, expected: &T) -> Result<(), String> {
+pub(super) fn expect_equal<T: PartialEq + std::fmt::Debug>(name: &str, actual: &T, expected: &T) -> Result<(), String> {
     if actual == expected { Ok(()) } else { Err(format!("{name}: expected {expected:?}, received {actual:?}")) }
 }
 
