@@ -92,7 +92,7 @@ impl HealthMonitor {
         scrape.gauge("signpost_health_frozen", help, &[], tracker.is_frozen());
         let help = "Addresses excluded from probing; they are served as if they were up.";
         scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses());
-        let help = "Changes of health votes that concern an address that this instance does not know.";
+        let help = "Changes of health votes for addresses that are unknown to this instance.";
         scrape.counter("signpost_health_unknown_endpoint_votes_total", help, &[], tracker.unknown_endpoint_votes());
         if let Some(is_counted) = self.is_own_report_counted() {
             let help = "1 while the health votes that this instance writes to its API server can be read back \
