@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
-use signpost_testkit::cluster::{Cluster, Controllers, NODE, User};
+use signpost_testkit::cluster::{Cluster, Controllers, User};
 use signpost_testkit::dig::{Dig, sorted_addresses};
 use signpost_testkit::federate::Federate;
 use signpost_testkit::shared::{FixtureGuard, SharedFixture};
@@ -20,26 +20,6 @@ const DEAD_AFTER: Duration = Duration::from_secs(10);
 /// Load balancer addresses of the members. They are globally routable, because special-purpose addresses
 /// (RFC 6890) need `ingressCidrs`.
 const INGRESS: [&str; 3] = ["104.197.117.10", "104.197.74.77", "104.197.38.157"];
-
-/// Policy that assigns Pods to the only node, because the members have no scheduler.
-const SCHEDULER: &str = "
-apiVersion: admissionregistration.k8s.io/v1
-kind: MutatingAdmissionPolicy
-metadata: {name: scheduler}
-spec:
-  failurePolicy: Fail
-  reinvocationPolicy: Never
-  matchConstraints:
-    resourceRules: [{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
-  mutations:
-  - patchType: JSONPatch
-    jsonPatch: {expression: '[JSONPatch{op: \"add\", path: \"/spec/nodeName\", value: \"NODE\"}]'}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: MutatingAdmissionPolicyBinding
-metadata: {name: scheduler}
-spec: {policyName: scheduler}
-";
 
 /// Aggregated API whose server does not exist.
 const BROKEN_API: &str = "
@@ -73,7 +53,7 @@ static FEDERATION: SharedFixture<Federation> = SharedFixture::new(|| {
     let members = ["cluster-1", "cluster-2", "cluster-3"].map(|name| start(name, Controllers::All));
     let join = |started: thread::JoinHandle<Cluster>| started.join().expect("the cause is in the panic above");
     let members: Vec<Cluster> = members.into_iter().map(join).collect();
-    members.iter().for_each(|member| member.apply(&SCHEDULER.replace("NODE", NODE)));
+    members.iter().for_each(Cluster::schedule_pods);
     Federation { api: join(api), members }
 });
 

@@ -14,14 +14,11 @@ use http::Request;
 use kube::Client;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
-use signpost_testkit::cluster::{Cluster, NODE, User, testbed_directory};
+use signpost_testkit::cluster::{Cluster, User, testbed_directory};
 use signpost_testkit::process::{Process, command_in};
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost};
-use signpost_testkit::{check_equal, wait_for};
 
-/// Longest time until the API servers use new policies and kinds.
-const POLICY_DEADLINE: Duration = Duration::from_secs(60);
 /// Addresses of the node and of the DNS server of each cluster.
 const CLUSTER_ADDRESSES: [&str; 2] = ["127.0.9.61", "127.0.9.62"];
 /// DNS tests in the suite.
@@ -95,38 +92,10 @@ clusterset.local:53 {{
         fs::write(&nslookup, script).expect("the directory is writable");
         fs::set_permissions(&nslookup, Permissions::from_mode(0o755)).expect("the file exists");
         let exec_server = cluster.start_exec_server(address, programs.path());
-        cluster.apply(&scheduling_policy());
-        // Policies take effect in the order of their creation, so that of the exec server is also in effect then.
-        wait_for("a scheduled Pod", POLICY_DEADLINE, || {
-            let pod = ["run", "any", "--image=none", "--dry-run=server", "--output=jsonpath={.spec.nodeName}"];
-            check_equal(cluster.try_kubectl(&pod)?.as_str(), NODE)
-        });
+        // Policies take effect in the order of their creation, so this also waits for the policy of the exec server.
+        cluster.schedule_pods();
         Site { exec_server, _dns: dns, signpost, _programs: programs }
     }
-}
-
-/// Returns a policy that assigns new Pods to the only node, because the clusters have no scheduler.
-fn scheduling_policy() -> String {
-    format!(
-        "
-apiVersion: admissionregistration.k8s.io/v1
-kind: MutatingAdmissionPolicy
-metadata: {{name: scheduler}}
-spec:
-  failurePolicy: Fail
-  reinvocationPolicy: Never
-  matchConstraints:
-    resourceRules: [{{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods]}}]
-  mutations:
-  - patchType: JSONPatch
-    jsonPatch: {{expression: '[JSONPatch{{op: \"add\", path: \"/spec/nodeName\", value: \"{NODE}\"}}]'}}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: MutatingAdmissionPolicyBinding
-metadata: {{name: scheduler}}
-spec: {{policyName: scheduler}}
-"
-    )
 }
 
 /// Results of the suite.

@@ -23,11 +23,11 @@ use tempfile::TempDir;
 pub use self::credentials::User;
 use self::credentials::{kubeconfig_path, token, write_credentials, write_kubeconfig};
 pub use self::manifests::workload;
-use self::manifests::{EXEC_WITHOUT_TERMINAL, PERMISSIONS, node_manifest};
+use self::manifests::{EXEC_WITHOUT_TERMINAL, PERMISSIONS, node_manifest, scheduling_policy};
 use self::programs::{Programs, start_api, start_controllers, start_etcd};
 pub use self::programs::{can_start, testbed_directory};
 use crate::process::{Process, ProcessOptions, command_in};
-use crate::{free_port, loopback, try_wait_for, wait_for};
+use crate::{check_equal, free_port, loopback, try_wait_for, wait_for};
 
 /// Longest start of an API server. It takes 4 s on an idle machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -143,6 +143,16 @@ impl Cluster {
     fn check_running(&self) -> Result<(), String> {
         self.etcd().check_running()?;
         self.api().check_running()
+    }
+
+    /// Makes the API server assign new Pods to the only node. Waits until this takes effect, because a Pod that is
+    /// created earlier never gets a node.
+    pub fn schedule_pods(&self) {
+        self.apply(&scheduling_policy());
+        wait_for("a scheduled Pod", START_TIMEOUT, || {
+            let pod = ["run", "any", "--image=none", "--dry-run=server", "--output=jsonpath={.spec.nodeName}"];
+            check_equal(self.try_kubectl(&pod)?.as_str(), NODE)
+        });
     }
 
     /// Returns the address of etcd, for gRPC and JSON.

@@ -59,8 +59,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: signpost-voter}
 subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: voter}]
 ";
 
-/// Policy that removes the terminal from commands in Pods. kwok 0.8 crashes if a command has a terminal but no
-/// standard input.
+/// Policy that removes the terminal from commands in Pods. Without it, kwok 0.8 crashes during the MCS conformance tests.
 pub(super) const EXEC_WITHOUT_TERMINAL: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
@@ -79,6 +78,30 @@ kind: MutatingAdmissionPolicyBinding
 metadata: {name: exec-without-terminal}
 spec: {policyName: exec-without-terminal}
 ";
+
+/// Returns a policy that assigns new Pods to the only node, because the clusters have no scheduler.
+pub(super) fn scheduling_policy() -> String {
+    format!(
+        "
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {{name: scheduler}}
+spec:
+  failurePolicy: Fail
+  reinvocationPolicy: Never
+  matchConstraints:
+    resourceRules: [{{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods]}}]
+  mutations:
+  - patchType: JSONPatch
+    jsonPatch: {{expression: '[JSONPatch{{op: \"add\", path: \"/spec/nodeName\", value: \"{NODE}\"}}]'}}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {{name: scheduler}}
+spec: {{policyName: scheduler}}
+"
+    )
+}
 
 pub(super) fn node_manifest() -> String {
     format!("apiVersion: v1\nkind: Node\nmetadata: {{name: {NODE}}}\n")
