@@ -65,7 +65,7 @@ impl<'a> BackendBuilder<'a> {
             |attachment, has_own_target| Path::of_route(route, self.host, attachment, has_own_target, self.objects);
         let mut paths: Vec<Path<'a>> = attachments.iter().map(|attachment| path(attachment, false)).collect();
         if !route.annotations.target.is_empty() {
-            // The target stands in front of the public gateways, so a private one beside them keeps its addresses.
+            // The target replaces the addresses of the public gateways. Private ones keep theirs if a public one exists.
             let mut replaced: Vec<_> = paths.iter_mut().zip(&attachments).collect();
             prefer(&mut replaced, |(path, _)| self.may_be_public(path));
             replaced.into_iter().for_each(|(replaced, attachment)| *replaced = path(attachment, true));
