@@ -41,9 +41,8 @@ const INTERNAL: [(&str, Option<&str>); 18] = [
 ];
 
 /// Annotations that show that an Ingress has TLS although `spec.tls` may not list its names. Values are as in [`INTERNAL`].
-const TLS: [(&str, Option<&str>); 9] = [
+const TLS: [(&str, Option<&str>); 8] = [
     ("alb.ingress.kubernetes.io/ssl-redirect", None),
-    (ALB_CERTIFICATE, None),
     ("appgw.ingress.kubernetes.io/appgw-ssl-certificate", None),
     ("ingress.gcp.kubernetes.io/pre-shared-cert", None),
     ("kubernetes.io/ingress.allow-http", Some("false")),
@@ -52,6 +51,7 @@ const TLS: [(&str, Option<&str>); 9] = [
     ("nginx.ingress.kubernetes.io/ssl-passthrough", None),
     ("traefik.ingress.kubernetes.io/router.tls", None),
 ];
+/// Annotation with which an AWS load balancer listens only on port 443, unless `listen-ports` is set.
 const ALB_CERTIFICATE: &str = "alb.ingress.kubernetes.io/certificate-arn";
 
 /// Reports whether one of the `annotations` is in `table` with the value that the table requires.
