@@ -12,12 +12,13 @@
 #   mcs_conformance      mcs-conformance                                                    mcs/go.mod
 #   helm                 helm                                                               helm/go.mod
 #   kube_score           kube-score                                                         kube-score/go.mod
+#   external_dns         external-dns, external-dns-crds/                                   external-dns/go.mod
 #   actionlint           actionlint                                                         actionlint/go.mod
 #
 # The parts have separate modules because their dependencies conflict. kubernetes_programs includes kubectl if
 # the machine has none. A part is rebuilt if its go.mod, its go.sum or this script has changed.
 #
-# The first build takes about 15 minutes on two cores, and 5 GB for the Go build cache.
+# The first build takes about 20 minutes on two cores, and 7 GB for the Go build cache.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -161,16 +162,24 @@ helm() {
 }
 kube_score() { build_module kube-score kube-score github.com/zegl/kube-score/cmd/kube-score; }
 actionlint() { build_module actionlint actionlint github.com/rhysd/actionlint/cmd/actionlint; }
+# ExternalDNS needs a newer Go than the other parts. Go downloads it as a module, and verifies its checksum.
+external_dns() {
+    local -x GOTOOLCHAIN=auto
+    build_module external-dns external-dns sigs.k8s.io/external-dns
+    [[ $out/external-dns-crds -nt $out/external-dns ]] && return
+    cd "$here/external-dns"
+    rm -rf "$out/external-dns-crds"
+    install -D -m 644 -t "$out/external-dns-crds" \
+        "$(go list -m -f '{{.Dir}}' sigs.k8s.io/external-dns)"/config/crd/standard/dnsendpoints.*.yaml
+}
 
 parts=("${@:2}")
-((${#parts[@]})) || parts=(mcs_crds gateway_crds kubernetes_programs mcs_conformance coredns helm kube_score actionlint)
+all=(mcs_crds gateway_crds kubernetes_programs mcs_conformance coredns helm kube_score actionlint external_dns)
+((${#parts[@]})) || parts=("${all[@]}")
 for part in "${parts[@]}"; do
-    case $part in
-    mcs_crds | gateway_crds | mcs_conformance | kubernetes_programs | coredns | helm | kube_score | actionlint) "$part" ;;
-    *)
-        echo "$0: unknown part \"$part\"; use mcs_crds, gateway_crds, mcs_conformance, kubernetes_programs," \
-            "coredns, helm, kube_score or actionlint" >&2
+    if [[ " ${all[*]} " != *" $part "* ]]; then
+        echo "$0: unknown part \"$part\"; use one of: ${all[*]}" >&2
         exit 2
-        ;;
-    esac
+    fi
+    "$part"
 done
