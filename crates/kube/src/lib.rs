@@ -19,12 +19,14 @@
 //! | `collection` | paths and selectors of the objects of one kind |
 //! | `client` | requests, and the renewal of credentials and connections |
 //! | `forward` | `kube::Client` on top of [`ApiClient`] |
+//! | `election` | leader election with a Lease |
 
 mod access;
 mod backoff;
 mod body;
 mod client;
 mod collection;
+mod election;
 mod encoding;
 mod error;
 mod expiry;
@@ -42,6 +44,7 @@ pub use self::backoff::{Backoff, BackoffConfig};
 pub use self::body::ResponseBody;
 pub use self::client::ApiClient;
 pub use self::collection::{Collection, collection_path};
+pub use self::election::{Candidate, Standing};
 pub use self::encoding::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ObjectName};
 pub use self::error::{ApiError, ErrorReason, StatusError};
 pub use self::expiry::Expiry;

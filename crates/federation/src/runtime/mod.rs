@@ -11,7 +11,6 @@
 //! | `contact` | detects unreachable and restored API servers |
 //! | `worker` | sends the controller's requests to one API server |
 //! | `api` | translates a request into HTTP |
-//! | `leader` | elects the instance that sends requests |
 //! | `votes` | agrees with the other instances on dead clusters |
 //! | `user_events` | writes Events |
 //! | `plan` | reads everything once and shows the next changes |
@@ -23,7 +22,6 @@ mod clock;
 mod contact;
 mod discovery;
 mod json_object;
-mod leader;
 mod metrics;
 mod observe;
 mod plan;
@@ -42,6 +40,7 @@ use std::time::Duration;
 
 use kube::Client;
 use signpost_admin::{AllowedHosts, Liveness};
+use signpost_kube::{Candidate, Standing};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -59,6 +58,8 @@ use self::shared::SharedController;
 use crate::model::{ClusterLabels, ClusterName};
 use crate::request::Target;
 
+/// Name of the Lease whose holder sends requests.
+const LEASE: &str = "signpost-federate";
 /// Maximum time that a shutdown waits for unfinished requests to API servers.
 const WORKER_STOP_TIME: Duration = Duration::from_secs(10);
 /// Maximum time that a shutdown waits for the release of the Leases and for unfinished requests to the admin server.
@@ -182,7 +183,16 @@ impl Runtime {
         let (settings, controller, stop, client) =
             (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
         self.services.spawn(async move {
-            leader::run(client, &settings.federation.namespace, &settings.identity, &controller, stop).await;
+            let (namespace, identity) = (&*settings.federation.namespace, &*settings.identity);
+            let report = |Standing { leader_until, is_reconnected, .. }| {
+                // A leadership must not start with objects from before an interruption, because the federation API may
+                // have been restored from a backup.
+                if is_reconnected {
+                    controller.restart_federation();
+                }
+                controller.set_leader_until(leader_until);
+            };
+            Candidate { client, namespace, lease: LEASE, identity }.run(stop, report).await;
         });
         let (settings, controller, stop, client) =
             (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());

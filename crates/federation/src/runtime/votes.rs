@@ -15,8 +15,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::LEASE;
 use super::contact::Contacts;
-use super::leader::LEASE;
 use super::shared::SharedController;
 use super::within;
 use crate::controller::{Event, Settings};

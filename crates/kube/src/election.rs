@@ -1,4 +1,4 @@
-//! Leader election: the instance that holds the Lease `signpost-federate` sends requests.
+//! Leader election: of several instances, only the one that holds a Lease writes.
 //!
 //! All times are local and monotonic, so that wrong clocks cannot create two leaders. A candidate waits until the
 //! Lease has not changed for [`LEASE_DURATION`]. The leader stops [`LEADER_DURATION`] after it sent its last
@@ -13,15 +13,11 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Client;
 use kube::api::{Api, PostParams};
-use signpost_kube::root_cause;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::shared::SharedController;
-use super::within;
+use crate::text::root_cause;
 
-/// Name of the Lease of the leader.
-pub const LEASE: &str = "signpost-federate";
 /// Time for which the leader's Lease must stay unchanged before another instance may take it.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// Time for which this instance may act as leader, counted from sending its last successful renewal of the Lease.
@@ -31,6 +27,27 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for one attempt: a read and a write of the Lease.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Instance that takes part in an election.
+pub struct Candidate<'a> {
+    pub client: Client,
+    /// Namespace of the Lease. It is created if it does not exist.
+    pub namespace: &'a str,
+    pub lease: &'a str,
+    /// Name of the instance, such as that of its pod.
+    pub identity: &'a str,
+}
+
+/// Result of one attempt to acquire or renew the Lease.
+#[derive(Clone, Default)]
+pub struct Standing {
+    /// End of the leadership unless the Lease is renewed; `None`: this instance does not lead.
+    pub leader_until: Option<Instant>,
+    /// Reason why the Lease could not be read or written.
+    pub error: Option<String>,
+    /// True if the API server responds again after an interruption that was long enough to end a leadership.
+    pub is_reconnected: bool,
+}
 
 /// State of the election, as seen by one instance.
 #[derive(Debug)]
@@ -98,9 +115,9 @@ impl Election {
 
     /// Returns the Lease with this instance as its holder. It keeps the `resourceVersion`, so that the API server
     /// rejects it if another instance was faster.
-    fn claim(&self, lease: Option<Lease>, time: Timestamp) -> Lease {
+    fn claim(&self, name: &str, lease: Option<Lease>, time: Timestamp) -> Lease {
         let mut lease = lease.unwrap_or_else(|| Lease {
-            metadata: ObjectMeta { name: Some(LEASE.to_owned()), ..ObjectMeta::default() },
+            metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             spec: None,
         });
         let old = lease.spec.unwrap_or_default();
@@ -117,63 +134,56 @@ impl Election {
     }
 }
 
-/// Takes part in the leader election until `stop`, then releases the Lease. All writes must have ended before `stop`.
-pub async fn run(
-    client: Client,
-    namespace: &str,
-    identity: &str,
-    controller: &SharedController,
-    stop: CancellationToken,
-) {
-    let leases: Api<Lease> = Api::namespaced(client.clone(), namespace);
-    let mut election = Election::new(identity);
-    let mut was_leader = false;
-    let mut last_contact = Instant::now();
-    while !stop.is_cancelled() {
-        let attempt = timeout(ATTEMPT_TIMEOUT, try_lead(&client, &leases, &mut election));
-        let result = attempt.await.unwrap_or_else(|_| Err(format!("no response within {ATTEMPT_TIMEOUT:?}")));
-        if result.is_ok() {
-            // The leadership had ended. It must not start again with objects from before the interruption, because the
-            // federation API may have been restored from a backup.
-            if last_contact.elapsed() > LEADER_DURATION {
-                controller.restart_federation();
+impl Candidate<'_> {
+    /// Takes part in the election until `stop`, then releases the Lease. `report` gets the result of each attempt.
+    pub async fn run(self, stop: CancellationToken, mut report: impl FnMut(Standing)) {
+        let Candidate { client, namespace, lease: name, identity } = self;
+        let leases: Api<Lease> = Api::namespaced(client.clone(), namespace);
+        let mut election = Election::new(identity);
+        let mut was_leader = false;
+        let mut last_contact = Instant::now();
+        while !stop.is_cancelled() {
+            let attempt = timeout(ATTEMPT_TIMEOUT, try_lead(&client, &leases, name, &mut election));
+            let error = attempt.await.unwrap_or_else(|_| Err(format!("no response within {ATTEMPT_TIMEOUT:?}"))).err();
+            let is_reconnected = error.is_none() && last_contact.elapsed() > LEADER_DURATION;
+            if error.is_none() {
+                last_contact = Instant::now();
             }
-            last_contact = Instant::now();
-        }
-        let leader_until = election.leader_until(Instant::now());
-        controller.set_leader_until(leader_until);
-        let is_leader = leader_until.is_some();
-        match (&result, was_leader) {
-            (_, false) if is_leader => tracing::info!(identity, "this instance leads"),
-            (Ok(()), true) if !is_leader => tracing::warn!(identity, "another instance leads"),
-            (Err(error), true) if !is_leader => {
-                tracing::warn!(identity, error, "cannot renew the Lease, this instance no longer leads");
+            let leader_until = election.leader_until(Instant::now());
+            let is_leader = leader_until.is_some();
+            report(Standing { leader_until, error: error.clone(), is_reconnected });
+            match (&error, was_leader) {
+                (_, false) if is_leader => tracing::info!(identity, "this instance leads"),
+                (None, true) if !is_leader => tracing::warn!(identity, "another instance leads"),
+                (Some(error), true) if !is_leader => {
+                    tracing::warn!(identity, error, "cannot renew the Lease, this instance no longer leads");
+                }
+                (Some(error), _) => tracing::debug!(error, "cannot read or write the Lease"),
+                (None, _) => {}
             }
-            (Err(error), _) => tracing::debug!(error, "cannot read or write the Lease"),
-            (Ok(()), _) => {}
+            was_leader = is_leader;
+            let pause = if error.is_none() { RENEW_INTERVAL } else { RETRY_INTERVAL };
+            stop.run_until_cancelled(sleep(pause)).await;
         }
-        was_leader = is_leader;
-        let pause = if result.is_ok() { RENEW_INTERVAL } else { RETRY_INTERVAL };
-        stop.run_until_cancelled(sleep(pause)).await;
-    }
-    controller.set_leader_until(None);
-    if was_leader && within(ATTEMPT_TIMEOUT, release(&leases, &election)).await.is_err() {
-        tracing::warn!(identity, "cannot release the Lease; the next leader starts after {LEASE_DURATION:?}");
+        report(Standing::default());
+        if was_leader && !matches!(timeout(ATTEMPT_TIMEOUT, release(&leases, name, &election)).await, Ok(Ok(()))) {
+            tracing::warn!(identity, "cannot release the Lease; the next leader starts after {LEASE_DURATION:?}");
+        }
     }
 }
 
 /// Reads the Lease, and acquires or renews it unless another instance holds it.
-async fn try_lead(client: &Client, leases: &Api<Lease>, election: &mut Election) -> Result<(), String> {
-    let lease = leases.get_opt(LEASE).await.map_err(|error| root_cause(&error))?;
+async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &mut Election) -> Result<(), String> {
+    let lease = leases.get_opt(name).await.map_err(|error| root_cause(&error))?;
     if !election.observe(Instant::now(), lease.as_ref()) {
         return Ok(());
     }
     let is_new = lease.is_none();
-    let claim = election.claim(lease, Timestamp::now());
+    let claim = election.claim(name, lease, Timestamp::now());
     let sent_at = Instant::now();
     let written = match is_new {
         true => leases.create(&PostParams::default(), &claim).await,
-        false => leases.replace(LEASE, &PostParams::default(), &claim).await,
+        false => leases.replace(name, &PostParams::default(), &claim).await,
     };
     match written {
         Ok(_) => election.renewed(sent_at),
@@ -196,13 +206,13 @@ async fn create_namespace(client: &Client, name: &str) -> kube::Result<()> {
     Api::all(client.clone()).create(&PostParams::default(), &namespace).await.map(drop)
 }
 
-async fn release(leases: &Api<Lease>, election: &Election) -> kube::Result<()> {
-    let Some(mut lease) = leases.get_opt(LEASE).await? else { return Ok(()) };
+async fn release(leases: &Api<Lease>, name: &str, election: &Election) -> kube::Result<()> {
+    let Some(mut lease) = leases.get_opt(name).await? else { return Ok(()) };
     if let Some(spec) = &mut lease.spec
         && spec.holder_identity.as_deref() == Some(&election.own_name)
     {
         spec.holder_identity = None;
-        leases.replace(LEASE, &PostParams::default(), &lease).await?;
+        leases.replace(name, &PostParams::default(), &lease).await?;
     }
     Ok(())
 }
@@ -276,10 +286,10 @@ mod tests {
     #[test]
     fn a_claim_keeps_the_version_and_counts_transitions() {
         let election = Election::new("a");
-        let first = election.claim(Some(lease("b", 7)), Timestamp::UNIX_EPOCH);
+        let first = election.claim("l", Some(lease("b", 7)), Timestamp::UNIX_EPOCH);
         assert_eq!(first.metadata.resource_version.as_deref(), Some("7"));
         assert_eq!(first.spec.as_ref().unwrap().lease_transitions, Some(1));
-        let second = election.claim(Some(first), Timestamp::MAX).spec.unwrap();
+        let second = election.claim("l", Some(first), Timestamp::MAX).spec.unwrap();
         assert_eq!(second.lease_transitions, Some(1));
         assert_eq!(second.acquire_time, Some(MicroTime(Timestamp::UNIX_EPOCH)));
     }
