@@ -464,3 +464,24 @@ clusterSecrets:
   insideIngressCidrs: []
   export: loadBalancer
   weight: 100
+
+# Destination of `signpost publish`, which writes the names of all zones as DNSEndpoint objects for ExternalDNS
+# (docs/providers.md). `signpost serve` ignores this section. With it, `signpost diagnose` checks the provider's name
+# servers instead of the listeners and the delegation. A change of the API server or the namespace needs a restart.
+publish:
+  # API server that holds the objects: either kubeconfig or `inCluster: true` is required.
+  kubeconfig:
+    # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
+    file: example.kubeconfig
+    # Name of a context in the file. Default: null, which means the file's current-context.
+    context: null
+  # true: API server of the cluster in which this process runs. Default: false.
+  inCluster: false
+  # Namespace of the objects, and of the Lease that elects their writer. Default: signpost.
+  namespace: signpost
+  # Rule by which the provider chooses among the clusters. Default: plain.
+  #   plain: all addresses in one record set. Every provider accepts it.
+  #   route53-weighted: one set per cluster, with its weight after load.
+  #   route53-latency: one set per AWS region. Other clusters belong to the nearest AWS region.
+  # With a provider other than Route 53, the last two delete names or block all updates.
+  routing: plain

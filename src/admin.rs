@@ -40,18 +40,26 @@ pub struct Readiness(Mutex<ReadinessState>);
 struct ReadinessState {
     stopping: bool,
     reasons: Vec<String>,
+    /// Reasons why `signpost publish` does not write.
+    pauses: Vec<String>,
 }
 
 impl Readiness {
     /// Creates the state "not ready", which lasts until [`set`](Self::set) is called.
     pub fn new() -> Arc<Readiness> {
-        Arc::new(Readiness(Mutex::new(ReadinessState { stopping: false, reasons: vec!["starting".to_owned()] })))
+        let reasons = vec!["starting".to_owned()];
+        Arc::new(Readiness(Mutex::new(ReadinessState { stopping: false, reasons, pauses: Vec::new() })))
     }
 
     /// Sets the reasons for not being ready, such as `cluster-2: not synced`. Without any, the instance is
     /// ready.
     pub fn set(&self, reasons: Vec<String>) {
         self.lock().reasons = reasons;
+    }
+
+    /// Sets the reasons why `signpost publish` does not write. They make the instance not ready too.
+    pub fn set_pauses(&self, pauses: Vec<String>) {
+        self.lock().pauses = pauses;
     }
 
     /// Makes the instance not ready for good. Later calls of [`set`](Self::set) have no effect.
@@ -62,7 +70,11 @@ impl Readiness {
     /// Returns the reasons for not being ready. Empty: ready.
     pub fn reasons(&self) -> Vec<String> {
         let state = self.lock();
-        if state.stopping { vec!["stopping".to_owned()] } else { state.reasons.clone() }
+        match state.stopping {
+            true => vec!["stopping".to_owned()],
+            false if state.pauses.is_empty() => state.reasons.clone(),
+            false => state.pauses.clone(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, ReadinessState> {

@@ -77,6 +77,19 @@ enum Command {
         #[arg(long, hide = true)]
         take_over: bool,
     },
+    /// Publish the names at a DNS provider such as Route 53, until SIGTERM or SIGINT.
+    ///
+    /// Watches and probes like `serve`, but answers no queries. It writes one DNSEndpoint object per name, which ExternalDNS
+    /// carries to the provider. Of several instances, only one writes. SIGHUP reloads the configuration.
+    Publish {
+        #[command(flatten)]
+        config: ConfigFile,
+        /// Read the clusters and print the objects, without probes and without writing anything.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        logging: LogArgs,
+    },
     /// Run the control plane that copies objects of the federation API to all clusters, until SIGTERM or SIGINT.
     ///
     /// SIGHUP reloads the list of clusters.
@@ -335,6 +348,16 @@ fn run(command: Command) -> Result<ExitCode, String> {
         Command::Serve { config, selection, logging, take_over } => {
             let origin = if selection.is_empty() { ConfigOrigin::File(config.path()?) } else { selection.trial()? };
             return run_logged(&logging, || daemon::serve(origin, take_over));
+        }
+        Command::Publish { config, dry_run: false, logging } => {
+            let origin = ConfigOrigin::Publish(config.path()?);
+            return run_logged(&logging, || daemon::serve(origin, false));
+        }
+        Command::Publish { config, dry_run: true, logging } => {
+            start_logging(logging.log_format, if logging.log == "info" { "warn" } else { &logging.log })?;
+            daemon::serve(ConfigOrigin::DryRun(config.path()?), false)
+                .map(|()| String::new())
+                .map_err(|error| error.to_string())
         }
         Command::Federate { command: Some(FederateCommand::Plan { config, output }), .. } => {
             // Refused Secrets are only logged.

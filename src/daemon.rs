@@ -60,6 +60,7 @@ use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::{self, BindError, BoundListener, Resources};
+use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
 use crate::report::reloads::ReloadLog;
@@ -93,6 +94,8 @@ pub enum DaemonError {
     Source(signpost_kube::AccessError),
     #[error("{0}")]
     Bind(BindError),
+    #[error("{0}")]
+    Publish(String),
     #[error("cannot get random numbers from the operating system: {0}")]
     Random(getrandom::Error),
     #[error("cannot start a thread for the query log: {0}")]
@@ -162,6 +165,9 @@ struct Daemon {
     discovery_pause_end: Instant,
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
+    /// Task that writes or prints the DNSEndpoint objects. Its end also ends the process.
+    writer: Option<JoinHandle<Result<(), String>>>,
+    stop_writer: CancellationToken,
     admin_state: AdminState,
     query_log: Arc<QueryLog>,
     /// Writer of the query log, started when the log is first enabled. It keeps running if a reload disables the log.
@@ -257,6 +263,10 @@ impl Daemon {
         sources.start(prepared, &config, driver.handles());
         snapshot_task.start(&config);
         let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
+        let stop_writer = CancellationToken::new();
+        let inputs =
+            publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
+        let writer = start_writer(&origin, inputs, stop_writer.clone());
         let mut daemon = Daemon {
             origin,
             started,
@@ -274,6 +284,8 @@ impl Daemon {
             apply_discovered_at: None,
             discovery_pause_end: started,
             secrets_watcher,
+            writer,
+            stop_writer,
             admin_state,
             query_log,
             query_log_writer,
@@ -355,6 +367,25 @@ impl Daemon {
             None => notify_supervisor(&[NotifyState::Ready]),
         }
         Ok(())
+    }
+}
+
+/// Starts the task of `signpost publish`, if this process runs that command.
+fn start_writer(
+    origin: &ConfigOrigin,
+    inputs: publish::Inputs,
+    stop: CancellationToken,
+) -> Option<JoinHandle<Result<(), String>>> {
+    match origin {
+        ConfigOrigin::File(_) | ConfigOrigin::Options(_) => None,
+        ConfigOrigin::Publish(_) => {
+            let settings = inputs.server.config.load().config.publish.clone().expect("the section was required");
+            inputs.server.readiness.set_pauses(vec!["starting".to_owned()]);
+            Some(tokio::spawn(publish::run(inputs, settings, driver::instance_name(), stop)))
+        }
+        ConfigOrigin::DryRun(_) => Some(tokio::spawn(
+            stop.run_until_cancelled_owned(publish::dry_run(inputs)).map(|end| end.unwrap_or(Ok(()))),
+        )),
     }
 }
 
@@ -443,6 +474,11 @@ impl Daemon {
                 ) => {
                     return Err(DaemonError::TaskEnded { task });
                 }
+                Some(ended) = OptionFuture::from(self.writer.as_mut()) => {
+                    self.writer = None;
+                    let task = "the writer of DNSEndpoints".to_owned();
+                    return ended.map_err(|_| DaemonError::TaskEnded { task })?.map_err(DaemonError::Publish);
+                }
                 () = self.snapshot_task.ended() => {
                     return Err(DaemonError::TaskEnded { task: "the snapshot writer".to_owned() });
                 }
@@ -481,6 +517,9 @@ impl Daemon {
     fn start_successor(&mut self) {
         let started = match self.program.clone() {
             _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
+            _ if self.config.is_publishing => {
+                Err("`signpost publish` has no sockets to pass on; restart it".to_owned())
+            }
             _ if self.sync_deadline.is_some() => Err("this process does not answer queries yet".to_owned()),
             _ if std::process::id() == 1 => {
                 Err("this process is PID 1, so its exit would stop the container".to_owned())
@@ -534,7 +573,7 @@ impl Daemon {
         }
         self.cancel_upgrade();
         let period = self.config.limits.lame_duck;
-        if self.sync_deadline.is_some() || period.is_zero() {
+        if self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
             return;
         }
         self.admin_state.readiness.stop();
@@ -562,6 +601,8 @@ impl Daemon {
                 info!("stopping");
             }
         }
+        self.stop_writer.cancel();
+        stop_in_time(OptionFuture::from(self.writer.take()), "stopping without releasing the Lease").await;
         // XDP stops first, because the sockets get its queries.
         block_in_place(|| self.xdp.stop());
         futures::future::join_all(self.listeners.drain().map(|(_, listener)| listener.stop())).await;

@@ -6,6 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`atomic_file`] | replaces files atomically |
+//! | [`mailbox`] | passes accumulated changes to a slower task |
 //! | [`pacing`] | yields the processor core during long-running work |
 //! | [`config`] | parses and validates the configuration |
 //! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
@@ -16,6 +17,7 @@
 //! | [`net`] | receives queries and sends responses over UDP and TCP |
 //! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
+//! | [`publish`] | writes the names as DNSEndpoint objects for ExternalDNS (`signpost publish`) |
 //! | [`daemon`] | starts, reloads and stops the server, and drives the state machine of the core |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
 //! | [`setup`] | creates the accounts and files for a first configuration (`signpost init`) |
@@ -36,9 +38,11 @@ pub mod config;
 pub mod daemon;
 pub mod diagnose;
 pub mod federate;
+pub mod mailbox;
 pub mod metrics;
 pub mod net;
 pub mod pacing;
+pub mod publish;
 pub mod query_log;
 pub mod report;
 pub mod setup;

@@ -39,7 +39,11 @@ pub struct Metrics {
     /// Names of the DNS zones with their own value of the metric label `zone`. The first name has index 1.
     zones: Mutex<Vec<String>>,
     xdp: Mutex<Vec<Weak<XdpMetrics>>>,
+    sources: Mutex<Vec<MetricSource>>,
 }
+
+/// Function that adds the metrics of another module to a scrape.
+type MetricSource = Box<dyn Fn(&mut Scrape) + Send>;
 
 /// Metrics of the tasks that read clusters and write the table.
 struct ClusterMetrics {
@@ -314,6 +318,11 @@ impl Metrics {
         self.clusters.get_or_init(|| ClusterMetrics { update_durations, scrape: Box::new(scrape) });
     }
 
+    /// Adds a function that writes further metrics on every scrape.
+    pub fn add_source(&self, source: impl Fn(&mut Scrape) + Send + 'static) {
+        lock(&self.sources).push(Box::new(source));
+    }
+
     /// Returns all metrics in the text format of Prometheus, version 0.0.4. This blocks the thread.
     pub fn text(&self) -> Result<String, prometheus::Error> {
         let mut scrape = self.clusters.get().map(|clusters| (clusters.scrape)()).unwrap_or_default();
@@ -327,6 +336,7 @@ impl Metrics {
         self.write_answers(Transport::Tcp.label(), &self.tcp.shared, &mut scrape);
         self.write_transports(&udp, &mut scrape);
         lock(&self.xdp).iter().filter_map(Weak::upgrade).for_each(|interface| interface.write(&mut scrape));
+        lock(&self.sources).iter().for_each(|source| source(&mut scrape));
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
         let mut histograms = vec![encoding::histogram(

@@ -51,18 +51,30 @@ impl ActiveConfig {
     }
 }
 
-/// Place from which `signpost serve` takes its configuration, at the start and at each reload.
+/// Place from which `signpost serve` or `signpost publish` takes its configuration, at the start and at each reload.
 #[derive(Debug, Clone)]
 pub enum ConfigOrigin {
     File(PathBuf),
     /// Text in the format of the file, made from options such as `--zone`.
     Options(String),
+    /// File of `signpost publish`.
+    Publish(PathBuf),
+    /// File of `signpost publish --dry-run`. The settings that would write anything or open a port are switched off.
+    DryRun(PathBuf),
 }
 
 impl ConfigOrigin {
     pub fn load(&self) -> Result<Config, ConfigErrors> {
         match self {
             ConfigOrigin::File(path) => load(path),
+            ConfigOrigin::Publish(path) => load_with(path, |at| {
+                let message = "`signpost publish` needs this section, with the API server for the DNSEndpoint objects";
+                at.key("publish").report_if(!at.key("publish").is_set(), message);
+                Config::read(at).for_publishing()
+            }),
+            ConfigOrigin::DryRun(path) => {
+                Ok(Config { admin: None, health: None, state_directory: None, ..load(path)?.for_publishing() })
+            }
             ConfigOrigin::Options(text) => {
                 read_with(Path::new("options"), yaml::parse(text), Config::read).map_err(|mut errors| {
                     // The user never sees the text.

@@ -17,6 +17,7 @@ const OTHER_FORMS: &str = "
 zones: [{name: a, schema: hosts, file: a, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
 clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
 clusterSecrets: {kubeconfig: a}
+publish: {kubeconfig: a}
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}}]
 limits: {udpWorkers: 1}
 ";
@@ -26,6 +27,7 @@ const OTHER_FORMS_OF_FEDERATION: &str = "
 api: {kubeconfig: a}
 clusters: [{name: a, kubeconfig: a}]
 clusterSecrets: {kubeconfig: a}
+publish: {kubeconfig: a}
 ";
 
 /// Keys of a kind of configuration file. Their paths have no indices: `zones[].name`.

@@ -25,6 +25,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+pub(super) use self::health_tasks::instance_name;
 use self::health_tasks::{HealthTasks, new_replica};
 pub use self::status::DriverStatus;
 use self::status::PublishedCluster;
@@ -406,6 +407,10 @@ impl Driver {
             Action::Notify(Change { kind, cluster, service, text }) => {
                 self.status.changes.add(kind, cluster.as_ref().map(|name| name.as_str()), service.as_ref(), text);
             }
+            Action::Publish(changed) => self.status.changed_services.update(|pending| {
+                pending.keys.extend(changed.keys);
+                pending.all |= changed.all;
+            }),
             Action::Release(table) => drop_when_unused(table),
             Action::TrimMemory => memory::return_freed_memory(),
         }

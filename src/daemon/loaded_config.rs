@@ -52,6 +52,10 @@ impl LoadedConfig {
         for warning in self.zones.iter().flat_map(|zone| &zone.warnings) {
             warn!("{warning}");
         }
+        // The other warnings concern listeners and the locations of their clients.
+        if self.config.is_publishing {
+            return;
+        }
         for warning in self.config.listener_warnings() {
             warn!("{warning}");
         }

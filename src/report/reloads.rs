@@ -61,7 +61,9 @@ impl ReloadLog {
     /// Creates the record. Call it before the configuration is read for the first time.
     pub fn new(origin: &ConfigOrigin) -> ReloadLog {
         let file = match origin {
-            ConfigOrigin::File(path) => std::path::absolute(path).ok(),
+            ConfigOrigin::File(path) | ConfigOrigin::Publish(path) | ConfigOrigin::DryRun(path) => {
+                std::path::absolute(path).ok()
+            }
             ConfigOrigin::Options(_) => None,
         };
         let process = ProcessIdentity::of(std::process::id());

@@ -38,7 +38,7 @@ pub mod manifests;
 pub mod places;
 pub mod problem;
 pub mod raw;
-mod reflector;
+pub(crate) mod reflector;
 pub mod report;
 pub mod report_flow;
 pub mod secrets;

@@ -165,6 +165,7 @@ impl Control {
             }
         }
         self.actions.extend(self.overrides.health.iter_mut().flat_map(HealthMonitor::take_actions));
+        self.actions.extend(self.publisher.take_changes().map(Action::Publish));
         std::mem::take(&mut self.actions)
     }
 
@@ -562,6 +563,7 @@ impl Control {
 
     /// Records that all objects of a kind were listed. Once this holds for all kinds, no data from the snapshot is left.
     fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind) {
+        self.clusters[cluster.index()].has_listed_directives |= kind == ObjectKind::Directive;
         let restored = &mut self.clusters[cluster.index()].restored_kinds;
         let is_last = *restored == [kind];
         restored.retain(|other| *other != kind);

@@ -153,14 +153,21 @@ fn random_number() -> u64 {
 /// Returns this instance's name, under which it stores its health votes in Kubernetes objects. The second value is the UID
 /// of the Pod that owns those objects. It is `None` unless the instance is named after its Pod.
 fn replica_name(majority: &MajorityConfig) -> (String, Option<String>) {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let pod = variable("POD_NAME");
-    let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let name = majority.replica.clone().or_else(|| pod.clone()).unwrap_or_else(host_name);
+    let name = majority.replica.clone().unwrap_or_else(instance_name);
     // Host names may contain characters that names of Kubernetes objects must not contain.
     let allowed = |c: char| if c.is_ascii_lowercase() || c.is_ascii_digit() || c == '.' { c } else { '-' };
     let valid: String = name.to_ascii_lowercase().chars().map(allowed).take(200).collect();
     let valid = valid.trim_matches(['-', '.']);
     let owner = variable("POD_UID").filter(|_| pod.as_ref() == Some(&name));
     (if valid.is_empty() { "signpost".to_owned() } else { valid.to_owned() }, owner)
+}
+
+/// Returns the name of this instance's pod, or else that of its machine.
+pub fn instance_name() -> String {
+    variable("POD_NAME").unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }

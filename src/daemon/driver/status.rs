@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use signpost_core::index::ObjectKind;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, Label};
+use signpost_core::table::ChangedServices;
 use strum::VariantArray;
 use tokio::sync::Notify;
 
 use crate::daemon::snapshot_writer::DirtyClusters;
+use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
 use crate::report::changes::ChangeLog;
 use crate::source::status::{ErrorReason, SourceStatus};
@@ -25,6 +27,8 @@ pub struct DriverStatus {
     pub synced: Notify,
     pub changes: Arc<ChangeLog>,
     pub dirty_clusters: Arc<DirtyClusters>,
+    /// Services whose DNSEndpoint objects `signpost publish` has to compare.
+    pub changed_services: Arc<Mailbox<ChangedServices>>,
     /// Histogram of the time from taking a cluster's update from the queue until all answers reflect it.
     pub update_durations: Arc<Histogram>,
     queued_updates: AtomicUsize,

@@ -44,7 +44,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     assert_eq!(unprobed.voters(), []);
     let minimal = probing;
     // The locations in reference.yaml are examples; the default is empty.
-    let Config { path, location, zones, health, cluster_secrets, name_servers, .. } = reference.clone();
+    let Config { path, location, zones, health, cluster_secrets, name_servers, publish, .. } = reference.clone();
     assert_eq!(minimal.location, LocationConfig::default());
     let [(key, service)] = &zones[0].services.iter().collect::<Vec<_>>()[..] else { panic!("one service") };
     assert_eq!(key.to_string(), "my-namespace/my-service");
@@ -61,7 +61,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     let mut reference = reference;
     reference.zones[0].services.clear();
     assert_eq!((minimal.cluster_secrets.as_ref(), &registering.cluster_secrets), (None, &cluster_secrets));
-    assert_eq!(reference, Config { path, location, health, cluster_secrets, name_servers, ..minimal });
+    assert_eq!(reference, Config { path, location, health, cluster_secrets, name_servers, publish, ..minimal });
 }
 
 #[test]

@@ -55,6 +55,9 @@ pub struct BalancerNameTracker {
     failed_lookups: [u64; 2],
     /// Random generator that picks the addresses to keep if a hostname has more than [`MAX_RESOLVED_ADDRESSES`].
     random: Random,
+    /// False if the TTL of a lookup does not limit that of records. It counts down in the resolver's cache, so
+    /// `signpost publish` would write a new TTL after each lookup.
+    limits_ttl: bool,
 }
 
 #[derive(Default)]
@@ -102,6 +105,7 @@ impl BalancerNameTracker {
             unresolved: 0,
             failed_lookups: [0; 2],
             random: Random::new(seed),
+            limits_ttl: !config.is_publishing,
         }
     }
 
@@ -137,7 +141,9 @@ impl BalancerNameTracker {
             for hostname in &backend.hostnames {
                 for resolved in self.resolved(&self.cluster_names[backend.cluster.index()], hostname) {
                     backend.ingress.extend(&resolved.addresses);
-                    backend.max_ttl = Some(backend.max_ttl.map_or(resolved.ttl, |ttl| ttl.min(resolved.ttl)));
+                    if self.limits_ttl {
+                        backend.max_ttl = Some(backend.max_ttl.map_or(resolved.ttl, |ttl| ttl.min(resolved.ttl)));
+                    }
                 }
             }
         }
@@ -148,6 +154,15 @@ impl BalancerNameTracker {
     fn resolved(&self, cluster: &Label, hostname: &str) -> impl Iterator<Item = &ResolvedAddresses> {
         let state = self.hostnames.get(hostname).filter(|state| state.clusters.contains(cluster));
         state.into_iter().flat_map(BalancerNameState::resolved)
+    }
+
+    /// Returns the hostnames of a service that have no address yet. The flag is true if a lookup has failed, and false
+    /// before the first result.
+    pub fn without_addresses(&self, key: &FederatedKey) -> impl Iterator<Item = (&str, bool)> {
+        self.services.get(key).into_iter().flatten().filter_map(|(_, hostname)| {
+            let state = self.hostnames.get(hostname).filter(|state| state.resolved().next().is_none())?;
+            Some((&**hostname, state.is_unresolved()))
+        })
     }
 
     /// Returns the hostname of the backend that resolves to `address`.

@@ -21,6 +21,8 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(30);
 pub struct TrackedCluster {
     /// True once the record table has all services from the cluster's initial LIST requests or from its snapshot on disk.
     pub is_synced: bool,
+    /// True once the cluster's directives were listed. Answers do not wait for that.
+    pub has_listed_directives: bool,
     /// True after 60 s without an event or bookmark. Answers then prefer other clusters at the same distance.
     pub is_unresponsive: bool,
     /// True after most services became unready at once. This usually means that the control plane lost contact with nodes

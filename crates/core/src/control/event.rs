@@ -14,7 +14,7 @@ use crate::model::votes::ProbedEndpoint;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
 use crate::settings::Config;
 use crate::settings::HealthConfig;
-use crate::table::{GeoMap, Retired};
+use crate::table::{ChangedServices, GeoMap, Retired};
 use crate::zonefile::ZoneData;
 
 /// Input of `Control`, the state machine that turns cluster objects and probe results into DNS answers.
@@ -75,6 +75,8 @@ pub enum Action {
     CountExceededLimit(ClusterId),
     /// Show a change on the status page.
     Notify(Change),
+    /// Update the DNSEndpoint objects of these services. Only `signpost publish` gets this action.
+    Publish(ChangedServices),
     /// Free a replaced table once no reader uses it.
     Release(Retired),
     /// Return free memory to the operating system.

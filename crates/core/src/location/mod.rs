@@ -24,7 +24,7 @@ pub use orderings::{ClientOrderings, ClusterSite, GeoLocation, OrderingId, Regio
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};
 pub use proximity::{Proximity, Tier};
-pub use regions::{cloud_region_coordinates, cloud_regions};
+pub use regions::{aws_regions, cloud_region_coordinates, cloud_regions};
 pub use special::is_special_purpose;
 
 use crate::model::ClusterId;

@@ -21,6 +21,14 @@ pub fn cloud_regions() -> impl Iterator<Item = &'static str> {
     rows().map(|(name, _)| name)
 }
 
+/// Returns the built-in regions of AWS. Only their names consist of an area, a compass direction and a number.
+pub fn aws_regions() -> impl Iterator<Item = (&'static str, Coordinates)> {
+    let is_direction = |part: &str| ["north", "south", "east", "west", "central"].iter().any(|d| part.starts_with(d));
+    let regions = COORDINATES.iter().map(|(name, coordinates)| (*name, *coordinates));
+    regions
+        .filter(move |(name, _)| matches!(name.split('-').collect::<Vec<_>>()[..], [_, part, _] if is_direction(part)))
+}
+
 fn rows() -> impl Iterator<Item = (&'static str, Coordinates)> {
     let lines = REGIONS.lines().filter(|line| !line.starts_with('#'));
     lines.map(|line| {
@@ -42,6 +50,13 @@ mod tests {
         assert!(names.len() > 150 && names.is_sorted_by(|a, b| a < b));
         let line = |name: &&str| crate::model::Region((*name).into()).0.len() <= 63 && !name.is_empty();
         assert!(names.iter().all(line));
+    }
+
+    #[test]
+    fn regions_of_other_clouds_are_not_taken_for_those_of_aws() {
+        let names: Vec<&str> = aws_regions().map(|(name, _)| name).collect();
+        assert!(["us-east-1", "ap-southeast-2", "il-central-1"].iter().all(|name| names.contains(name)));
+        assert!(["us-east4", "ap-mumbai-1", "us-south", "us-gov-west-1"].iter().all(|name| !names.contains(name)));
     }
 
     #[test]

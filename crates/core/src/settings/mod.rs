@@ -13,6 +13,7 @@ mod listener;
 mod location;
 mod location_warning;
 mod name_servers;
+mod publish;
 mod registered;
 mod scope;
 mod source;
@@ -37,6 +38,7 @@ pub use self::listener::{DEFAULT_ADMIN_PORT, DEFAULT_LISTENER, Listener, Listene
 pub use self::location::{Database, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::name_servers::NameServer;
+pub use self::publish::{ProviderRouting, PublishConfig};
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
@@ -100,6 +102,10 @@ pub struct Config {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// Admin address of `signpost federate`, whose status this server shows; `None`: not shown.
     pub control_plane: Option<SocketAddr>,
+    /// Destination of `signpost publish`. `signpost serve` ignores it.
+    pub publish: Option<PublishConfig>,
+    /// True in the process of `signpost publish`, see [`Config::for_publishing`].
+    pub is_publishing: bool,
     /// Hashes of the kubeconfigs at the last reload, to detect changed credentials. Empty until the server fills them in.
     pub kubeconfig_digests: KubeconfigDigests,
 }
@@ -296,6 +302,8 @@ impl Config {
             rate_limit: RateLimitConfig::read(&at.key("rateLimit")),
             cluster_secrets,
             control_plane: at.key("federate").key("address").parse(socket_address),
+            publish: at.key("publish").if_set().map(|at| PublishConfig::read(&at)),
+            is_publishing: false,
             kubeconfig_digests: KubeconfigDigests::new(),
         };
         at.key("listeners").check_count(config.views().len(), MAX_VIEWS, "views in use");

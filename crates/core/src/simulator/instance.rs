@@ -217,6 +217,7 @@ impl Simulation {
             | Action::ReportSynced
             | Action::CountExceededLimit(_)
             | Action::Notify(_)
+            | Action::Publish(_)
             | Action::TrimMemory => {}
         }
     }

@@ -1,8 +1,19 @@
-//! Notifications about changes of the table, for caches of answers.
+//! Notifications about changes of the table, for caches of answers and for `signpost publish`.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+
+use crate::model::FederatedKey;
+
+/// Services and host names whose answers may have changed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ChangedServices {
+    pub keys: BTreeSet<FederatedKey>,
+    /// True if any service may have changed, for example because a whole cluster sheds load.
+    pub all: bool,
+}
 
 /// Cache of answers that is notified of each change of the answer table, so that it never serves outdated data.
 pub trait ChangeObserver: Send + Sync {

@@ -39,7 +39,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
-pub use changes::ChangeObserver;
+pub use changes::{ChangeObserver, ChangedServices};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
 pub use compile::RuntimeOverrides;

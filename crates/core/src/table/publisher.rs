@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 
-use super::changes::{Change, Observers};
+use super::changes::{Change, ChangedServices, Observers};
 use super::cluster_state::{
     MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SurvivingServices, UNRESPONSIVE,
 };
@@ -42,6 +42,8 @@ pub struct Publisher {
     /// Buffer for a changed entry.
     entry_buffer: Vec<u8>,
     zone_labeler: Option<Box<ZoneLabeler>>,
+    /// Changes since the last call of [`take_changes`](Publisher::take_changes); `None`: they are not recorded.
+    changed: Option<ChangedServices>,
 }
 
 /// Function that returns the number of a zone in metrics, see [`Publisher::label_zones`].
@@ -66,7 +68,19 @@ impl Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
         let names = NameWriter { map: names, namespaces };
         let (compiler, name, entry_buffer) = (Compiler::default(), Vec::new(), Vec::new());
-        Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None }
+        let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
+        Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
+    }
+
+    /// Returns the services that were written since the last call, if any. Only `signpost publish` records them.
+    pub fn take_changes(&mut self) -> Option<ChangedServices> {
+        self.changed.as_mut().map(std::mem::take).filter(|changed| *changed != ChangedServices::default())
+    }
+
+    fn record_change(&mut self, key: &FederatedKey) {
+        if let Some(changed) = self.changed.as_mut().filter(|changed| !changed.all) {
+            changed.keys.insert(key.clone());
+        }
     }
 
     /// Invalidates the caches of answers, now and when the returned guard is dropped. Hold it during each change.
@@ -115,6 +129,7 @@ impl Publisher {
         overrides: &RuntimeOverrides<'_>,
     ) -> Vec<Note> {
         let _change = self.begin_change();
+        self.record_change(key);
         let Publisher { config, table, names, compiler, name, .. } = self;
         let mut notes = service.map(|service| service.notes.clone()).unwrap_or_default();
         let mut exports = Exports::new(service, config);
@@ -178,6 +193,7 @@ impl Publisher {
 
     /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones.
     fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
+        self.record_change(key);
         let Publisher { table, names, name, entry_buffer, reader, .. } = self;
         for zone in table.zones_of(key) {
             if write_owner(name, key, zone).is_err() {
@@ -294,6 +310,7 @@ impl Publisher {
         }
         let _change = self.begin_change();
         impairments.store(after, Ordering::Release);
+        self.changed.iter_mut().for_each(|changed| changed.all = true);
         match (before, after) {
             (0, 1..) => self.table.impaired_clusters.fetch_add(1, Ordering::Release),
             (1.., 0) => self.table.impaired_clusters.fetch_sub(1, Ordering::Release),

@@ -1,0 +1,50 @@
+//! Settings of `signpost publish`, which writes the names as DNSEndpoint objects for ExternalDNS.
+
+use super::values::default_label;
+use super::{BalancerNameMode, ClusterSource, Config, Key};
+use crate::model::Label;
+
+/// Destination and form of the DNSEndpoint objects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublishConfig {
+    /// API server that stores the objects and the Lease of their writer.
+    pub source: ClusterSource,
+    pub namespace: Label,
+    pub routing: ProviderRouting,
+}
+
+/// Rule by which the DNS provider chooses among the addresses of a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ProviderRouting {
+    /// One record set with the addresses of all clusters.
+    #[default]
+    Plain,
+    /// One record set per cluster, with a weight.
+    Route53Weighted,
+    /// One record set per AWS region.
+    Route53Latency,
+}
+
+impl PublishConfig {
+    pub(super) fn read(at: &Key<'_>) -> PublishConfig {
+        use ProviderRouting::{Plain, Route53Latency, Route53Weighted};
+        let modes = [("plain", Plain), ("route53-weighted", Route53Weighted), ("route53-latency", Route53Latency)];
+        PublishConfig {
+            source: ClusterSource::read_api(at).unwrap_or(ClusterSource::InCluster),
+            namespace: at.key("namespace").parse(Label::parse).unwrap_or_else(default_label),
+            routing: at.key("routing").word(&modes).unwrap_or_default(),
+        }
+    }
+}
+
+impl Config {
+    /// Turns the configuration into that of `signpost publish`, which has no listeners and publishes no aliases.
+    pub fn for_publishing(mut self) -> Config {
+        (self.is_publishing, self.listeners, self.exposed_listeners) = (true, Vec::new(), Vec::new());
+        for zone in &mut self.zones {
+            zone.hostnames = BalancerNameMode::Addresses;
+            zone.services.values_mut().for_each(|service| service.hostnames = BalancerNameMode::Addresses);
+        }
+        self
+    }
+}

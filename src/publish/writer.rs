@@ -1,0 +1,333 @@
+//! Leader election, and the requests that make the stored objects equal to the desired ones.
+//!
+//! Each change has the UID or the resourceVersion of the watched object as a precondition. So it cannot hit an object of
+//! somebody else, and a former leader cannot undo a change of the next one. A conflict is resolved by the next watch event.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt};
+use signpost_core::metrics::Scrape;
+use signpost_core::model::{HostName, Moment};
+use signpost_core::settings::PublishConfig;
+use signpost_core::table::ChangedServices;
+use signpost_kube::{ApiClient, ApiError, Candidate, ErrorReason, KnownVersion, Standing, Timing};
+use strum::VariantNames;
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::clusters::Knowledge;
+use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject, object_name};
+use super::records::{self, Desired, Hold};
+use super::{Inputs, all_names, names_of};
+use crate::source::access;
+use crate::source::reflector::{Connection, Reflector};
+use crate::source::status::SourceStatus;
+
+const LEASE: &str = "signpost-publish";
+/// Stand-in for a cluster name in errors about the API server of the objects, which then read "cluster of publish".
+const CLIENT_NAME: &str = "of publish";
+/// Time between two checks whether this instance may write, and between two attempts for a name that has to wait.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of names that are computed together and then written. The last one is written with data of that age.
+const BATCH_SIZE: usize = 128;
+const MAX_OPEN_WRITES: usize = 16;
+/// Time limit of a write. It is shorter than the pause between two leaderships.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Takes part in the election and writes the objects, until `stop`. `identity` names this instance in the Lease.
+pub async fn run(
+    inputs: Inputs,
+    settings: PublishConfig,
+    identity: String,
+    stop: CancellationToken,
+) -> Result<(), String> {
+    let timing = Timing { write_timeout: WRITE_TIMEOUT, ..Timing::default() };
+    let api = access::open(CLIENT_NAME, &settings.source, timing).await.map_err(|error| error.to_string())?;
+    let access = access::locate(CLIENT_NAME, &settings.source).map_err(|error| error.to_string())?;
+    let client = signpost_kube::connect(CLIENT_NAME, access, None).await.map_err(|error| error.to_string())?;
+    let source = Arc::new(SourceStatus::new(std::time::Instant::now()));
+    let (connection, status) = (Connection::new(api, source.clone()), Arc::<Mutex<Status>>::default());
+    let scraped = (status.clone(), source.clone());
+    inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
+    let store = ObjectStore::new(&connection.api);
+    let scopes = [(Some(&settings.namespace), KnownVersion::default())];
+    let reflector = Reflector::new(&connection, &store, DNS_ENDPOINTS, &[], scopes, timing.page_size);
+    let (is_eligible, mut eligibility) = watch::channel(false);
+    let writer =
+        Writer { inputs, settings: &settings, api: &connection.api, store: &store, source: &source, status: &status };
+    // An instance that must not write leaves the Lease to another one.
+    let elect = async {
+        while stop.run_until_cancelled(eligibility.wait_for(|is_eligible| *is_eligible)).await.is_some() {
+            let (namespace, resign) = (settings.namespace.as_str(), stop.child_token());
+            let candidate = Candidate { client: client.clone(), namespace, lease: LEASE, identity: &identity };
+            tokio::join!(candidate.run(resign.clone(), |standing| writer.set_standing(standing)), async {
+                resign.run_until_cancelled(eligibility.wait_for(|is_eligible| !*is_eligible)).await;
+                resign.cancel();
+            });
+        }
+    };
+    let work =
+        async { tokio::join!(reflector.run(), writer.run(is_eligible), source.follow_expiries(&connection.api)) };
+    tokio::join!(elect, stop.run_until_cancelled(work));
+    Ok(())
+}
+
+/// State that the writer shares with the election and the metrics.
+#[derive(Default)]
+struct Status {
+    standing: Standing,
+    /// Reasons why this instance must not write.
+    pauses: Vec<String>,
+    /// Names that the leader tries again in each [`CHECK_INTERVAL`].
+    waiting: BTreeMap<String, Wait>,
+    /// Number of Signpost's objects in the API server.
+    objects: usize,
+    writes: u64,
+}
+
+/// Reason why a name is tried again although nothing has changed.
+#[derive(Clone, PartialEq, Eq)]
+enum Wait {
+    Held(Hold),
+    /// The name has had no address since this time. It is deleted once all clusters have been heard from.
+    Absent(Moment),
+    Failed(ErrorReason),
+    /// The object was written by somebody else, or lists a failing endpoint, whose first verdict changes no answer.
+    Recheck,
+}
+
+fn lock(status: &Mutex<Status>) -> MutexGuard<'_, Status> {
+    status.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Status {
+    fn may_write(&self) -> bool {
+        self.pauses.is_empty() && self.standing.leader_until.is_some_and(|end| end > Instant::now())
+    }
+
+    fn write_metrics(&self, source: &SourceStatus, scrape: &mut Scrape) {
+        let help = "1 while this instance holds the Lease and writes DNSEndpoints.";
+        scrape.gauge("signpost_publish_leader", help, &[], self.may_write());
+        let help = "1 while this instance must not write, for example because it is not synced or is isolated.";
+        scrape.gauge("signpost_publish_paused", help, &[], !self.pauses.is_empty());
+        scrape.gauge("signpost_publish_names", "DNSEndpoints of Signpost in the API server.", &[], self.objects);
+        let help = "DNSEndpoints that this instance has created, changed or deleted.";
+        scrape.counter("signpost_publish_writes_total", help, &[], self.writes);
+        for &reason in ErrorReason::ALL {
+            let help = "Failed lists, watches and writes of DNSEndpoints.";
+            scrape.counter("signpost_publish_errors_total", help, &[("reason", reason.label())], source.errors(reason));
+        }
+        let label = |wait: &Wait| match wait {
+            Wait::Held(hold) => Some(hold.into()),
+            Wait::Absent(_) => Some("unconfirmed_deletion"),
+            Wait::Failed(_) => Some("failed"),
+            Wait::Recheck => None,
+        };
+        let none = Hold::VARIANTS.iter().chain(&["unconfirmed_deletion", "failed"]).map(|reason| (*reason, 0_u64));
+        for (reason, count) in none.chain(self.waiting.values().filter_map(label).map(|reason| (reason, 1))) {
+            let help = "Names whose DNSEndpoint the leader does not bring up to date, by reason.";
+            scrape.gauge("signpost_publish_names_held", help, &[("reason", reason)], count);
+        }
+        source.write_expiry_metrics(CLIENT_NAME, scrape);
+    }
+}
+
+struct Writer<'a> {
+    inputs: Inputs,
+    settings: &'a PublishConfig,
+    api: &'a ApiClient,
+    store: &'a ObjectStore<'a>,
+    /// Counters of the errors of requests.
+    source: &'a SourceStatus,
+    status: &'a Mutex<Status>,
+}
+
+/// Name with its stored and its desired state.
+struct Comparison {
+    name: String,
+    stored: Option<Arc<StoredObject>>,
+    desired: Desired,
+    /// Time of the comparison.
+    now: Moment,
+    /// See [`Knowledge::complete_until`].
+    complete_until: Option<Moment>,
+}
+
+impl Writer<'_> {
+    /// Writes the names that change, while this instance leads. Reports to `is_eligible` whether it may lead.
+    async fn run(&self, is_eligible: watch::Sender<bool>) {
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // False if changes were skipped, so that all names have to be compared.
+        let mut is_following = false;
+        loop {
+            let (mut changed, mut names) = (ChangedServices::default(), BTreeSet::new());
+            tokio::select! {
+                services = self.inputs.changes.take() => changed = services,
+                objects = self.store.changed.take() => names = objects,
+                _ = checks.tick() => {
+                    self.compare(Vec::new()).await;
+                    let own = |objects: &Objects| objects.values().filter(|object| object.content.is_some()).count();
+                    let objects = self.store.objects().as_ref().map_or(0, own);
+                    let mut status = lock(self.status);
+                    status.objects = objects;
+                    names.extend(status.waiting.keys().cloned());
+                    is_eligible.send_replace(status.pauses.is_empty());
+                }
+            }
+            if !lock(self.status).may_write() {
+                lock(self.status).waiting.clear();
+                is_following = false;
+                continue;
+            }
+            if changed.all || !is_following {
+                names.extend(self.inputs.server.reports.inspector.inspect(all_names).await.unwrap_or_default());
+                names.extend(self.store.objects().iter().flat_map(|objects| objects.keys().cloned()));
+            }
+            let config = self.inputs.server.config.load().config.clone();
+            names.extend(changed.keys.iter().flat_map(|key| names_of(key, &config)));
+            is_following = self.write_all(Vec::from_iter(names)).await;
+        }
+    }
+
+    /// Brings the objects of `names` up to date. Returns false if this instance has lost the right to write.
+    async fn write_all(&self, names: Vec<String>) -> bool {
+        for batch in names.chunks(BATCH_SIZE) {
+            let writes = stream::iter(self.compare(batch.to_vec()).await).map(|comparison| self.write(comparison));
+            let failures =
+                writes.buffer_unordered(MAX_OPEN_WRITES).fold(0, async |sum, failed| sum + usize::from(failed)).await;
+            if !lock(self.status).may_write() {
+                return false;
+            }
+            if failures >= MAX_OPEN_WRITES {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+        true
+    }
+
+    /// Returns the stored and desired states of `names`, and updates the reasons for a pause from the same data.
+    async fn compare(&self, names: Vec<String>) -> Vec<Comparison> {
+        let with_objects =
+            |objects: &Objects| Vec::from_iter(names.into_iter().map(|name| (objects.get(&name).cloned(), name)));
+        let stored = self.store.objects().as_ref().map(with_objects).map_err(|error| format!("DNSEndpoints: {error}"));
+        let (problem, reader) = (stored.as_ref().err().cloned(), self.inputs.reader.clone());
+        let inspected = self.inputs.server.reports.inspector.inspect(move |state| {
+            let (knowledge, empty) = (Knowledge::new(state), Content::default());
+            let compare = |(stored, name): (Option<Arc<StoredObject>>, String)| {
+                // Objects of zones that the configuration does not have are left alone, like those of others.
+                let is_in_zone =
+                    HostName::parse(&name).is_ok_and(|host| state.control.config().zone_of(&host).is_some());
+                let stored = stored.filter(|_| is_in_zone);
+                let content = stored.as_ref().and_then(|stored| stored.content.as_ref()).unwrap_or(&empty);
+                let desired = records::desired(state, &reader, &knowledge, &name, content);
+                Comparison { name, stored, desired, now: state.now, complete_until: knowledge.complete_until }
+            };
+            (Vec::from_iter(stored.into_iter().flatten().map(compare)), knowledge.pauses)
+        });
+        let (comparisons, mut pauses) = inspected.await.unwrap_or((Vec::new(), vec!["stopping".to_owned()]));
+        pauses.extend(problem);
+        let mut status = lock(self.status);
+        match (status.pauses.is_empty(), pauses.is_empty()) {
+            (true, false) if status.standing.leader_until.is_some() => {
+                warn!(reasons = pauses.join(", "), "writing paused")
+            }
+            (false, true) => info!("ready to write DNSEndpoints"),
+            _ => {}
+        }
+        status.pauses = pauses;
+        let lease = status.standing.error.iter().map(|error| format!("Lease {LEASE}: {error}"));
+        self.inputs.server.readiness.set_pauses(status.pauses.iter().cloned().chain(lease).collect());
+        comparisons
+    }
+
+    fn set_standing(&self, standing: Standing) {
+        let before = std::mem::replace(&mut lock(self.status).standing, standing.clone());
+        if let (None, Some(error)) = (before.error, standing.error) {
+            warn!(lease = LEASE, namespace = %self.settings.namespace, error, "cannot read or write the Lease, retrying");
+        }
+        // Wakes the writer.
+        self.store.changed.update(|_| {});
+    }
+
+    /// Sends the request that a name needs, if any, and records whether it has to wait. Returns true if the request failed.
+    async fn write(&self, comparison: Comparison) -> bool {
+        let name = comparison.name.clone();
+        let (before, may_write) = {
+            let status = lock(self.status);
+            (status.waiting.get(&name).cloned(), status.may_write())
+        };
+        if !may_write {
+            return false;
+        }
+        let generation = self.api.generation();
+        let wait = match self.send(comparison, before.as_ref()).await {
+            Ok(wait) => wait,
+            Err(error) if error.code() == Some(409) => Some(Wait::Recheck),
+            Err(error) => {
+                let wait = Some(Wait::Failed(error.reason()));
+                // An outage would otherwise cause one line per name.
+                if !lock(self.status).waiting.values().any(|other| Some(other) == wait.as_ref()) {
+                    warn!(name, error = error.to_string(), "cannot write DNSEndpoint, retrying");
+                }
+                self.source.count_error(error.reason());
+                self.api.renew(generation, &error).await;
+                wait
+            }
+        };
+        if let Some(Wait::Held(hold)) =
+            wait.as_ref().filter(|_| wait != before && wait != Some(Wait::Held(Hold::Resolving)))
+        {
+            warn!(name, reason = hold.to_string(), "name is not written");
+        }
+        let has_failed = matches!(wait, Some(Wait::Failed(_)));
+        let waiting = &mut lock(self.status).waiting;
+        match wait {
+            Some(wait) => waiting.insert(name, wait),
+            None => waiting.remove(&name),
+        };
+        has_failed
+    }
+
+    /// Creates, changes or deletes the object of a name. `before` and the result are the reasons why it waits.
+    async fn send(&self, comparison: Comparison, before: Option<&Wait>) -> Result<Option<Wait>, ApiError> {
+        let Comparison { name, stored, desired, now, complete_until } = comparison;
+        let namespace = &self.settings.namespace;
+        let (collection, is_foreign) = (
+            DNS_ENDPOINTS.in_namespace(namespace.as_str()),
+            stored.as_ref().is_some_and(|stored| stored.content.is_none()),
+        );
+        match (desired, stored) {
+            (Desired::Held(hold), _) => return Ok(Some(Wait::Held(hold))),
+            (Desired::Present(_), _) if is_foreign => return Ok(Some(Wait::Held(Hold::Foreign))),
+            (Desired::Present(content), Some(stored)) if stored.content.as_ref() == Some(&content) => {
+                return Ok((!content.failing.is_empty()).then_some(Wait::Recheck));
+            }
+            (Desired::Present(content), Some(stored)) => {
+                let mut patch = content.to_object(&name, namespace);
+                patch["metadata"]["resourceVersion"] = stored.resource_version.as_str().into();
+                self.api.patch(collection, &object_name(&name), &patch).await?;
+                debug!(name, "DNSEndpoint changed");
+            }
+            (Desired::Present(content), None) => {
+                self.api.create(collection, &content.to_object(&name, namespace)).await?;
+                debug!(name, "DNSEndpoint created");
+            }
+            (Desired::Absent, Some(stored)) if !is_foreign => {
+                let since = if let Some(Wait::Absent(since)) = before { *since } else { now };
+                if complete_until.is_none_or(|until| until <= since) {
+                    return Ok(Some(Wait::Absent(since)));
+                }
+                self.api.delete_exactly(collection, &object_name(&name), &stored.uid).await?;
+                info!(name, "DNSEndpoint deleted");
+            }
+            (Desired::Absent, _) => return Ok(None),
+        }
+        lock(self.status).writes += 1;
+        Ok(None)
+    }
+}
