@@ -20,6 +20,7 @@ pub mod process;
 pub mod protobuf;
 pub mod proxy;
 pub mod resolvers;
+pub mod sandbox;
 pub mod scripted_api;
 pub mod shared;
 pub mod signpost;

@@ -3,9 +3,7 @@
 
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
 
-use super::{CHALLENGE_SERVER, Network, RESOLVER};
-
-const AUTHORITY: &str = "127.0.0.1:14000";
+use super::{CHALLENGE_SERVER, Network};
 
 /// Starts BIND with the zone acme.example.net, which accepts dynamic updates.
 fn start_challenge_server(network: &Network) -> DnsServer {
@@ -27,21 +25,9 @@ fn start_challenge_server(network: &Network) -> DnsServer {
 fn lego_obtains_a_certificate_for_a_host_and_a_wildcard() {
     let network = Network::start("");
     let _challenges = start_challenge_server(&network);
-    network.create_certificate("IP:127.0.0.1");
-    let config = serde_json::json!({"pebble": {
-        "listenAddress": AUTHORITY, "certificate": "server.pem", "privateKey": "server.pem.key",
-    }});
-    network.write("pebble.json", &config.to_string());
-    // Without these variables, Pebble waits and refuses requests at random.
-    let command =
-        format!("PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {RESOLVER}:53");
-    let authority = network.spawn("pebble", &command);
-    network.wait_for_listener(&authority, AUTHORITY);
-
+    let (authority, lego) = network.start_pebble();
     let command = format!(
-        "LEGO_CA_CERTIFICATES=server.pem RFC2136_NAMESERVER={CHALLENGE_SERVER} RFC2136_SEQUENCE_INTERVAL=1 \
-         RFC2136_POLLING_INTERVAL=1 lego --server https://{AUTHORITY}/dir --accept-tos --email admin@example.com \
-         --path lego --dns rfc2136 --domains shop.example.com --domains '*.preview.example.com' run"
+        "RFC2136_NAMESERVER={CHALLENGE_SERVER} {lego} --path lego --domains shop.example.com --domains '*.preview.example.com' run"
     );
     network.run_client("lego", &command).unwrap_or_else(|log| panic!("{log}\nPebble:\n{}", authority.log()));
     let names = network.shell("openssl x509 -in lego/certificates/shop.example.com.crt -noout -ext subjectAltName");
