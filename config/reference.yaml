@@ -465,6 +465,24 @@ clusterSecrets:
   export: loadBalancer
   weight: 100
 
+# Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges (docs/certificates.md). Only signed
+# changes of TXT records at _acme-challenge.NAME are accepted. All instances need the same keys. Default: null, which
+# means that updates get NOTIMP.
+acme:
+  # Required. TSIG keys: 1 to 64. Give each client its own, because a key can delete all values that it has stored.
+  keys:
+    - # Required. Name of the key: letters, digits, hyphens and dots.
+      name: cert-manager
+      # Required. File with a secret of at least 16 octets in base64, or with the output of tsig-keygen. Clients may
+      # use it with hmac-sha256, hmac-sha384 or hmac-sha512.
+      secretFile: example.tsig
+      # Required. Names in the zones: 1 to 256. The key can obtain certificates for them and all names below them.
+      suffixes: [shop.fed.my-domain.com]
+  # Cluster in which this instance stores the updates, in the namespace of `directives`. Its kubeconfig needs the
+  # permissions of signpost-voter in config/rbac/rbac.yaml. Default: null, which means `health.cluster`, or else the
+  # cluster with `inCluster: true`. If all clusters are read from manifests, the updates stay in memory.
+  cluster: cluster-2
+
 # Destination of `signpost publish`, which writes the names of all zones as DNSEndpoint objects for ExternalDNS
 # (docs/providers.md). `signpost serve` ignores this section. With it, `signpost diagnose` checks the provider's name
 # servers instead of the listeners and the delegation. A change of the API server or the namespace needs a restart.

@@ -54,12 +54,13 @@ use tokio::task::{JoinHandle, block_in_place};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+use crate::acme::Acme;
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
-use crate::net::{self, BindError, BoundListener, Resources};
+use crate::net::{self, BindError, BoundListener, Resources, Updates};
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
@@ -165,6 +166,7 @@ struct Daemon {
     discovery_pause_end: Instant,
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
+    acme_task: BackgroundTask,
     /// Task that writes or prints the DNSEndpoint objects. Its end also ends the process.
     writer: Option<JoinHandle<Result<(), String>>>,
     stop_writer: CancellationToken,
@@ -229,8 +231,12 @@ impl Daemon {
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
         publisher.set_geo_map(geo_map);
+        let active = ActiveConfig { config: config.clone(), zones }.share();
+        let ((acme, acme_task), challenges) =
+            (Acme::new(active.clone(), reader.clone(), &metrics), publisher.challenge_publisher());
+        let (query_log_handle, updates) = (Some(query_log.clone()), Some(Updates::new(acme)));
         let resources =
-            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: Some(query_log.clone()) };
+            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: query_log_handle, updates };
         let xdp = XdpService::start(resources.clone()).map_err(DaemonError::Xdp)?;
         let labels = metrics.clone();
         publisher.label_zones(move |zone| labels.zone_label(zone));
@@ -242,7 +248,8 @@ impl Daemon {
         }
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
-        let active = ActiveConfig { config: config.clone(), zones }.share();
+        let status = driver_status.clone();
+        let acme_task = acme_task.run(challenges, status.acme_updates.clone(), move |cluster| status.source(cluster));
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
             config: active,
@@ -284,6 +291,7 @@ impl Daemon {
             apply_discovered_at: None,
             discovery_pause_end: started,
             secrets_watcher,
+            acme_task: BackgroundTask::start(|stop| stop.run_until_cancelled_owned(acme_task).map(drop)),
             writer,
             stop_writer,
             admin_state,
@@ -479,6 +487,9 @@ impl Daemon {
                     let task = "the writer of DNSEndpoints".to_owned();
                     return ended.map_err(|_| DaemonError::TaskEnded { task })?.map_err(DaemonError::Publish);
                 }
+                _ = &mut self.acme_task.task => {
+                    return Err(DaemonError::TaskEnded { task: "the receiver of dynamic updates".to_owned() });
+                }
                 () = self.snapshot_task.ended() => {
                     return Err(DaemonError::TaskEnded { task: "the snapshot writer".to_owned() });
                 }
@@ -632,6 +643,7 @@ impl Daemon {
         }
         stop_in_time(self.driver_task.stop(), "driver not stopped in time").await;
         self.location_watcher.stop().await;
+        self.acme_task.stop().await;
         if let Some(mut watcher) = self.secrets_watcher.take() {
             watcher.stop().await;
         }

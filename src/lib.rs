@@ -14,6 +14,7 @@
 //! | [`snapshot`] | saves cluster data on disk, for a start while an API server is down |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
+//! | [`acme`] | verifies and stores the dynamic updates with which ACME clients answer their challenges |
 //! | [`net`] | receives queries and sends responses over UDP and TCP |
 //! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
@@ -31,6 +32,7 @@
 //! 3. Every queue and cache that clients or clusters can fill has a named limit. The channels of the prober
 //!    and of the vote reporter have none, because they carry only changes between tasks of this process.
 
+pub mod acme;
 pub mod admin;
 pub mod atomic_file;
 pub mod cli;

@@ -198,7 +198,7 @@ fn answer_batches(
                         assert!(outcome.rcode == expected[0] || outcome.rcode == expected[1], "{name}: {outcome:?}");
                         assert!(!outcome.truncated, "{name}");
                     }
-                    ResponseAction::Drop(cause) => panic!("{name}: {cause:?}"),
+                    other => panic!("{name}: {other:?}"),
                 }
             }
         });

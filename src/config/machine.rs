@@ -5,10 +5,14 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use signpost_core::model::{CookieSecret, CookieSecrets};
+use signpost_core::settings::TsigSecret;
 use signpost_core::settings::document::{Machine, PathKind};
 
-/// Maximum size of the file with the cookie secrets in bytes. Two lines have 66.
+/// Minimum length of the secret of a TSIG key in octets.
+const MIN_TSIG_SECRET: usize = 16;
+/// Maximum size of a file with secrets in bytes.
 const MAX_SECRET_FILE_SIZE: u64 = 4096;
 
 /// Random cookie secret of this process. A reload must not change it, because that would make all cookies invalid.
@@ -43,13 +47,7 @@ impl Machine for ThisMachine {
                 RANDOM_SECRET.map_err(|error| format!("the operating system returned no random secret: {error}"))?;
             return Ok(CookieSecrets { active, other: None });
         };
-        let file = format!("the file with the cookie secrets {path:?}");
-        self.check_path(path, PathKind::ReadableFile).map_err(|error| format!("{file}{error}"))?;
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text));
-        if read.map_err(|error| format!("{file}: {error}"))? as u64 > MAX_SECRET_FILE_SIZE {
-            return Err(format!("{file}: larger than the limit of {MAX_SECRET_FILE_SIZE} bytes"));
-        }
+        let text = read_secret_file(path, "the file with the cookie secrets")?;
         let (path, mut secrets) = (path.display(), Vec::new());
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if !line.is_empty() && !line.starts_with('#') {
@@ -64,6 +62,17 @@ impl Machine for ThisMachine {
         }
     }
 
+    /// Reads a secret in base64: alone, or in the statement that `tsig-keygen` prints. The errors do not contain it.
+    fn tsig_secret(&self, file: &Path) -> Result<TsigSecret, String> {
+        let text = read_secret_file(file, "the file with the key")?;
+        let quoted = text.lines().find_map(|line| line.trim().strip_prefix("secret")?.split('"').nth(1));
+        let secret = BASE64_STANDARD.decode(quoted.unwrap_or(&text).split_whitespace().collect::<String>()).ok();
+        secret.filter(|secret| secret.len() >= MIN_TSIG_SECRET).map(TsigSecret).ok_or_else(|| {
+            let file = file.display();
+            format!("{file} has no secret of at least {MIN_TSIG_SECRET} octets in base64; `openssl rand -base64 32` prints one")
+        })
+    }
+
     fn cores(&self) -> usize {
         std::thread::available_parallelism().map_or(1, |cores| cores.get())
     }
@@ -71,4 +80,16 @@ impl Machine for ThisMachine {
     fn home(&self) -> Option<PathBuf> {
         std::env::home_dir()
     }
+}
+
+/// Returns the content of a small file. `what` names it in errors.
+fn read_secret_file(path: &Path, what: &str) -> Result<String, String> {
+    let file = format!("{what} {path:?}");
+    ThisMachine.check_path(path, PathKind::ReadableFile).map_err(|error| format!("{file}{error}"))?;
+    let mut text = String::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text));
+    if read.map_err(|error| format!("{file}: {error}"))? as u64 > MAX_SECRET_FILE_SIZE {
+        return Err(format!("{file}: larger than the limit of {MAX_SECRET_FILE_SIZE} bytes"));
+    }
+    Ok(text)
 }

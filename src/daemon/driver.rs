@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use signpost_core::control::{
     Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
 };
-use signpost_core::index::ObjectKind;
+use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, ClusterId, Moment};
@@ -410,6 +410,18 @@ impl Driver {
             Action::Publish(changed) => self.status.changed_services.update(|pending| {
                 pending.keys.extend(changed.keys);
                 pending.all |= changed.all;
+            }),
+            Action::ReadAcmeUpdates(cluster, update) => self.status.acme_updates.update(|pending| {
+                let objects = match update {
+                    Update::Apply(object) => vec![object],
+                    Update::Reset { objects, .. } => objects,
+                    Update::Delete(..) => Vec::new(),
+                };
+                for object in objects {
+                    if let Object::AcmeUpdates(key, data) = object {
+                        pending.insert((cluster, key), data);
+                    }
+                }
             }),
             Action::Release(table) => drop_when_unused(table),
             Action::TrimMemory => memory::return_freed_memory(),

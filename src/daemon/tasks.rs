@@ -66,7 +66,9 @@ impl BackgroundTask {
     pub(super) async fn stop(&mut self) {
         self.stop.cancel();
         // These tasks stop immediately and abandon a running read, so the wait needs no timeout.
-        let _ = (&mut self.task).await;
+        if !self.task.is_finished() {
+            let _ = (&mut self.task).await;
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Writer for this instance's votes. It writes a Lease as a heartbeat, and ConfigMaps with the votes, to the
-//! API server of the instance's own cluster. The server process writes nothing else to any cluster.
+//! API server of the instance's own cluster.
 //!
 //! ConfigMaps are written when votes change, after a short pause since the last write. The Lease is written every five
 //! seconds. It is written after the ConfigMaps, because it contains their generations. Failed writes are
@@ -19,7 +19,7 @@ use signpost_core::model::votes::{ReportContent, VoteReport};
 use signpost_core::settings;
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::source::access;
 use crate::source::kube::collection;
@@ -37,8 +37,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay after the first failed write. It doubles with each further failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
-/// Polling interval while waiting for the task that watches the cluster to verify the API server's identity.
-const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Identity under which this instance publishes its votes on endpoint health, and the place where it writes them.
 pub struct ReporterConfig {
@@ -154,7 +152,8 @@ impl ReportWriter {
 
     /// Writes changed ConfigMaps and then the Lease, which refers to them.
     async fn write_objects(&mut self, api: &ApiClient) -> Result<(), ApiError> {
-        self.verify_identity(api).await?;
+        // Votes written to another cluster by mistake would count as that cluster's votes.
+        access::verify_identity(api, &self.config.source).await?;
         let ReporterConfig { incarnation, electorate, .. } = self.config;
         for (shard, generation, votes) in self.report.begin_write() {
             let text = report::write(&ReportContent { incarnation, generation, electorate, votes });
@@ -167,26 +166,6 @@ impl ReportWriter {
         self.put(api, ObjectKind::Lease, &self.config.replica, self.lease()).await?;
         self.config.writes.leases.fetch_add(1, Relaxed);
         Ok(())
-    }
-
-    /// Checks that the API server belongs to the cluster that this instance watches, by its `kube-system` UID. Votes
-    /// written to another cluster by mistake would count as that cluster's votes.
-    async fn verify_identity(&self, api: &ApiClient) -> Result<(), ApiError> {
-        let got = match api.cluster_uid().await {
-            // The permission is optional, as for the source.
-            Err(error) if error.reason() == ErrorReason::Forbidden => return Ok(()),
-            result => result?,
-        };
-        // After a start or a reload, the source reads the UID at the same time.
-        let deadline = Instant::now() + WRITE_TIMEOUT;
-        loop {
-            match self.config.source.cluster_uid() {
-                Some(known) if known == got => return Ok(()),
-                _ if Instant::now() < deadline => sleep(IDENTITY_POLL_INTERVAL).await,
-                Some(known) => return Err(ApiError::OtherCluster { known, got }),
-                None => return Err(ApiError::UnconfirmedCluster { uid: got }),
-            }
-        }
     }
 
     /// Adds the type, the name, the labels and the owner to `object`, and creates or changes it.

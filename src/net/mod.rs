@@ -10,6 +10,7 @@ pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod tcp;
 pub mod udp;
+mod updates;
 mod xdp;
 
 use std::io;
@@ -30,6 +31,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::updates::Updates;
 use crate::metrics::Metrics;
 use crate::net::connections::Connections;
 use crate::net::datagram::AnswerHandler;
@@ -52,6 +54,8 @@ pub struct Resources {
     pub metrics: Arc<Metrics>,
     /// Log that receives a sample of the queries; `None`: no query is logged.
     pub query_log: Option<Arc<QueryLog>>,
+    /// Receiver of dynamic updates. It is needed if a zone accepts them.
+    pub updates: Option<Updates>,
 }
 
 impl Resources {
@@ -61,7 +65,8 @@ impl Resources {
             AnswerHandler::new(listener.policy, self.reader.clone(), random_seed()?, self.metrics.udp_worker());
         let seed = random_seed()?;
         let sampler = self.query_log.as_ref().map(|log| log.sampler(seed));
-        Ok(handler.with_sampler(sampler).with_proxies(Proxies::new(&listener.proxies)))
+        let handler = handler.with_sampler(sampler).with_proxies(Proxies::new(&listener.proxies));
+        Ok(handler.with_updates(self.updates.clone(), listener.address))
     }
 }
 
@@ -214,6 +219,9 @@ impl BoundListener {
             let task = async move { worker?.supervise(stop, handed_over).await };
             tasks.spawn(TaskExit::of(format!("udp {address} worker {number}"), task));
         }
+        if let Some((updates, socket)) = resources.updates.as_ref().zip(sockets.first()) {
+            updates.add_socket(address, socket);
+        }
         let tcp_to_hand_over = tcp.try_clone().ok();
         let service = random_seed().map(|seed| tcp::TcpService {
             policy: listener.policy,
@@ -223,6 +231,7 @@ impl BoundListener {
             metrics: resources.metrics.clone(),
             responders: ResponderPool::new(resources.reader.clone(), seed, resources.query_log.clone()),
             handed_over: handed_over.clone(),
+            acme: resources.updates.as_ref().map(|updates| updates.acme.clone()),
         });
         tasks.spawn(TaskExit::of(format!("tcp {address}"), async move {
             tcp::serve(tokio::net::TcpListener::from_std(tcp)?, service?, stop).await;

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use self::connection::TcpConnection;
 use self::responders::PooledResponder;
 pub use self::responders::ResponderPool;
+use crate::acme::Acme;
 use crate::metrics::{CloseReason, Metrics};
 use crate::net::connections::{ClientKey, Connections};
 use crate::net::proxy_protocol::Proxies;
@@ -76,6 +77,8 @@ pub struct TcpService {
     pub responders: ResponderPool,
     /// True if a successor process has taken over the listening socket. Open connections then finish their queries on stop.
     pub handed_over: Arc<AtomicBool>,
+    /// Receiver of dynamic updates.
+    pub acme: Option<Arc<Acme>>,
 }
 
 impl TcpService {

@@ -4,13 +4,17 @@ use std::collections::HashMap;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use kube::config::Kubeconfig;
 use serde_json::Value;
 use signpost_core::model::Label;
 use signpost_core::settings::{ClusterConfig, ClusterSource, KubeconfigDigests};
-use signpost_kube::{Access, AccessError, ApiClient, ApiError, Timing, read_kubeconfig};
+use signpost_kube::{Access, AccessError, ApiClient, ApiError, ErrorReason, Timing, read_kubeconfig};
+use tokio::time::{Instant, sleep};
+
+use super::status::SourceStatus;
 
 /// Returns the location of the credentials of `source`. `name` identifies the API server in messages.
 pub fn locate(name: &str, source: &ClusterSource) -> Result<Access, AccessError> {
@@ -33,6 +37,27 @@ pub async fn open(name: &str, source: &ClusterSource, timing: Timing) -> Result<
     let api = client(name, source, timing).await.map_err(|error| ApiError::Credentials(error.to_string()))?;
     api.fetch_first_credential().await;
     Ok(api)
+}
+
+/// Checks by the UID of kube-system that `api` leads to the cluster that the source with this `status` watches. Call it
+/// before a write.
+pub async fn verify_identity(api: &ApiClient, status: &SourceStatus) -> Result<(), ApiError> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
+    let got = match api.cluster_uid().await {
+        // The permission is optional, as for the source.
+        Err(error) if error.reason() == ErrorReason::Forbidden => return Ok(()),
+        result => result?,
+    };
+    // After a start or a reload, the source reads the UID at the same time.
+    let deadline = Instant::now() + api.timing().write_timeout;
+    loop {
+        match status.cluster_uid() {
+            Some(known) if known == got => return Ok(()),
+            _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Some(known) => return Err(ApiError::OtherCluster { known, got }),
+            None => return Err(ApiError::UnconfirmedCluster { uid: got }),
+        }
+    }
 }
 
 /// Context of a kubeconfig file, without its credentials.

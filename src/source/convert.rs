@@ -19,6 +19,7 @@ pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS};
 pub use super::problem::Fault;
 use super::raw::{self, JsonObject, RawKind};
 
+mod acme;
 mod controllers;
 mod directives;
 mod fields;
@@ -84,6 +85,7 @@ pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig
         ObjectKind::Lease => json.decode().map(|raw| conversion.run(raw, votes::heartbeat)),
         ObjectKind::HealthReport => json.decode().map(|raw| conversion.run(raw, votes::health_report)),
         ObjectKind::Directive => json.decode().map(|raw| conversion.run(raw, directives::directive)),
+        ObjectKind::AcmeUpdates => json.decode().map(|raw| conversion.run(raw, acme::updates)),
         ObjectKind::Gateway | ObjectKind::ListenerSet => {
             json.decode().map(|raw| conversion.run(raw, gateways::gateway))
         }
@@ -160,7 +162,7 @@ impl Conversion<'_> {
         // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
         let exports = self.kind.is_namespaced()
             && !self.kind.is_vote()
-            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::Directive);
+            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::Directive | ObjectKind::AcmeUpdates);
         if exports && !self.cluster.namespaces.allows(&metadata.namespace) {
             return Converted::NotExported(metadata.key(), Reason::OtherNamespace);
         }

@@ -1,5 +1,6 @@
 //! Tests of the program with real API servers.
 
+mod acme;
 mod federation;
 mod hosts;
 mod identity;

@@ -1,5 +1,6 @@
 //! Tests of the running program and its commands. The clusters are manifests or scripted API servers.
 
+mod acme;
 mod balancer_names;
 mod check;
 mod commands;

@@ -57,6 +57,7 @@ pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> settings::ClusterC
         weight: settings::DEFAULT_WEIGHT,
         vote_namespace: None,
         directive_namespace: None,
+        acme: None,
         mcs: false,
         hosts: false,
     }

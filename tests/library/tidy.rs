@@ -15,14 +15,14 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "report/status/"]),
     ("prometheus::", &["metrics.rs", "metrics/"]),
     ("hickory_resolver", &["daemon/resolver", "cli/diagnose.rs"]),
-    ("hickory_proto", &["cli/diagnose", "report/", "query_log.rs"]),
+    ("hickory_proto", &["acme", "cli/diagnose", "report/", "query_log.rs"]),
     ("libc::", &["net/", "atomic_file.rs"]),
     ("axum", &["admin.rs", "admin/"]),
     ("h2::", &["daemon/prober/"]),
     ("hyper::", &["daemon/prober/"]),
     ("tokio_rustls", &["daemon/prober/"]),
     ("ring::", &["admin/page.rs", "cli/directive.rs", "snapshot.rs"]),
-    ("base64::", &["admin/page.rs", "setup/", "source/access.rs"]),
+    ("base64::", &["acme/", "admin/page.rs", "config/machine.rs", "setup/", "source/access.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 

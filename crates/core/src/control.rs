@@ -236,6 +236,7 @@ impl Control {
             Store::Loads => self.apply_load(cluster, update),
             Store::Votes => self.apply_vote(cluster, update),
             Store::Directives => self.apply_directive(cluster, update),
+            Store::Acme => self.actions.push(Action::ReadAcmeUpdates(cluster, update)),
         }
         yield_if_due();
     }

@@ -11,6 +11,7 @@ use signpost_core::table::ChangedServices;
 use strum::VariantArray;
 use tokio::sync::Notify;
 
+use crate::acme::StoredUpdates;
 use crate::daemon::snapshot_writer::DirtyClusters;
 use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
@@ -29,6 +30,7 @@ pub struct DriverStatus {
     pub dirty_clusters: Arc<DirtyClusters>,
     /// Services whose DNSEndpoint objects `signpost publish` has to compare.
     pub changed_services: Arc<Mailbox<ChangedServices>>,
+    pub acme_updates: Arc<StoredUpdates>,
     /// Histogram of the time from taking a cluster's update from the queue until all answers reflect it.
     pub update_durations: Arc<Histogram>,
     queued_updates: AtomicUsize,
@@ -56,6 +58,11 @@ impl DriverStatus {
     /// Returns the names of the clusters that have not synced.
     pub fn unsynced_clusters(&self) -> Vec<Label> {
         self.lock().clusters.iter().filter(|cluster| !cluster.is_synced).map(|cluster| cluster.name.clone()).collect()
+    }
+
+    /// Returns the status of a cluster's source.
+    pub fn source(&self, name: &Label) -> Option<Arc<SourceStatus>> {
+        self.lock().clusters.iter().find(|cluster| cluster.name == *name).map(|cluster| cluster.source.clone())
     }
 
     /// Returns the metrics of the driver (the task that updates the record table) and the current ones of the cluster

@@ -11,6 +11,7 @@ use signpost_core::answer::{Client, DropReason, ResponseAction, Transport};
 use signpost_core::wire::MAX_TCP_MESSAGE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -112,8 +113,10 @@ impl TcpConnection {
         loop {
             let answered = self.has_complete_message();
             if answered {
-                if self.answer_complete_messages().is_err() {
-                    return Ok(CloseReason::NotAQuery);
+                match self.answer_complete_messages() {
+                    Ok(None) => {}
+                    Ok(Some(update)) => Box::pin(self.answer_update(update)).await?,
+                    Err(_) => return Ok(CloseReason::NotAQuery),
                 }
                 self.write().await?;
                 self.permit.mark_active();
@@ -167,8 +170,9 @@ impl TcpConnection {
     /// Answers all complete messages of `input` into `output`, up to [`MAX_UNSENT`] octets. The function is
     /// not async, because the table's snapshot must not be held across an await.
     ///
-    /// Returns an error at a message that is not a query, because its sender does not speak DNS.
-    fn answer_complete_messages(&mut self) -> Result<(), DropReason> {
+    /// Stops at a dynamic update, and returns it. Returns an error at a message that is not a query, because its sender
+    /// does not speak DNS.
+    fn answer_complete_messages(&mut self) -> Result<Option<Vec<u8>>, DropReason> {
         let (input, output, client) = (&self.input, &mut self.output, self.client);
         let streams = self.service.metrics.tcp();
         let peer = self.peer;
@@ -197,16 +201,28 @@ impl TcpConnection {
                         streams.count_drop(cause);
                         return Err(cause);
                     }
+                    ResponseAction::Update => return Ok(Some(message.to_vec())),
                 }
                 if output.len() >= MAX_UNSENT {
                     break;
                 }
             }
-            Ok(())
+            Ok(None)
         });
         self.input.drain(..read);
         self.answered = answered;
         result
+    }
+
+    /// Waits until a dynamic update is stored or rejected, and appends the response to `output`.
+    async fn answer_update(&mut self, message: Vec<u8>) -> Result<(), CloseReason> {
+        let (acme, (reply, later)) = (self.service.acme.as_ref().ok_or(CloseReason::NotAQuery)?, oneshot::channel());
+        let response = match acme.receive(&message, |response| drop(reply.send(response))) {
+            Some(response) => response,
+            None => later.await.map_err(|_| CloseReason::Shutdown)?,
+        };
+        self.output.extend((response.len() as u16).to_be_bytes().into_iter().chain(response));
+        Ok(())
     }
 
     /// Writes all of `output`, within the time-out.

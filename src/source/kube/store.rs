@@ -8,6 +8,7 @@ use std::time::Duration;
 use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
 use signpost_core::model::directive::DirectiveNamespace;
 use signpost_core::model::{Label, Reason};
+use signpost_core::settings::MAX_ACME_KEYS;
 use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, shorten};
 use tokio::sync::Notify;
 use tracing::{debug, info, warn};
@@ -148,7 +149,10 @@ impl Store for KindStore<'_> {
     fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
         // The index applies the limit, because it knows which objects are already in use. It needs some more
         // objects than the limit for that, but an endless list must not fill the memory.
-        let limit = LIST_FACTOR * self.cluster.feed.limits.objects_per_cluster as usize;
+        let limit = match self.kind {
+            ObjectKind::AcmeUpdates => MAX_ACME_KEYS,
+            _ => LIST_FACTOR * self.cluster.feed.limits.objects_per_cluster as usize,
+        };
         if list.objects.len() + list.keep.len() >= limit {
             return Ok(());
         }

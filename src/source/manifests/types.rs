@@ -25,8 +25,9 @@ pub(super) fn manifest_type(
     if (api_version, name) == ("v1", "List") {
         return ManifestType::List(None);
     }
-    // Only API servers hold votes. Other groups may have kinds with the same names, such as Knative's Service.
-    let is_used = |kind: &ObjectKind| !kind.is_vote() && (hosts || !kind.is_for_hosts());
+    // Only API servers hold votes and ACME challenges. Other groups may have kinds with the same names, such as Knative's Service.
+    let is_used =
+        |kind: &ObjectKind| !kind.is_vote() && *kind != ObjectKind::AcmeUpdates && (hosts || !kind.is_for_hosts());
     let is_candidate = |kind: &ObjectKind| is_used(kind) && kind.spec().group.versions.contains(&api_version);
     let candidates = || ObjectKind::ALL.into_iter().filter(is_candidate);
     for kind in candidates() {

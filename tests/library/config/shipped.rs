@@ -34,7 +34,10 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
 "
         ))
     };
-    let (probing, unprobed) = (minimal("health: {quorum: majority}\nqueryLog: {}"), minimal(""));
+    let key =
+        format!("{{name: cert-manager, secretFile: \"{config}/example.tsig\", suffixes: [shop.fed.my-domain.com]}}");
+    let sections = format!("health: {{quorum: majority}}\nqueryLog: {{}}\nacme: {{cluster: cluster-2, keys: [{key}]}}");
+    let (probing, unprobed) = (minimal(&sections), minimal(""));
     assert_eq!(unprobed.query_log, None);
     let registering = minimal(&format!(
         "health: {{quorum: majority}}\nclusterSecrets: {{namespace: signpost-clusters, namespaces: [my-namespace], \

@@ -132,6 +132,7 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
             "spec": {"rules": hostile_hosts(name).iter().map(|host| json!({"host": host})).collect::<Vec<_>>()},
             "status": {"loadBalancer": {"ingress": [{"ip": address}]}},
         }),
+        ObjectKind::AcmeUpdates => json!({"metadata": {"name": name, "namespace": namespace}, "data": {name: long}}),
         ObjectKind::Namespace => json!({"metadata": {"name": name, "labels": {name: long, "team": variant}}}),
         ObjectKind::ServiceExport => json!({
             "metadata": {"name": name, "namespace": namespace, "creationTimestamp": "0000-00-00T00:00:00Z"},

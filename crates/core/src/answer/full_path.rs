@@ -10,10 +10,10 @@ use super::service::explanation::write_explanation;
 use super::service::{RrsetEncoder, ServiceRrset};
 use super::static_records::{AdditionalRecords, write_soa, write_static, write_static_additional};
 use super::{AnswerOutcome, RcodeClass, ReadStage, Responder, ResponseAction, Transport};
-use crate::names::MAX_NAME_LENGTH;
+use crate::names::{MAX_NAME_LENGTH, NameLabels};
 use crate::random::Random;
 use crate::routing::{Scratch, ServiceView, TieBreaker};
-use crate::table::{ClientContext, NameHash, PinnedTable, ServiceEntry, Zone, ZoneIndex, ZoneNode};
+use crate::table::{CHALLENGE_LABEL, ClientContext, NameHash, PinnedTable, ServiceEntry, Zone, ZoneIndex, ZoneNode};
 use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::{MessageSection, ResponseOptions};
 use crate::wire::{
@@ -23,6 +23,8 @@ use crate::wire::{
 /// Maximum number of CNAME and DNAME records that are followed for one answer. Longer chains are usually
 /// loops.
 const MAX_ALIASES: usize = 8;
+/// TTL of ACME challenges in seconds. A client may replace a value as soon as it has been validated.
+const CHALLENGE_TTL: u32 = 1;
 
 impl Responder {
     /// Answers any query that the fast path cannot. `entry` is the service's table entry, if already looked up.
@@ -40,6 +42,9 @@ impl Responder {
         // The fast path writes nothing to the buffer unless it answers.
         if let Err(reason) = wire::parse(&buffer[..usize::from(slot.length)], query, request) {
             return ResponseAction::Drop(reason);
+        }
+        if (request.opcode != 0 || query.qtype == rtype::SOA) && is_for_updates(table, request, buffer) {
+            return ResponseAction::Update;
         }
         let (zone, hash) = if slot.stage == ReadStage::Received {
             slot.plain.edns = request.edns;
@@ -94,6 +99,16 @@ impl Responder {
         // Answers have at most `MAX_TCP_MESSAGE` octets.
         ResponseAction::Send { length: builder.writer.finish() as u16, outcome }
     }
+}
+
+/// Reports whether the receiver of dynamic updates has to answer `message`, which is a SOA query or has another opcode.
+#[cold]
+fn is_for_updates(table: &PinnedTable<'_>, request: &RequestHeader, message: &[u8]) -> bool {
+    const QUERY: u8 = 0;
+    const UPDATE: u8 = 5;
+    // The only additional record that a query has beside OPT is its signature.
+    let is_signed = request.format_error.is_none() && wire::read_u16(message, 10) > u16::from(request.edns.is_some());
+    (request.opcode == UPDATE || request.opcode == QUERY && is_signed) && table.accepts_updates()
 }
 
 /// State for building one response on the general code path, which handles all queries that the fast path cannot.
@@ -201,7 +216,10 @@ impl<'a> AnswerBuilder<'a, '_> {
             let (client_context, address) = (self.client_context, self.address);
             let search = ZoneSearch { table, zone, client_context, address, query, qtype, hash, entry };
             let mut tie_breaker = TieBreaker { random: &mut *self.random, client: self.effective_address };
-            let result = search.run(self.scratch, &mut tie_breaker);
+            let mut result = search.run(self.scratch, &mut tie_breaker);
+            if zone.accepts_updates && self.write_challenges(&mut result, query, qtype, owner) {
+                return RcodeClass::NoError;
+            }
             match self.write_result(result, zone, query, qtype, owner) {
                 ControlFlow::Continue(target) => owner = target,
                 ControlFlow::Break(rcode) => return rcode,
@@ -300,6 +318,42 @@ impl<'a> AnswerBuilder<'a, '_> {
                 self.fail(wire::Rcode::ServFail, Some(ExtendedError::NotReady))
             }
         })
+    }
+
+    /// Writes the challenges that ACME clients have stored at the name. Returns false if the query needs none, and adjusts
+    /// `result` for their names and ancestors. Unlike other records, challenges do not hide a wildcard from their ancestors,
+    /// because a new certificate must not make its host name vanish.
+    #[cold]
+    fn write_challenges(&mut self, result: &mut SearchResult<'a>, query: &Question, qtype: u16, owner: usize) -> bool {
+        let challenges = self.table.challenges();
+        let values = challenges.get(query.name());
+        if let Some(values) = values.filter(|values| !values.is_empty() && matches!(qtype, rtype::TXT | rtype::ANY)) {
+            for value in values {
+                let header = rr_header(pointer_to(owner), rtype::TXT, CHALLENGE_TTL, value.len() as u16 + 1);
+                let Some(record) = self.writer.reserve_records(MessageSection::Answer, RR_HEADER + 1 + value.len(), 1)
+                else {
+                    self.writer.set_truncated();
+                    break;
+                };
+                record[..RR_HEADER].copy_from_slice(&header);
+                record[RR_HEADER] = value.len() as u8;
+                record[RR_HEADER + 1..].copy_from_slice(value);
+            }
+            return true;
+        }
+        let is_empty = match result {
+            SearchResult::NxDomain => values.is_some(),
+            SearchResult::Static { .. } => values.is_some_and(|values| !values.is_empty()),
+            // Clients look at the name before they write to it, and would follow the alias of a wildcard host.
+            SearchResult::Service { .. } | SearchResult::NoData { .. } => {
+                NameLabels::new(query.name()).next() == Some(CHALLENGE_LABEL)
+            }
+            _ => false,
+        };
+        if is_empty {
+            *result = SearchResult::NoData { pending: true };
+        }
+        false
     }
 
     /// Writes an RRset of a service to the response. `owner` is the message offset of the owner name. `service` is the

@@ -70,7 +70,7 @@ impl TrackedCluster {
     }
 }
 
-/// Reports whether snapshots contain the objects of a kind. Load reports and health votes expire too soon for that.
+/// Reports whether snapshots contain the objects of a kind. Load reports, health votes and ACME challenges expire too soon for that.
 pub(super) fn is_in_snapshots(kind: ObjectKind) -> bool {
-    !kind.is_load() && !kind.is_vote()
+    !kind.is_load() && !kind.is_vote() && kind != ObjectKind::AcmeUpdates
 }

@@ -77,6 +77,8 @@ pub enum Action {
     Notify(Change),
     /// Update the DNSEndpoint objects of these services. Only `signpost publish` gets this action.
     Publish(ChangedServices),
+    /// Verify and apply the dynamic updates that other instances have stored in a cluster.
+    ReadAcmeUpdates(ClusterId, Update),
     /// Free a replaced table once no reader uses it.
     Release(Retired),
     /// Return free memory to the operating system.

@@ -261,7 +261,11 @@ impl ClusterObjects {
             Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => {
                 self.hosts.contains(object.kind(), &object.key())
             }
-            Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => false,
+            Object::Load(_)
+            | Object::Heartbeat(_)
+            | Object::Report(_)
+            | Object::Directive(..)
+            | Object::AcmeUpdates(..) => false,
         }
     }
 
@@ -420,7 +424,11 @@ impl ClusterObjects {
             }
             Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => self.hosts.put(object, pending.now),
             // Other modules store these objects.
-            Object::Load(_) | Object::Heartbeat(_) | Object::Report(_) | Object::Directive(..) => {}
+            Object::Load(_)
+            | Object::Heartbeat(_)
+            | Object::Report(_)
+            | Object::Directive(..)
+            | Object::AcmeUpdates(..) => {}
         }
     }
 

@@ -51,6 +51,8 @@ object_kinds! {
     TlsRoute => TLS_ROUTE,
     Ingress => INGRESS,
     Namespace => NAMESPACE,
+    /// ConfigMap with the dynamic updates that the instances of a cluster have received for one TSIG key.
+    AcmeUpdates => ACME_UPDATES,
 }
 
 impl ClusterConfig {
@@ -94,12 +96,12 @@ impl ObjectKind {
         self.spec().store == Store::Votes
     }
 
-    /// Returns this kind as an `IndexedKind`; `None` for loads, votes and directives, which the index does not store.
+    /// Returns this kind as an `IndexedKind`; `None` for the kinds that the index does not store, such as votes.
     #[inline]
     pub fn indexed(self) -> Option<IndexedKind> {
         match self.spec().store {
             Store::Index(kind) => Some(kind),
-            Store::Loads | Store::Votes | Store::Directives => None,
+            Store::Loads | Store::Votes | Store::Directives | Store::Acme => None,
         }
     }
 
@@ -124,6 +126,7 @@ impl ObjectKind {
             (KindScope::ExportedNamespaces, Namespaces::Only(list)) => list.iter().collect(),
             (KindScope::VoteNamespace, _) => cluster.vote_namespace.iter().collect(),
             (KindScope::DirectiveNamespace, _) => cluster.directive_namespace.iter().collect(),
+            (KindScope::AcmeNamespace, _) => cluster.acme.iter().map(|acme| &acme.namespace).collect(),
         }
     }
 }
@@ -183,6 +186,7 @@ enum KindScope {
     ExportedNamespaces,
     VoteNamespace,
     DirectiveNamespace,
+    AcmeNamespace,
 }
 
 /// Label selector for listing the objects of a kind. It tests only whether a label key is present.
@@ -226,6 +230,8 @@ pub enum Store {
     Loads,
     Votes,
     Directives,
+    /// Module `acme` of the program, which verifies the signatures of the updates.
+    Acme,
 }
 
 /// Kind that the [`Index`](super::Index) stores.
@@ -244,6 +250,8 @@ pub enum IndexedKind {
 pub const VOTE_LABEL: &str = "signpost.dev/health";
 /// Label key that marks ConfigMaps with directives (operators' instructions, such as draining a cluster).
 pub const DIRECTIVE_LABEL: &str = "signpost.dev/directive";
+/// Label key that marks ConfigMaps with the dynamic updates of ACME clients.
+pub const ACME_LABEL: &str = "signpost.dev/acme";
 
 const SERVICE: KindSpec = KindSpec {
     name: "Service",
@@ -361,6 +369,17 @@ const DIRECTIVE: KindSpec = KindSpec {
     store: Store::Directives,
     // A cluster without exported Services can have the directive `release`.
     is_read: |cluster| cluster.directive_namespace.is_some() || !cluster.source.is_api_server(),
+};
+
+const ACME_UPDATES: KindSpec = KindSpec {
+    plural: "ConfigMaps with ACME challenges",
+    label: "acme",
+    scope: KindScope::AcmeNamespace,
+    selector: KindSelector::Marker(ACME_LABEL),
+    requirement: Requirement::Always,
+    store: Store::Acme,
+    is_read: |cluster| cluster.acme.is_some(),
+    ..DIRECTIVE
 };
 
 const HTTP_ROUTE: KindSpec = KindSpec {

@@ -8,7 +8,8 @@ use hosts::HostRules;
 use packed::PackedEntry;
 
 pub use self::kind::{
-    ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store, VOTE_LABEL,
+    ACME_LABEL, ApiGroup, DIRECTIVE_LABEL, IndexedKind, KindSelector, KindSpec, ObjectKind, Requirement, Store,
+    VOTE_LABEL,
 };
 pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
 use crate::model::{

@@ -1,5 +1,6 @@
 //! Objects of a cluster and their updates: the input of the index.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -28,6 +29,8 @@ pub enum Object {
     Heartbeat(Heartbeat),
     Report(VoteReport),
     Directive(ObjectKey, Directive),
+    /// Unverified `data` of a ConfigMap with dynamic updates.
+    AcmeUpdates(ObjectKey, BTreeMap<String, String>),
 }
 
 /// Factor by which a list from an API server may exceed `limits.objectsPerCluster` before it is cut off. Reading past the
@@ -74,6 +77,7 @@ impl Object {
             Object::Heartbeat(_) => ObjectKind::Lease,
             Object::Report(_) => ObjectKind::HealthReport,
             Object::Directive(..) => ObjectKind::Directive,
+            Object::AcmeUpdates(..) => ObjectKind::AcmeUpdates,
         }
     }
 
@@ -90,7 +94,7 @@ impl Object {
             Object::Load(LoadReport { service: None, .. }) => {
                 ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
             }
-            Object::Directive(key, _) => key.clone(),
+            Object::Directive(key, _) | Object::AcmeUpdates(key, _) => key.clone(),
             // These objects are in the one namespace that the configuration names.
             Object::Heartbeat(beat) => ObjectKey { namespace: "".into(), name: beat.replica.clone() },
             Object::Report(report) => {

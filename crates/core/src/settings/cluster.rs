@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::values::{default_label, earlier_use, partial_cidr, quoted, suggestion, topology};
-use super::{ClusterSource, DEFAULT_WEIGHT, IngressRanges, Key, MAX_AVAILABILITY_ZONES, MAX_CIDRS};
+use super::{AcmeStorage, ClusterSource, DEFAULT_WEIGHT, IngressRanges, Key, MAX_AVAILABILITY_ZONES, MAX_CIDRS};
 use crate::model::{AvailabilityZone, ClusterId, Label, Network, Region};
 
 /// Cluster of the federation.
@@ -33,6 +33,8 @@ pub struct ClusterConfig {
     pub vote_namespace: Option<Label>,
     /// Namespace with the ConfigMaps by which operators drain the cluster. It has no effect for clusters read from files.
     pub directive_namespace: Option<Label>,
+    /// ConfigMaps with the dynamic updates of ACME clients; `None`: they are not read.
+    pub acme: Option<AcmeStorage>,
     /// True if this cluster's ServiceExports and ServiceImports are read, because a zone serves MCS API names.
     pub mcs: bool,
     /// True if this cluster's routes, Gateways, Ingresses and all Services are read. Zones that serve host names need them.
@@ -96,6 +98,7 @@ impl ClusterConfig {
             vote_namespace: votes.filter(|_| is_voter).cloned(),
             // These depend on other sections, and `Config::read` sets them.
             directive_namespace: None,
+            acme: None,
             mcs: false,
             hosts: false,
         }

@@ -20,6 +20,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::TsigSecret;
 use super::values::{is_not, quoted, suggestion};
 use crate::model::{CookieSecrets, parse_duration, parse_seconds};
 
@@ -65,6 +66,8 @@ pub trait Machine {
     fn check_path(&self, path: &Path, kind: PathKind) -> Result<(), String>;
     /// Returns the secrets for DNS cookies from a file, or without one the random secret of this process.
     fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
+    /// Returns the secret of a TSIG key from a file.
+    fn tsig_secret(&self, file: &Path) -> Result<TsigSecret, String>;
     /// Returns the number of available processor cores.
     fn cores(&self) -> usize;
     /// Returns the user's home directory, which replaces `~` in paths.

@@ -18,6 +18,10 @@ impl Machine for AnyMachine {
         Ok(CookieSecrets { active: CookieSecret([1; 16]), other: None })
     }
 
+    fn tsig_secret(&self, _: &Path) -> Result<TsigSecret, String> {
+        Ok(TsigSecret::default())
+    }
+
     fn cores(&self) -> usize {
         1
     }

@@ -62,6 +62,14 @@ impl HealthConfig {
         majority.own_cluster = named.or(local.map(|(id, _)| id));
     }
 
+    /// Returns the cluster for which this instance votes.
+    pub(super) fn own_cluster(&self) -> Option<ClusterId> {
+        match &self.quorum {
+            QuorumConfig::Local => None,
+            QuorumConfig::Majority(majority) => majority.own_cluster,
+        }
+    }
+
     /// Returns the namespace of the Leases and ConfigMaps that hold health votes, or `None` if no cluster votes.
     pub(super) fn vote_namespace(&self) -> Option<&Label> {
         match &self.quorum {

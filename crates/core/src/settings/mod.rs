@@ -1,6 +1,7 @@
 //! Validated settings, without undecided values. Each type reads itself from the keys of the configuration file, with
 //! the methods of [`Key`].
 
+mod acme;
 mod claims;
 mod cluster;
 pub mod document;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+pub use self::acme::{AcmeConfig, AcmeKey, AcmeStorage, MAX_ACME_KEYS, TsigSecret};
 pub use self::claims::{ClaimRule, Claimant, check_claim};
 use self::cluster::ClusterNames;
 pub use self::cluster::{ClusterConfig, DistinctClusters, ExportRule, Namespaces};
@@ -102,6 +104,8 @@ pub struct Config {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// Admin address of `signpost federate`, whose status this server shows; `None`: not shown.
     pub control_plane: Option<SocketAddr>,
+    /// Dynamic updates of ACME clients; `None`: they get NOTIMP.
+    pub acme: Option<AcmeConfig>,
     /// Destination of `signpost publish`. `signpost serve` ignores it.
     pub publish: Option<PublishConfig>,
     /// True in the process of `signpost publish`, see [`Config::for_publishing`].
@@ -258,7 +262,12 @@ impl Config {
         if let Some(health) = &mut health {
             health.read_own_cluster(&at.key("health"), &clusters, &names);
         }
-        let zones = ZoneConfig::read_all(&at.key("zones"), &names);
+        let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
+        let voter = health.as_ref().and_then(HealthConfig::own_cluster);
+        let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, &names, voter));
+        zones
+            .iter_mut()
+            .for_each(|zone| zone.accepts_updates = acme.as_ref().is_some_and(|acme| acme.covers(&zone.name)));
 
         // These settings determine which kinds of objects are read from each cluster.
         let directives = at
@@ -268,6 +277,10 @@ impl Config {
         let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
         for cluster in &mut clusters {
             (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
+            cluster.acme = acme.as_ref().filter(|_| cluster.source.is_api_server()).map(|acme| AcmeStorage {
+                namespace: directives.clone().unwrap_or_else(default_label),
+                names: acme.keys.iter().map(AcmeKey::config_map_name).collect(),
+            });
         }
         if let Some(secrets) = &mut cluster_secrets {
             (secrets.directive_namespace, secrets.mcs, secrets.hosts) = (directives, mcs, hosts);
@@ -302,6 +315,7 @@ impl Config {
             rate_limit: RateLimitConfig::read(&at.key("rateLimit")),
             cluster_secrets,
             control_plane: at.key("federate").key("address").parse(socket_address),
+            acme,
             publish: at.key("publish").if_set().map(|at| PublishConfig::read(&at)),
             is_publishing: false,
             kubeconfig_digests: KubeconfigDigests::new(),
@@ -360,7 +374,11 @@ impl Config {
 
     /// Returns the configured zone with the longest name that contains `host`, even if that zone serves no host names.
     pub fn zone_of(&self, host: &HostName) -> Option<&ZoneConfig> {
-        let name = Name::parse(host.as_str()).ok()?;
+        self.closest_zone(&Name::parse(host.as_str()).ok()?)
+    }
+
+    /// Returns the closest enclosing zone of a name.
+    pub fn closest_zone(&self, name: &Name) -> Option<&ZoneConfig> {
         self.zones.iter().filter(|zone| name.is_at_or_below(&zone.name)).max_by_key(|zone| zone.name.label_count())
     }
 

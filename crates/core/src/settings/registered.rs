@@ -129,6 +129,7 @@ impl ClusterSecrets {
             weight: self.weight,
             vote_namespace: None,
             directive_namespace: self.directive_namespace.clone(),
+            acme: None,
             mcs: self.mcs,
             hosts: self.hosts,
         }

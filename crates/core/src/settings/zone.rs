@@ -55,6 +55,8 @@ pub struct ZoneConfig {
     pub https_records: bool,
     /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
     pub acme_challenges: Option<Name>,
+    /// True if a key of the section `acme` may store challenges in this zone. `Config::read` sets it.
+    pub accepts_updates: bool,
 }
 
 /// Settings of one service. They replace those of its zone.
@@ -182,6 +184,7 @@ impl ZoneConfig {
                 .parse(|text| ProbeSpec::parse_for_route(text).map_err(|error| format!("{} {error}", quoted(text)))),
             https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
+            accepts_updates: false,
             name,
         };
         zone.services = zone.read_services(&at.key("services"), modes);

@@ -218,6 +218,7 @@ impl Simulation {
             | Action::CountExceededLimit(_)
             | Action::Notify(_)
             | Action::Publish(_)
+            | Action::ReadAcmeUpdates(..)
             | Action::TrimMemory => {}
         }
     }

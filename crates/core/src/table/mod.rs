@@ -15,6 +15,7 @@
 //! A host name is stored like a service. Its key has the labels before the apex, of which there can be any number.
 
 mod arena;
+mod challenges;
 mod changes;
 mod cluster_state;
 mod compile;
@@ -39,6 +40,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
+pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub use changes::{ChangeObserver, ChangedServices};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;

@@ -15,7 +15,10 @@ use super::entry::RuntimeState;
 use super::exports::Exports;
 use super::namespaces::NameWriter;
 use super::static_names::{NameSource, name_sources};
-use super::{AnswerTable, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone, hash_key, map};
+use super::{
+    AnswerTable, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone,
+    hash_key, map,
+};
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::names::{Name, NameError, write_service_name};
@@ -55,7 +58,11 @@ impl Publisher {
     pub fn new(config: Arc<Config>, zones: &[ZoneData], seed: u64) -> (Publisher, TableReader) {
         let (table, names) = AnswerTable::new(&config, zones, seed);
         let table = Arc::new(table);
-        let reader = TableReader { published: Arc::new(ArcSwap::from(table.clone())), observers: Observers::default() };
+        let reader = TableReader {
+            published: Arc::new(ArcSwap::from(table.clone())),
+            observers: Observers::default(),
+            challenges: Arc::default(),
+        };
         (Publisher::with_table(config, table, names, reader.clone()), reader)
     }
 
@@ -349,6 +356,10 @@ impl Publisher {
     /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
         GeoMapPublisher(self.reader.clone())
+    }
+
+    pub fn challenge_publisher(&self) -> ChallengePublisher {
+        ChallengePublisher(self.reader.clone())
     }
 
     /// Returns where the addresses of the host name `name` can come from, in the order in which they apply. Returns `None`

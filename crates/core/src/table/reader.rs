@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 
 use super::changes::{ChangeObserver, Observers};
 use super::map::NameKey;
 use super::namespaces::decode_namespace;
 use super::{
-    AnswerTable, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit, ServiceEntry, ViewIndex,
-    Zone, hash_key, map,
+    AnswerTable, Challenges, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit,
+    ServiceEntry, ViewIndex, Zone, hash_key, map,
 };
 use crate::location::{LookupProgress, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View, ViewRule, is_label};
@@ -23,6 +23,7 @@ use crate::wire::Question;
 pub struct TableReader {
     pub(super) published: Arc<ArcSwap<AnswerTable>>,
     pub(super) observers: Observers,
+    pub(super) challenges: Arc<ArcSwap<Challenges>>,
 }
 
 impl TableReader {
@@ -47,6 +48,7 @@ impl TableReader {
             names,
             table: &table,
             geo_map: &geo_map,
+            challenges: &self.challenges,
             common_proximities,
             all_synced,
             needs_full_path,
@@ -60,6 +62,7 @@ impl TableReader {
 pub struct PinnedTable<'a> {
     table: &'a AnswerTable,
     geo_map: &'a GeoMap,
+    challenges: &'a ArcSwap<Challenges>,
     /// Distance and reachability of each cluster for external clients. `None` if they depend on the client's location.
     common_proximities: Option<&'a [Proximity]>,
     /// True if the objects of every cluster were loaded when the current batch of queries began.
@@ -305,6 +308,15 @@ impl PinnedTable<'_> {
             }
         };
         ClientContext { view, proximities, scope }
+    }
+
+    /// Reports whether any zone accepts dynamic updates.
+    pub fn accepts_updates(&self) -> bool {
+        self.table.zones.iter().any(|zone| zone.accepts_updates)
+    }
+
+    pub(crate) fn challenges(&self) -> Guard<Arc<Challenges>> {
+        self.challenges.load()
     }
 
     pub fn version(&self) -> Option<&[u8]> {

@@ -72,9 +72,11 @@ pub struct Zone {
     has_deep_names: bool,
     has_wildcards: bool,
     /// True if the zone can answer for names that are not stored: by wildcards of the zone file or of routes, or by
-    /// CNAMEs for ACME challenges.
+    /// records for ACME challenges.
     has_synthesized_names: bool,
     acme_challenges: Option<Name>,
+    /// True if ACME clients may store challenges in the zone.
+    pub(crate) accepts_updates: bool,
     /// Names in the zone file, which wildcard hosts of Ingresses and routes must not match. Empty in other kinds of zones.
     pub(super) static_children: StaticChildren,
 }
@@ -230,7 +232,10 @@ impl Zone {
             nxdomain_ttl,
             has_deep_names: schema == ZoneSchema::Hosts,
             has_wildcards: false,
-            has_synthesized_names: schema == ZoneSchema::Hosts || config.acme_challenges.is_some(),
+            has_synthesized_names: schema == ZoneSchema::Hosts
+                || config.acme_challenges.is_some()
+                || config.accepts_updates,
+            accepts_updates: config.accepts_updates,
             acme_challenges: config.acme_challenges.clone(),
             static_children: if schema == ZoneSchema::Hosts { StaticChildren::new(data) } else { Default::default() },
         };

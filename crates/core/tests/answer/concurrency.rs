@@ -72,7 +72,7 @@ impl ObservingReader {
                 parts.sort();
                 parts
             }
-            ResponseAction::Drop(cause) => panic!("{cause:?}"),
+            other => panic!("{other:?}"),
         }
     }
 }

@@ -3,10 +3,8 @@
 use super::{SearchResult, ZoneSearch, first_label};
 use crate::names::{MAX_NAME_LENGTH, Name};
 use crate::routing::{Scratch, TieBreaker};
-use crate::table::StaticMatch;
+use crate::table::{CHALLENGE_LABEL, StaticMatch};
 use crate::wire::{Question, rtype};
-
-const CHALLENGE_LABEL: &[u8] = b"_acme-challenge";
 
 impl<'a> ZoneSearch<'a, '_, '_> {
     /// Answers a query for `_acme-challenge.NAME` with a CNAME to a name below `domain`, which delegates ACME validation.

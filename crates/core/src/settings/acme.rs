@@ -1,0 +1,117 @@
+//! Settings for dynamic updates (RFC 2136), with which ACME clients store their DNS challenges (RFC 8555 section 8.4).
+
+use std::collections::HashMap;
+use std::fmt;
+
+use super::values::{earlier_use, is_not, pod_name, zone_name};
+use super::{ClusterConfig, ClusterNames, ClusterSource, Key, Schema, ZoneConfig};
+use crate::model::{ClusterId, Label};
+use crate::names::Name;
+
+/// Maximum number of keys. Each has its own ConfigMap in each cluster.
+pub const MAX_ACME_KEYS: usize = 64;
+
+/// Keys of the ACME clients, and the place where this instance stores their updates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcmeConfig {
+    pub keys: Vec<AcmeKey>,
+    /// Cluster to which this instance writes; `None`: no cluster has an API server, and updates stay in memory.
+    pub own_cluster: Option<ClusterId>,
+}
+
+/// TSIG key (RFC 8945) of an ACME client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcmeKey {
+    /// Name in lower case, without a final dot.
+    pub name: String,
+    pub secret: TsigSecret,
+    /// Names for which, and below which, the key may store challenges.
+    pub suffixes: Vec<Name>,
+}
+
+/// Secret of a TSIG key. `Debug` does not show it.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct TsigSecret(pub Vec<u8>);
+
+impl fmt::Debug for TsigSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TsigSecret(..)")
+    }
+}
+
+/// ConfigMaps of a cluster that hold the updates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcmeStorage {
+    pub namespace: Label,
+    /// Names of the ConfigMaps, one for each key.
+    pub names: Vec<String>,
+}
+
+impl AcmeKey {
+    pub fn config_map_name(&self) -> String {
+        format!("acme.{}", self.name)
+    }
+}
+
+impl AcmeConfig {
+    /// Reads the section `acme`. `voter` is the cluster for which this instance votes.
+    pub(super) fn read(
+        at: &Key<'_>,
+        zones: &[ZoneConfig],
+        clusters: &[ClusterConfig],
+        names: &ClusterNames<'_>,
+        voter: Option<ClusterId>,
+    ) -> AcmeConfig {
+        let mut used = HashMap::new();
+        let read_key = |at: &Key<'_>| {
+            let name = at.required("name").parse(key_name).unwrap_or_default();
+            if let Some(first) = earlier_use(&mut used, name.clone(), &at.path).filter(|_| !name.is_empty()) {
+                at.key("name").report(format!("the key {name} is listed twice, first as {first}"));
+            }
+            let file = at.required("secretFile");
+            let secret = file.relative_path().and_then(|path| file.check(at.document.machine.tsig_secret(&path)));
+            let suffixes = at.required("suffixes").values(256, "suffixes", |text| suffix(text, zones));
+            at.key("suffixes").report_if(at.key("suffixes").is_empty_list(), "at least one suffix is needed");
+            AcmeKey { name, secret: secret.unwrap_or_default(), suffixes }
+        };
+        let keys = at.required("keys").list(MAX_ACME_KEYS, "keys").iter().map(read_key).collect();
+        at.key("keys").report_if(at.key("keys").is_empty_list(), "at least one key is needed");
+        let with_api = || (0..).map(ClusterId).zip(clusters).filter(|(_, cluster)| cluster.source.is_api_server());
+        let named = at.key("cluster").parse(|name| match names.find(name)? {
+            id if clusters[id.index()].source.is_api_server() => Ok(id),
+            _ => Err(format!("\"{name}\" is read from manifests, but updates are stored in an API server")),
+        });
+        let in_pod = with_api().find(|(_, cluster)| cluster.source == ClusterSource::InCluster).map(|(id, _)| id);
+        let own_cluster = named.or(voter).or(in_pod);
+        at.report_if(
+            own_cluster.is_none() && !at.key("cluster").is_set() && (with_api().next().is_some() || names.has_secrets),
+            "`cluster` is needed: the cluster in which this instance stores the updates for the other instances",
+        );
+        AcmeConfig { keys, own_cluster }
+    }
+
+    /// Reports whether a key may store challenges in a zone.
+    pub(super) fn covers(&self, zone: &Name) -> bool {
+        let mut suffixes = self.keys.iter().flat_map(|key| &key.suffixes);
+        suffixes.any(|suffix| suffix.is_at_or_below(zone) || zone.is_at_or_below(suffix))
+    }
+}
+
+/// Parses the name of a key, which becomes part of the name of a ConfigMap.
+fn key_name(text: &str) -> Result<String, String> {
+    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    pod_name(&name)
+        .map_err(|_| is_not(text, "a key name: letters, digits and inner hyphens or dots, as in cert-manager"))
+}
+
+fn suffix(text: &str, zones: &[ZoneConfig]) -> Result<Name, String> {
+    let name = zone_name(text).map_err(|_| is_not(text, "a domain name without a wildcard, as in shop.example.com"))?;
+    let zone = zones.iter().filter(|zone| name.is_at_or_below(&zone.name)).max_by_key(|zone| zone.name.label_count());
+    match zone.filter(|zone| zone.schema != Schema::Mcs) {
+        None => Err(format!("{name} is in no zone that external clients may query")),
+        Some(ZoneConfig { name: zone, acme_challenges: Some(_), .. }) => {
+            Err(format!("the zone {zone} delegates its challenges; remove its `acmeChallenges`, or this suffix"))
+        }
+        Some(_) => Ok(name),
+    }
+}

@@ -1,0 +1,149 @@
+//! Real ACME clients store their challenges in two instances, each of which writes to its own cluster.
+
+use std::thread;
+
+use signpost_testkit::cluster::{Cluster, Controllers, User};
+use signpost_testkit::dig::Dig;
+use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
+use signpost_testkit::sandbox::{DEADLINE, RESOLVER, Sandbox};
+use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost, ZONE, metric};
+use signpost_testkit::tunnel::Tunnel;
+use signpost_testkit::{check_equal, loopback, wait_for};
+
+const KEYS: [&str; 2] = ["first", "second"];
+/// Addresses of the instances.
+const SERVERS: [&str; 2] = ["127.0.9.1", "127.0.9.2"];
+
+/// Two clusters, and a network from which they are reachable.
+struct Federation {
+    tunnels: [Tunnel; 2],
+    sandbox: Sandbox,
+    clusters: [Cluster; 2],
+}
+
+impl Federation {
+    fn start() -> Federation {
+        let clusters = ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None));
+        let sandbox = Sandbox::default();
+        sandbox.shell("tsig-keygen first > first.key; openssl rand -base64 32 > second.key").expect("two keys");
+        let tunnels = [0, 1].map(|n| Tunnel::start(&sandbox.namespace, clusters[n].address, 7_000 + n as u16));
+        Federation { tunnels, sandbox, clusters }
+    }
+
+    /// Starts the instance of the cluster `own`, which uses that cluster as `user`.
+    fn start_instance(&self, own: usize, user: User) -> Signpost {
+        let kubeconfig = |n: usize| {
+            self.clusters[n].kubeconfig_through_as(self.tunnels[n].address, if n == own { user } else { User::Reader })
+        };
+        let mut setup =
+            Setup::new(vec![MemberSource::Kubeconfig(kubeconfig(0)), MemberSource::Kubeconfig(kubeconfig(1))]);
+        setup.name_servers = (1..).zip(SERVERS).map(|(n, address)| (format!("ns{n}"), address.to_owned())).collect();
+        let key = |name| {
+            format!(
+                "{{name: {name}, secretFile: '{}.key', suffixes: [shop.{ZONE}]}}",
+                self.sandbox.path(name).display()
+            )
+        };
+        setup.sections = format!("acme: {{cluster: cluster-{}, keys: [{}]}}\n", own + 1, KEYS.map(key).join(", "));
+        let external = format!("{}:53", SERVERS[own]).parse().expect("an address");
+        let ports = Ports { external, internal: loopback(5_300 + own as u16), admin: loopback(5_310 + own as u16) };
+        let instance = Signpost::spawn(&setup, ports, Some(&self.sandbox.namespace));
+        wait_for("readiness", DEADLINE, || {
+            check_equal(&*instance.http_get_in(&self.sandbox.namespace, "/readyz")?, "ok\n")
+        });
+        instance
+    }
+
+    /// Runs one command of nsupdate with the first key. Without `zone`, nsupdate starts with a signed SOA query.
+    fn nsupdate(&self, server: usize, options: &str, command: &str) -> Result<String, String> {
+        let script = format!("server {}\nupdate {command}\nsend", SERVERS[server]);
+        self.sandbox.shell(&format!("echo '{script}' | nsupdate {options} -k first.key"))
+    }
+
+    fn wait_for_values(&self, instance: &Signpost, name: &str, expected: &[&str]) {
+        let dig = Dig::in_namespace(&self.sandbox.namespace, instance.ports.external);
+        let expected = Vec::from_iter(expected.iter().map(|value| format!("\"{value}\"")));
+        wait_for("the challenges", DEADLINE, || check_equal(&dig.query(name, "TXT")?.data(), &expected));
+    }
+
+    fn wait_for_result(&self, instance: &Signpost, result: &str) {
+        let name = format!("signpost_acme_updates_total{{result=\"{result}\"}}");
+        let count = || instance.http_get_in(&self.sandbox.namespace, "/metrics").map(|text| metric(&text, &name));
+        wait_for(&name, DEADLINE, || check_equal(count()? >= Some(1.0), true));
+    }
+}
+
+#[test]
+#[ignore = "needs the test bed, lego and Pebble: run `make test`"]
+fn two_clients_obtain_certificates_for_the_same_name_through_different_instances() {
+    let federation = Federation::start();
+    let sandbox = &federation.sandbox;
+    let instances = [0, 1].map(|own| federation.start_instance(own, User::Voter));
+    let stub = format!(
+        "  qname-minimisation-strict: yes\nstub-zone:\n  name: {ZONE}\n  stub-addr: {}\n",
+        SERVERS.join("\n  stub-addr: ")
+    );
+    let _resolver = DnsServer::start_in(&sandbox.namespace, &DnsServerConfig::Unbound { text: &stub }, RESOLVER);
+    let (authority, lego) = sandbox.start_pebble();
+    let (host, challenge) = (format!("cart.shop.{ZONE}"), format!("_acme-challenge.cart.shop.{ZONE}"));
+    // lego deletes the whole record set before it adds its value. A value of the other key must survive that.
+    federation.nsupdate(1, "", &format!("add {challenge} 60 TXT pending")).expect("an accepted update");
+    let obtain = |n: usize| {
+        let secret = sandbox.shell(&format!("grep -o '[A-Za-z0-9+/]*=' {}.key", KEYS[n])).expect("the secret");
+        let command = format!(
+            "RFC2136_NAMESERVER={} RFC2136_TSIG_KEY={key} RFC2136_TSIG_SECRET={secret} RFC2136_TSIG_ALGORITHM=hmac-sha256 \
+             {lego} --path {key} --domains {host} --domains '*.{host}' --dns.resolvers {RESOLVER} run",
+            SERVERS[n],
+            key = KEYS[n]
+        );
+        sandbox.run_client(KEYS[n], &command).unwrap_or_else(|log| panic!("{log}\nPebble:\n{}", authority.log()));
+        let names =
+            sandbox.shell(&format!("openssl x509 -in {}/certificates/{host}.crt -noout -ext subjectAltName", KEYS[n]));
+        assert!(names.as_ref().is_ok_and(|names| names.contains(&format!("DNS:*.{host}"))), "{names:?}");
+    };
+    obtain(1);
+    instances.iter().for_each(|instance| federation.wait_for_values(instance, &challenge, &["pending"]));
+    // New accounts have to prove their control of the name again.
+    sandbox.shell("rm -r second").expect("the account's directory");
+    thread::scope(|scope| {
+        [0, 1].map(|n| scope.spawn(move || obtain(n))).map(|client| client.join().expect("a certificate"))
+    });
+    instances.iter().for_each(|instance| federation.wait_for_values(instance, &challenge, &[]));
+}
+
+#[test]
+#[ignore = "needs the test bed and Linux namespaces: run `make test`"]
+fn instances_share_only_updates_that_are_signed_and_stored() {
+    let federation = Federation::start();
+    let [first, second] = [0, 1].map(|own| federation.start_instance(own, User::Voter));
+    let name = format!("_acme-challenge.shop.{ZONE}");
+    for (options, value) in [("", "udp"), ("-v", "tcp")] {
+        federation.nsupdate(0, options, &format!("add {name} 60 TXT {value}")).expect("an accepted update");
+    }
+    federation.wait_for_values(&second, &name, &["tcp", "udp"]);
+    // The second instance cannot write to the cluster that has the value.
+    federation.nsupdate(1, "", &format!("delete {name} TXT tcp")).expect("an accepted update");
+    federation.wait_for_values(&first, &name, &["udp"]);
+
+    // Whoever may write the ConfigMaps can damage an update, but cannot make a new one.
+    let cluster = &federation.clusters[1];
+    let now = jiff::Timestamp::now().as_millisecond();
+    let patch = format!(r#"{{"data": {{"{now}.x": "bm90IGFuIHVwZGF0ZQ==", "1000.expired": ""}}}}"#);
+    cluster.kubectl(&["-n", "signpost", "patch", "configmap", "acme.first", "--type=merge", "-p", &patch]);
+    federation.wait_for_result(&first, "invalid_copy");
+    federation.nsupdate(1, "", &format!("add {name} 60 TXT more")).expect("an accepted update");
+    assert!(!cluster.kubectl(&["-n", "signpost", "get", "configmap", "acme.first", "-o", "yaml"]).contains("expired"));
+
+    // A restart loses nothing. An update that cannot be stored is not confirmed.
+    second.stop();
+    let second = federation.start_instance(1, User::Reader);
+    federation.wait_for_values(&second, &name, &["more", "udp"]);
+    let error = federation.nsupdate(1, "", &format!("add {name} 60 TXT lost")).expect_err("no permission");
+    assert!(
+        error.contains("SERVFAIL") && second.log().contains("use the account signpost-voter"),
+        "{error}\n{}",
+        second.log()
+    );
+    federation.wait_for_result(&second, "failed");
+    federation.wait_for_values(&second, &name, &["more", "udp"]);
+}
