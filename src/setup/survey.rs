@@ -64,7 +64,9 @@ impl Survey {
             let Object::Service(service) = object else { continue };
             service.route.iter().for_each(|route| survey.add_route(route, &[]));
             survey.add_load_balancer(&service.ingress, !service.hostnames.is_empty());
-            if !service.ingress.is_empty() || !service.hostnames.is_empty() {
+            // An annotation also gives addresses to Services of other types, which are not exported by default.
+            let is_assigned = service.replaced_status.as_ref().is_none_or(|status| !status.is_empty());
+            if is_assigned && (!service.ingress.is_empty() || !service.hostnames.is_empty()) {
                 survey.example.get_or_insert_with(|| service.key.clone());
             }
             let ClusterAddress::Virtual(addresses) = &service.cluster_address else { continue };

@@ -75,8 +75,8 @@ impl Fault {
     pub const INVALID_TTL: Fault =
         fault(Annotation, "is not a time from 5 seconds to 24 hours, such as 60 or 1m; annotation ignored");
     pub const INVALID_LOAD_ANNOTATION: Fault = fault(Annotation, "is not a number from 0 to 1; annotation ignored");
-    pub const INVALID_ADDRESS_LIST: Fault =
-        fault(Annotation, "is not a comma-separated list of IP addresses that clients can reach; annotation ignored");
+    pub const ADDRESS_WITHOUT_CLUSTER_IP: Fault =
+        fault(Annotation, "does not apply to headless Services and to those of type ExternalName; annotation ignored");
     pub const INVALID_TARGET_LIST: Fault = fault(
         Annotation,
         "is not a comma-separated list of host names, or IP addresses that clients can reach; annotation ignored",
@@ -90,8 +90,10 @@ impl Fault {
         fault(Annotation, "is not the JSON that the AWS Load Balancer Controller expects; annotation ignored");
     pub const ANNOTATION_OF_OTHER_KIND: Fault =
         fault(Annotation, "does not apply to objects of this kind; annotation ignored");
-    pub const NOT_A_LOAD_BALANCER: Fault =
-        fault(Annotation, "only applies to Services of type LoadBalancer; annotation ignored");
+    pub const NOT_A_LOAD_BALANCER: Fault = fault(
+        Annotation,
+        "only applies to Services of type LoadBalancer or with signpost.dev/address; annotation ignored",
+    );
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
         "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, probe, ttl, weight); \

@@ -144,6 +144,7 @@ pub enum Exposure {
     /// `ClusterIP` and `NodePort`: reachable only inside its own cluster.
     ClusterOnly,
     /// `LoadBalancer`: reachable at the addresses in `status.loadBalancer.ingress[]`, which can still be empty.
+    /// A Service of another type also has this exposure if `signpost.dev/address` names its load balancer.
     LoadBalancer,
 }
 

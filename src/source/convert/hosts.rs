@@ -102,7 +102,13 @@ fn entries(list: &str) -> impl Iterator<Item = &str> {
 /// Returns a route that maps the host names in a Service's annotations to that Service, or `None` if it has no such names.
 ///
 /// Only the annotations of ExternalDNS (TTL, target) go into the route. Those of Signpost are stored with the Service.
-pub(super) fn service_route(meta: &RawMeta, key: &ServiceKey, omitted: &mut Vec<Reason>) -> Option<Route> {
+/// `has_address` is true if the Service has a valid `signpost.dev/address`, which takes precedence over the target.
+pub(super) fn service_route(
+    meta: &RawMeta,
+    key: &ServiceKey,
+    has_address: bool,
+    omitted: &mut Vec<Reason>,
+) -> Option<Route> {
     let hosts = annotated_hosts(meta, omitted);
     if hosts.is_empty() {
         return None;
@@ -110,7 +116,7 @@ pub(super) fn service_route(meta: &RawMeta, key: &ServiceKey, omitted: &mut Vec<
     let overrides = AnnotationOverrides { ttl: external_ttl(meta, omitted), ..Default::default() };
     let mut annotations = RouteAnnotations {
         overrides,
-        target: external_target(meta, omitted).unwrap_or_default(),
+        target: external_target(meta, omitted).filter(|_| !has_address).unwrap_or_default(),
         ..exclusions(meta, omitted)
     };
     annotations.target.is_internal = declared_internal(meta, omitted).or(annotations.target.is_internal);
@@ -217,7 +223,7 @@ fn external_target(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<GatewayA
 }
 
 /// Parses a comma-separated list of addresses and host names. One invalid entry makes the whole list invalid.
-fn parse_targets(annotation: &Annotation<'_>, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
+pub(super) fn parse_targets(annotation: &Annotation<'_>, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
     let (path, text) = (&annotation.path(), &annotation.value);
     let list: Vec<&str> = entries(text).take(MAX_INGRESS + 1).collect();
     let mut addresses = GatewayAddresses::default();

@@ -2,12 +2,12 @@
 
 use serde::Deserialize;
 use signpost_core::index::Object;
-use signpost_core::model::{ServiceExport, ServiceImport};
+use signpost_core::model::{Reason, ServiceExport, ServiceImport};
 
 use super::fields::{ADDRESSES, first_entries, service_key, usable_address};
 use super::services::{MAX_CLUSTER_IPS, ServicePort, service_ports};
-use super::{Conversion, Rejection};
-use crate::source::raw::RawObject;
+use super::{Conversion, Fault, Rejection};
+use crate::source::raw::{RawMeta, RawObject};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -17,7 +17,8 @@ pub(super) struct ImportSpec {
 }
 
 /// Converts a ServiceExport. Only its name and creation time are used.
-pub(super) fn service_export(raw: &RawObject, _: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn service_export(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+    conversion.omitted.extend(misplaced_address(&raw.metadata));
     Ok(Object::Export(ServiceExport { key: service_key(&raw.metadata)?, created_at: raw.metadata.created_at() }))
 }
 
@@ -27,7 +28,14 @@ pub(super) fn service_import(
     conversion: &mut Conversion<'_>,
 ) -> Result<Object, Rejection> {
     let (key, omitted) = (service_key(&raw.metadata)?, &mut conversion.omitted);
+    omitted.extend(misplaced_address(&raw.metadata));
     let ips = first_entries("spec.ips", &raw.spec.ips, MAX_CLUSTER_IPS, ADDRESSES, omitted).iter().enumerate();
     let addresses = ips.map(|(i, ip)| usable_address(|| format!("spec.ips[{i}]"), ip)).collect::<Result<_, _>>()?;
     Ok(Object::Import(ServiceImport { key, addresses, ports: service_ports(&raw.spec.ports, omitted)? }))
+}
+
+/// Returns the reason why `signpost.dev/address` is ignored, if the object has it. It belongs on the Service.
+fn misplaced_address(metadata: &RawMeta) -> Option<Reason> {
+    let annotation = metadata.annotation("address")?;
+    Some(Fault::ANNOTATION_OF_OTHER_KIND.at(annotation.path(), &annotation.value))
 }

@@ -1,6 +1,5 @@
 //! Services of `v1`.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use prost::Message;
@@ -14,11 +13,10 @@ use signpost_core::settings::ExportRule;
 use signpost_core::table::missing_export;
 
 use super::fields::{
-    ADDRESSES, PortNames, first_entries, is_unusable, port_name, port_number, protocol, service_key, set_override,
-    usable_address,
+    ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, usable_address,
 };
-use super::hosts::service_route;
-use super::load_balancers::{MAX_INGRESS, RawStatus, declared_internal, mark_internal};
+use super::hosts::{parse_targets, service_route};
+use super::load_balancers::{RawStatus, declared_internal, mark_internal};
 use super::{Conversion, Fault, Rejection};
 use crate::source::raw::{self, RawKind, RawMeta};
 
@@ -83,14 +81,7 @@ pub(super) struct ServicePort {
 
 pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
     let (RawService { metadata, spec, status }, Conversion { cluster, json, omitted, .. }) = (raw, conversion);
-    let exposure = match spec.r#type.as_str() {
-        "LoadBalancer" => Exposure::LoadBalancer,
-        "" | "ClusterIP" | "NodePort" => Exposure::ClusterOnly,
-        // A route may forward to such a Service.
-        "ExternalName" if cluster.hosts => Exposure::ClusterOnly,
-        "ExternalName" => return Err(Rejection::NotExported(Reason::ExternalName)),
-        other => return Err(Fault::NOT_A_SERVICE_TYPE.at("spec.type", other).into()),
-    };
+    let exposure = exposure_of_type(&spec.r#type, cluster.hosts)?;
     let is_external_name = spec.r#type == "ExternalName";
     let exported = match cluster.export {
         ExportRule::LoadBalancer => exposure == Exposure::LoadBalancer,
@@ -116,25 +107,21 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         return Err(Fault::NULL_LIST.at("spec.ports", "null").into());
     }
     let ports = service_ports(&spec.ports, omitted)?;
-    let AnnotationValues { overrides, addresses, probe } = parse_annotations(metadata, exposure, &ports, omitted);
+    let has_cluster_ip = !is_external_name && cluster_address != ClusterAddress::Headless;
+    let annotated = annotated_addresses(metadata, has_cluster_ip || exposure == Exposure::LoadBalancer, omitted);
+    let is_annotated = annotated.is_some();
     // A Service that is no longer of type LoadBalancer may still have the old address in its status.
-    let uses_status = exposure == Exposure::LoadBalancer && addresses.is_empty();
-    let (mut balancer, mut replaced_status) = (GatewayAddresses::default(), None);
+    let mut balancer = GatewayAddresses::default();
     if exposure == Exposure::LoadBalancer {
         balancer = status.addresses(omitted)?;
         mark_internal(&mut balancer, metadata, omitted);
     }
-    if !addresses.is_empty() {
-        let annotated = GatewayAddresses {
-            ips: addresses,
-            hostnames: Vec::new(),
-            is_internal: declared_internal(metadata, omitted),
-        };
-        replaced_status = Some(Box::new(std::mem::replace(&mut balancer, annotated)));
-    }
+    let replaced_status = annotated.map(|annotated| Box::new(std::mem::replace(&mut balancer, annotated)));
+    let exposure = if is_annotated { Exposure::LoadBalancer } else { exposure };
+    let AnnotationValues { overrides, probe } = parse_annotations(metadata, exposure, &ports, omitted);
     Ok(Object::Service(Service {
         route: (cluster.hosts && !is_external_name)
-            .then(|| service_route(metadata, &key, omitted))
+            .then(|| service_route(metadata, &key, is_annotated, omitted))
             .flatten()
             .map(Box::new),
         bindings: bindings(&spec.ports, &ports),
@@ -150,10 +137,22 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         has_selector: !spec.selector.is_empty(),
         exported,
         sticky: spec.session_affinity == "ClientIP",
-        ip_mode_proxy: uses_status && status.is_proxy(),
+        ip_mode_proxy: exposure == Exposure::LoadBalancer && !is_annotated && status.is_proxy(),
         overrides,
         probe: probe.map(Arc::new),
     }))
+}
+
+/// Returns the exposure that follows from `spec.type`. `has_hosts` is true if a zone serves host names.
+fn exposure_of_type(service_type: &str, has_hosts: bool) -> Result<Exposure, Rejection> {
+    match service_type {
+        "LoadBalancer" => Ok(Exposure::LoadBalancer),
+        "" | "ClusterIP" | "NodePort" => Ok(Exposure::ClusterOnly),
+        // A route may forward to such a Service.
+        "ExternalName" if has_hosts => Ok(Exposure::ClusterOnly),
+        "ExternalName" => Err(Rejection::NotExported(Reason::ExternalName)),
+        other => Err(Fault::NOT_A_SERVICE_TYPE.at("spec.type", other).into()),
+    }
 }
 
 /// Returns the HTTPS and SVCB data of ports with an `appProtocol`. `ports` are the converted entries of `raw`.
@@ -168,8 +167,6 @@ fn bindings(raw: &[ServicePort], ports: &[Port]) -> Vec<ServiceBinding> {
 /// Valid values of a Service's `signpost.dev/` annotations.
 struct AnnotationValues {
     overrides: AnnotationOverrides,
-    /// Addresses that replace those of the load balancer.
-    addresses: Vec<IpAddr>,
     probe: Option<ProbeSpec>,
 }
 
@@ -180,21 +177,13 @@ fn parse_annotations(
     ports: &[Port],
     omitted: &mut Vec<Reason>,
 ) -> AnnotationValues {
-    let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), addresses: Vec::new(), probe: None };
+    let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), probe: None };
     for annotation in metadata.settings() {
         let (name, value) = (annotation.name, &*annotation.value);
         let fault = match name {
             // These are parsed with the Service's route and its load balancer.
-            "hostname" | "exclude" | "internal" => None,
-            "address" | "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
-            "address" => match parse_addresses(value) {
-                Some(addresses) => {
-                    let path = annotation.path();
-                    values.addresses = first_entries(&path, &addresses, MAX_INGRESS, ADDRESSES, omitted).to_vec();
-                    None
-                }
-                None => Some(Fault::INVALID_ADDRESS_LIST),
-            },
+            "hostname" | "exclude" | "internal" | "address" => None,
+            "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
             "probe" => match ProbeSpec::parse(value, ports) {
                 Ok(probe) => {
                     values.probe = Some(probe);
@@ -209,19 +198,15 @@ fn parse_annotations(
     values
 }
 
-fn parse_addresses(text: &str) -> Option<Vec<IpAddr>> {
-    let mut addresses = Vec::new();
-    for word in text.split(',') {
-        let address = word.trim().parse::<IpAddr>().ok()?.to_canonical();
-        if is_unusable(address) {
-            return None;
-        }
-        // One address more than the limit reveals a list that is too long.
-        if addresses.len() <= MAX_INGRESS && !addresses.contains(&address) {
-            addresses.push(address);
-        }
+/// Returns the load balancer that `signpost.dev/address` names. `is_permitted` is false if the Service cannot have one.
+fn annotated_addresses(metadata: &RawMeta, is_permitted: bool, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
+    let annotation = metadata.annotation("address")?;
+    if !is_permitted {
+        omitted.push(Fault::ADDRESS_WITHOUT_CLUSTER_IP.at(annotation.path(), &annotation.value));
+        return None;
     }
-    Some(addresses)
+    let addresses = parse_targets(&annotation, omitted)?;
+    Some(GatewayAddresses { is_internal: declared_internal(metadata, omitted).or(addresses.is_internal), ..addresses })
 }
 
 fn cluster_address(spec: &ServiceSpec, omitted: &mut Vec<Reason>) -> Result<ClusterAddress, Reason> {

@@ -20,10 +20,11 @@ pub struct Service {
     /// `status.loadBalancer.ingress[].ip` in the object's order, or the addresses of the annotation that
     /// replaces them.
     pub ingress: Vec<IpAddr>,
-    /// `status.loadBalancer.ingress[].hostname` of the entries without an IP address: lower case, no final dot.
+    /// `status.loadBalancer.ingress[].hostname` of the entries without an IP address, or the host names of the annotation
+    /// that replaces them: lower case, no final dot.
     #[serde(with = "text::list")]
     pub hostnames: Vec<Arc<str>>,
-    /// Addresses in the status, if `ingress` comes from the annotation `signpost.dev/address` instead.
+    /// Addresses in the status, if `ingress` and `hostnames` come from the annotation `signpost.dev/address` instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_status: Option<Box<GatewayAddresses>>,
     /// True if annotations mark the load balancer as internal. Its host names and its globally routable addresses, such as

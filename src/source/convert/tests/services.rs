@@ -162,7 +162,20 @@ fn invalid_annotations_are_ignored_one_by_one() {
         ("load", &["7", "-0.1", "1.01", "NaN", "inf", "80%", ""]),
         (
             "address",
-            &["", "example.com", "1.2.3.4,", "1.2.3.4 1.2.3.5", "127.0.0.1", "0.0.0.0", "fe80::1", "224.0.0.1"],
+            &[
+                "",
+                ",",
+                "https://a.example",
+                "a.example:443",
+                "*.example.com",
+                "1.2.3",
+                "1.2.3.4 1.2.3.5",
+                "a.example, ::1",
+                "127.0.0.1",
+                "0.0.0.0",
+                "fe80::1",
+                "224.0.0.1",
+            ],
         ),
         ("wieght", &["100"]),
         // The Service has no port 22, the path lacks a slash, and the rest must not be probed.
@@ -177,11 +190,33 @@ fn invalid_annotations_are_ignored_one_by_one() {
             assert_eq!(problem.path(), Some(&*format!("metadata.annotations[signpost.dev/{name}]")));
         }
     }
-    for annotation in ["signpost.dev/address: 203.0.113.5", "signpost.dev/probe: tcp"] {
-        let patch = format!("{{metadata: {{annotations: {{{annotation}}}}}, spec: {{type: ClusterIP}}}}");
-        let (_, omitted) = good_service(&patch, &cluster(ExportRule::All, &[]));
-        assert_eq!(omitted.iter().map(Reason::category).collect::<Vec<_>>(), [Category::Annotation], "{annotation}");
+    let patch = "{metadata: {annotations: {signpost.dev/probe: tcp}}, spec: {type: ClusterIP}}";
+    let (_, omitted) = good_service(patch, &cluster(ExportRule::All, &[]));
+    assert_eq!(omitted.iter().map(Reason::category).collect::<Vec<_>>(), [Category::Annotation]);
+}
+
+#[test]
+fn the_annotation_address_names_a_load_balancer() {
+    let patch = |spec: &str, address: &str| {
+        let annotations = format!("signpost.dev/address: '{address}', signpost.dev/probe: tcp");
+        format!("{{metadata: {{annotations: {{{annotations}}}}}, spec: {{{spec}}}}}")
+    };
+    let annotated = |spec, address: &str| good_service(&patch(spec, address), &cluster(ExportRule::All, &[]));
+    for spec in ["type: LoadBalancer", "type: ClusterIP", "type: NodePort"] {
+        let (service, omitted) = annotated(spec, "LB.example.com., 203.0.113.5, lb.example.com,");
+        assert_eq!(omitted, [], "{spec}");
+        assert_eq!((service.exposure, service.probe.is_some()), (Exposure::LoadBalancer, true), "{spec}");
+        assert_eq!((service.ingress, service.hostnames), (addresses(&["203.0.113.5"]), vec!["lb.example.com".into()]));
+        // Only an address in the status of a LoadBalancer Service can identify the Service of a gateway.
+        assert_eq!(service.replaced_status.unwrap().is_empty(), spec != "type: LoadBalancer", "{spec}");
     }
+    assert!(annotated("type: ClusterIP", "internal-a-1.eu-west-1.elb.amazonaws.com").0.is_internal);
+    let many: Vec<String> = (0..20).map(|n| format!("n{n}.example")).collect();
+    let (service, omitted) = annotated("type: ClusterIP", &many.join(","));
+    assert_eq!((service.hostnames.len(), omitted.len()), (MAX_HOSTNAMES, 1));
+    // The annotation does not export a Service.
+    let converted = convert_service(&patch("type: ClusterIP", "203.0.113.5"), &cluster(ExportRule::LoadBalancer, &[]));
+    assert!(matches!(converted, Converted::NotExported(_, Reason::NotALoadBalancer)), "{converted:?}");
 }
 
 #[test]
