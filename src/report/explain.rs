@@ -18,7 +18,7 @@ use hickory_proto::rr::Record;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
-use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, ServiceKey, View, ViewRule};
+use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule};
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
@@ -249,10 +249,13 @@ impl TableAnswer {
         if let Some((state, key)) = state.zip(key.as_ref()) {
             let in_view = |service| state.control.backends_in_view(service, explanation.location.is_none());
             let backends = state.control.index().service(key).map(in_view).unwrap_or_default();
-            let notes = notes::of_service(state, key, &backends, schema);
+            let mut notes = notes::of_service(state, key, &backends, schema);
+            notes.extend(zone.into_iter().flat_map(|zone| notes::of_annotations(state, key, zone)));
             let is_candidate =
                 |name: &str| self.service.iter().flat_map(|service| &service.candidates).any(|c| c.name == name);
-            let unexported = notes.iter().filter(|note| is_unanswered && note.category() == Category::NotExported);
+            // Exports do not matter for a name that only the zone file has.
+            let is_service = is_unanswered || self.service.is_some();
+            let unexported = notes.iter().filter(|note| is_service && note.category() == Category::NotExported);
             let unexported = unexported.filter_map(|note| {
                 Some(UnexportedBackend { cluster: state.cluster_name(note.cluster?), reason: note.to_string() })
             });
@@ -309,12 +312,17 @@ impl AnswerText {
     }
 }
 
-/// Returns sentences that tell the operator which parts of a service are missing from answers, and why. Addresses that the
-/// configuration forbids get no sentence, because the explanation already shows them with their backends.
+/// Returns sentences that tell the operator which parts of a service are missing from answers, and why. A forbidden address
+/// gets no sentence if it is already shown as the reason why its cluster is omitted.
 fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<String> {
-    let is_shown =
-        |category: Category| category.is_skip() || category.is_omission() && category != Category::UndeclaredAddress;
-    notes.iter().filter(|note| is_shown(note.category())).map(|note| notes::sentence(state, key, note)).collect()
+    let is_shown = |note: &&Note| match note.reason {
+        Reason::UndeclaredAddress { address, is_special_purpose } => {
+            let withheld = Reason::Withheld { address, is_special_purpose };
+            !notes.iter().any(|other| other.cluster == note.cluster && other.reason == withheld)
+        }
+        _ => note.category().is_skip() || note.category().is_omission(),
+    };
+    notes.iter().filter(is_shown).map(|note| notes::sentence(state, key, note)).collect()
 }
 
 /// Returns the key of the service for a name that ends in `SERVICE.NAMESPACE` and then `suffix`.

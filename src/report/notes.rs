@@ -3,7 +3,7 @@
 use signpost_core::control::note_sentence;
 use signpost_core::index::{ObjectKey, Requirement};
 use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, Note, Reason, ServiceKey};
-use signpost_core::settings::{ClusterConfig, Schema};
+use signpost_core::settings::{ClusterConfig, Schema, ZoneConfig};
 use signpost_core::table::{is_exported_to, missing_export};
 
 use super::Inspector;
@@ -58,6 +58,26 @@ fn of_source(
     };
     let object = ObjectKey { namespace: key.namespace.as_str().into(), name: key.name.as_str().into() };
     not_exported.into_iter().chain(state.source(id).conditions().service_note(&object, backend.is_some()))
+}
+
+/// Returns the reasons why annotations or other parts of the objects behind `key` have no effect in `zone`.
+pub(super) fn of_annotations(state: &Inspector<'_>, key: &FederatedKey, zone: &ZoneConfig) -> Vec<Note> {
+    let is_replaced = zone.services.get(key).is_some_and(|service| !service.addresses.is_empty());
+    let mut notes = Vec::from_iter(is_replaced.then(|| Reason::AddressInConfig.into()));
+    for (id, _) in state.control.config().clusters_with_ids() {
+        let sources = state.control.index().annotation_sources(id, key);
+        for (kind, object) in &sources.objects {
+            let reason = match state.source(id).conditions().problem(*kind, object) {
+                Some(Reason::PartlyIgnored(reason)) => Reason::clone(reason),
+                // `of_source` reports an invalid Service under its own name.
+                Some(Reason::Invalid(reason)) if key.as_host().is_some() => Reason::LastValidVersion(reason.clone()),
+                Some(_) | None => continue,
+            };
+            notes.push(Note { cluster: Some(id), subject: Some(format!("{} {object}", kind.name())), reason });
+        }
+        notes.extend(sources.notes);
+    }
+    notes
 }
 
 /// Returns the first of `notes` (reasons why answers omit something) that concerns `cluster` and is in `categories`.

@@ -18,7 +18,7 @@ const MAX_UNEXPORTED: usize = 10_000;
 pub struct Conditions {
     /// Message of each current read error, keyed by what cannot be read, such as a kind of object.
     errors: BTreeMap<&'static str, String>,
-    /// Invalid objects, and objects of which a part is ignored, each with its first problem.
+    /// Invalid objects, and objects of which a part is ignored, each with one of its problems.
     invalid: BTreeMap<ObjectKind, BTreeMap<ObjectKey, Reason>>,
     /// Services that the cluster does not export.
     unexported: BTreeMap<ObjectKey, Reason>,
@@ -42,8 +42,10 @@ impl Conditions {
     pub fn add(&mut self, kind: ObjectKind, converted: &Converted) {
         match converted {
             Converted::Object { object, omitted } => {
-                let problem = omitted.iter().find(|problem| !problem.category().is_harmless());
-                if let Some(problem) = problem {
+                // An ignored address sends clients elsewhere, so other problems must not hide it.
+                let is_address = |problem: &Reason| problem.path().is_some_and(|path| path.ends_with("/address]"));
+                let problems = omitted.iter().filter(|problem| !problem.category().is_harmless());
+                if let Some(problem) = problems.min_by_key(|problem| !is_address(problem)) {
                     self.add_invalid(kind, object.key(), Reason::PartlyIgnored(problem.clone().into()));
                 }
             }
@@ -127,10 +129,15 @@ impl Conditions {
         self.invalid.iter().flat_map(|(kind, objects)| objects.iter().map(|(key, reason)| (*kind, key, reason)))
     }
 
+    /// Returns the problem of an object that is invalid, or of which a part is ignored.
+    pub fn problem(&self, kind: ObjectKind, key: &ObjectKey) -> Option<&Reason> {
+        self.invalid.get(&kind)?.get(key)
+    }
+
     /// Returns why the current version of a Service is not served: it is invalid or not exported. `is_indexed` is true if
     /// an earlier version is still stored and served.
     pub fn service_note(&self, key: &ObjectKey, is_indexed: bool) -> Option<Reason> {
-        match self.invalid.get(&ObjectKind::Service).and_then(|services| services.get(key)) {
+        match self.problem(ObjectKind::Service, key) {
             Some(Reason::Invalid(reason)) if is_indexed => Some(Reason::LastValidVersion(reason.clone())),
             Some(Reason::Invalid(reason)) => Some(Reason::InvalidService(reason.clone())),
             _ => self.unexported.get(key).filter(|_| !is_indexed).cloned(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use signpost_testkit::{check_equal, wait_for};
+use signpost_testkit::{application, check_equal, wait_for};
 
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, service};
 use super::startup::run;
@@ -247,5 +247,127 @@ fn addresses_that_would_draw_a_client_out_of_its_cluster_are_explained() {
         let (_, text, errors) = explain(&server, &["--cluster", "cluster-1", "six.apps", "--type", rtype]);
         let row = text.lines().find(|line| line.contains("104.16.2.1")).unwrap_or_else(|| panic!("{text}{errors}"));
         assert!(row.contains("not returned: the client might prefer it to its own cluster"), "{text}");
+    }
+}
+
+const ADDRESS_CONFIG: &str = "
+zones:
+  - {name: fed.test, services: [{name: web, namespace: configured, addresses: [104.16.8.1]}]}
+  - {name: example.com, schema: hosts, services: [{host: configured.example.com, addresses: [104.16.8.1]}]}
+  - {name: clusterset.local, schema: mcs}
+clusters:
+  - {name: a, manifests: a, export: all, globalIngressCidrs: [104.16.0.0/16], insideIngressCidrs: [10.20.0.0/16]}
+  - {name: b, manifests: b}
+admin: off
+";
+
+/// Applications by cluster, each with the names that it has and a part of their explanations.
+const IGNORED_ADDRESSES: &str = r#"
+- name: invalid
+  a: {service: {metadata: {annotations: {signpost.dev/address: "https://lb", signpost.dev/internal: x, signpost.dev/a: x}}}}
+  service: &invalid 'Service invalid/web: metadata.annotations[signpost.dev/address]: "https://lb" is not a comma-separated'
+  host: *invalid
+- name: headless
+  a: {service: {metadata: &address {annotations: {signpost.dev/address: 104.16.9.1}}, spec: {clusterIP: None}}}
+  service: does not apply to headless Services
+- name: alias
+  a: {service: {metadata: *address, spec: {type: ExternalName, externalName: example.org}}}
+  service: and to those of type ExternalName
+- name: unexported
+  a: {service: {metadata: *address}}
+  b: {service: {metadata: *address}}
+  service: "unexported b: the Service is not of type LoadBalancer"
+- name: export
+  a: {other: {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: *address}}
+  service: 'ServiceExport export/web: metadata.annotations[signpost.dev/address]: "104.16.9.1" does not apply'
+- name: import
+  a: {other: {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceImport, metadata: *address}}
+  service: 'ServiceImport import/web: metadata.annotations[signpost.dev/address]: "104.16.9.1" does not apply'
+- name: ranges
+  a:
+    service: &ranges {metadata: {annotations: {signpost.dev/address: "104.16.9.1, 9.9.9.9"}}}
+    route: *ranges
+  service: &range "9.9.9.9 is not published: it is not in the cluster's globalIngressCidrs"
+  host: *range
+- name: unresolved
+  a: {service: {metadata: {annotations: {signpost.dev/address: lb.example.invalid}}}}
+  service: host name lb.example.invalid is not resolved
+- name: loop
+  a: {service: {metadata: {annotations: {signpost.dev/address: web.loop.fed.test}}}}
+  service: web.loop.fed.test is in a zone of this server, and has no address there
+- name: configured
+  a: {service: {metadata: *address}, route: {metadata: *address}}
+  service: &configured "`addresses` in the zone's `services` replaces"
+  host: *configured
+- name: backend
+  a: {service: {metadata: *address}}
+  host: "Service backend/web: signpost.dev/address does not apply to the names of HTTPRoute backend/web"
+- name: proxy
+  a:
+    ingress: {status: &status {loadBalancer: {ingress: {ip: 104.16.1.2}}}}
+    loadBalancer/proxy: {metadata: *address, status: *status}
+  host: "Service proxy/proxy: signpost.dev/address does not apply to the names of Ingress proxy/web"
+- name: both
+  a: {gateway: {metadata: *address}, route: {metadata: {annotations: {signpost.dev/address: 104.16.9.2}}}}
+  host: "Gateway both/web: its annotated address is ignored, because that of HTTPRoute both/web takes precedence"
+- name: private
+  a:
+    gateway/private: {status: {addresses: {value: 10.20.0.1}}}
+    route: {metadata: *address, spec: {parentRefs: [{name: web}, {name: private}]}}
+  host: "HTTPRoute private/web: its annotated address is ignored for the private Gateway private/private"
+- name: route
+  a: {route: &loopback {metadata: {annotations: {signpost.dev/address: 127.0.0.1}}}}
+  host: 'HTTPRoute route/web: metadata.annotations[signpost.dev/address]: "127.0.0.1" is not'
+- name: gateway
+  a: {gateway: *loopback}
+  host: 'Gateway gateway/web: metadata.annotations[signpost.dev/address]: "127.0.0.1" is not'
+- name: ingress
+  a: {ingress: *loopback}
+  host: 'Ingress ingress/web: metadata.annotations[signpost.dev/address]: "127.0.0.1" is not'
+- name: set
+  a:
+    gateway/set: {kind: ListenerSet, metadata: *address, spec: {parentRef: {name: web}}}
+    route: {spec: {parentRefs: [{name: web}, {kind: ListenerSet, name: set}]}}
+  host: 'ListenerSet set/set: metadata.annotations[signpost.dev/address]: "104.16.9.1" does not apply'
+- name: same
+  a: {service: {metadata: *address}, route: {metadata: *address}, gateway: {metadata: *address}}
+  service: 104.16.9.1*
+  host: 104.16.9.1*
+"#;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct IgnoredAddress {
+    name: String,
+    a: application::Changes,
+    b: Option<application::Changes>,
+    service: Option<String>,
+    host: Option<String>,
+}
+
+/// docs/weights.md, "Where the annotation is ignored".
+#[test]
+fn the_reason_for_an_ignored_address_annotation_is_shown() {
+    let cases: Vec<IgnoredAddress> = serde_saphyr::from_str(IGNORED_ADDRESSES).expect("valid YAML");
+    let demo = Demo::new();
+    demo.write_config(ADDRESS_CONFIG);
+    for cluster in ["a", "b"] {
+        let objects = cases.iter().filter_map(|case| {
+            let changes = if cluster == "a" { &case.a } else { case.b.as_ref()? };
+            Some(application::objects(&case.name, "104.16.1.1", changes))
+        });
+        let directory = demo.config().with_file_name(cluster);
+        fs::create_dir(&directory).expect("the test directory is writable");
+        fs::write(directory.join("all.yaml"), application::manifests(objects.flatten())).expect("a writable directory");
+    }
+    let config = demo.config().display().to_string();
+    for IgnoredAddress { name, service, host, .. } in &cases {
+        for (question, expected) in [(format!("web.{name}.fed.test"), service), (format!("{name}.example.com"), host)] {
+            let Some(expected) = expected else { continue };
+            let output = run(demo.path(), &[], &["explain", "--offline", "--config", &config, &question]);
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(text.contains(expected), "{question}: {text}{}", String::from_utf8_lossy(&output.stderr));
+            assert!(name != "same" || !text.contains("omitted"), "an address that is used needs no note: {text}");
+        }
     }
 }

@@ -12,6 +12,7 @@ mod backend;
 mod listeners;
 mod owners;
 mod paths;
+mod sources;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
 pub(super) use self::paths::GatewayService;
+pub use self::sources::AnnotationSources;
 pub(super) use self::store::Address;
 use self::store::{Reference, RouteId, RouteStore};
 use super::grace::{GracePeriods, RemainingTimes};

@@ -34,6 +34,7 @@ mod stored;
 mod tests;
 
 pub use cluster::{ClusterPolicy, GraceMemory, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
+pub use hosts::AnnotationSources;
 pub use losses::LossGuard;
 pub use services::AllServices;
 
@@ -219,6 +220,19 @@ impl Index {
     /// Returns the Service and EndpointSlices that a cluster has for a service key.
     pub fn service_objects(&self, cluster: ClusterId, key: &ServiceKey) -> Option<ServiceObjects> {
         self.clusters[cluster.index()].service_objects(key)
+    }
+
+    /// Returns the objects of a cluster whose annotations concern a service or host name.
+    pub fn annotation_sources(&self, cluster: ClusterId, key: &FederatedKey) -> AnnotationSources {
+        match key {
+            FederatedKey::Host(host) => {
+                AnnotationSources::of_host(host, &self.host_rules, (cluster, &self.clusters[cluster.index()]))
+            }
+            FederatedKey::Service(key) => {
+                let kinds = [ObjectKind::Service, ObjectKind::ServiceExport, ObjectKind::ServiceImport];
+                AnnotationSources { objects: kinds.map(|kind| (kind, key.into())).into(), ..Default::default() }
+            }
+        }
     }
 
     /// Returns the ServiceExports of a cluster in no particular order.

@@ -165,6 +165,18 @@ pub enum Reason {
     #[error("signpost.dev/probe is ignored, because no listener serves the name on port {0}")]
     ProbePort(NonZeroU16),
 
+    // A valid annotation `signpost.dev/address` has no effect on a name. Only `signpost explain` derives these notes.
+    #[error(
+        "`addresses` in the zone's `services` replaces the addresses of all clusters, also in signpost.dev/address"
+    )]
+    AddressInConfig,
+    #[error("its annotated address is ignored, because that of {route} takes precedence")]
+    AddressOfRoute { route: String },
+    #[error("its annotated address is ignored for the private {0}, because the route also has a public Gateway")]
+    AddressOfPrivateGateway(GatewayKey),
+    #[error("signpost.dev/address does not apply to the names of {route}; annotate that object or its Gateway")]
+    AddressOfService { route: String },
+
     // Some names or records of a service are missing.
     #[error("no name for {name} in {zone}, because it would exceed the DNS limits (63 octets per label, 255 per name)")]
     LongName { zone: String, name: String },
@@ -287,6 +299,9 @@ impl Reason {
             ClaimNotAllowed { .. } | CoversReserved { .. } => Category::ClaimNotAllowed,
             ClaimConflict { .. } => Category::ClaimConflict,
             MissingGateway(_) | UnreadGateway(_) | NoListener(_) | ProbePort(_) => Category::InvalidRoute,
+            AddressInConfig | AddressOfRoute { .. } | AddressOfPrivateGateway(_) | AddressOfService { .. } => {
+                Category::Annotation
+            }
             LongName { .. } => Category::LongName,
             ReplacedByStatic { .. } | StaticBelowWildcard { .. } => Category::ReplacedByStatic,
             Occluded { .. } => Category::Occluded,
@@ -326,7 +341,7 @@ pub enum Category {
     IngressHostname,
     /// Item of `status.loadBalancer.ingress` with an address that no client can reach.
     IngressAddress,
-    /// Unknown annotation of Signpost, or one with an invalid value.
+    /// Unknown annotation of Signpost, or one with an invalid value or without effect.
     Annotation,
     Load,
     Directive,

@@ -69,16 +69,8 @@ impl HostRules {
         for &(id, objects) in clusters {
             let routes: Vec<&Route> =
                 claims.iter().filter(|claim| claim.cluster == id).map(|claim| &claim.route).collect();
-            let mut builder = BackendBuilder {
-                host,
-                id,
-                cluster: &self.clusters[id.index()],
-                objects,
-                zone_probe: zone.and_then(|zone| zone.probe.as_ref()),
-                has_application,
-                ports_elsewhere: Vec::new(),
-                notes: Vec::new(),
-            };
+            let zone_probe = zone.and_then(|zone| zone.probe.as_ref());
+            let mut builder = BackendBuilder { zone_probe, has_application, ..self.builder(host, (id, objects)) };
             let paths: Vec<_> = routes.iter().flat_map(|route| builder.paths(route)).collect();
             parts.push((builder, routes, paths));
         }
@@ -98,6 +90,20 @@ impl HostRules {
         service.notes.dedup();
         service.notes.truncate(MAX_NOTES);
         Some(service)
+    }
+
+    /// Returns a builder that knows nothing about the zone and the other clusters.
+    pub(super) fn builder<'a>(&'a self, host: &'a HostName, (id, objects): ClusterRef<'a>) -> BackendBuilder<'a> {
+        BackendBuilder {
+            host,
+            id,
+            cluster: &self.clusters[id.index()],
+            objects,
+            zone_probe: None,
+            has_application: false,
+            ports_elsewhere: Vec::new(),
+            notes: Vec::new(),
+        }
     }
 
     /// Removes the routes that may not use `host`, and explains why in `notes`. Sorts the others, oldest first. Returns the

@@ -221,7 +221,7 @@ impl<'a> Path<'a> {
 
     /// Returns the gateway's own Services among those with one of `addresses`. On k3s and with MetalLB, unrelated Services
     /// have the same address and other ports.
-    fn find_services(&self, addresses: &GatewayAddresses, objects: &ClusterObjects) -> Vec<GatewayService> {
+    pub fn find_services(&self, addresses: &GatewayAddresses, objects: &ClusterObjects) -> Vec<GatewayService> {
         let likeness = |service: &GatewayService| {
             let has = |port| service.serves(port).is_some();
             let exact = self.ports.iter().any(|(port, _)| has(*port));
