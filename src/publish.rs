@@ -21,9 +21,10 @@ use signpost_core::table::{ChangedServices, TableReader};
 use tokio::time::{Instant, sleep};
 
 use self::clusters::Knowledge;
-pub use self::objects::{Content, DNS_ENDPOINTS, RecordSet, StoredObject, describe_error};
+pub use self::objects::{Content, DNS_ENDPOINTS, StoredObject, describe_error};
+pub use self::records::WILDCARD_REPLACEMENT;
 use self::records::{Desired, Hold};
-pub use self::writer::run;
+pub use self::writer::{CLIENT_NAME, run};
 use crate::admin::AdminState;
 use crate::mailbox::Mailbox;
 use crate::report::Inspector;
@@ -69,7 +70,7 @@ pub async fn dry_run(Inputs { server, reader, .. }: Inputs) -> Result<(), String
     let mut text = String::new();
     for (desired, name) in names {
         match desired {
-            Desired::Present(content) => {
+            Desired::Present { content, .. } => {
                 let yaml = serde_saphyr::to_string(&content.to_object(&name, &namespace));
                 text += &format!("---\n{}", yaml.map_err(|error| error.to_string())?);
             }

@@ -27,7 +27,6 @@ const OTHER_FORMS_OF_FEDERATION: &str = "
 api: {kubeconfig: a}
 clusters: [{name: a, kubeconfig: a}]
 clusterSecrets: {kubeconfig: a}
-publish: {kubeconfig: a}
 ";
 
 /// Keys of a kind of configuration file. Their paths have no indices: `zones[].name`.

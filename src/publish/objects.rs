@@ -1,12 +1,12 @@
 //! Format of DNSEndpoint objects, and the watched copy of those in the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use signpost_core::model::Label;
-use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject, ErrorReason};
+use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, Timing};
 use tracing::{info, warn};
 
 use crate::mailbox::Mailbox;
@@ -124,22 +124,20 @@ pub fn describe_error(error: &ApiError) -> String {
 pub type Objects = BTreeMap<String, Arc<StoredObject>>;
 
 /// Receiver of the list and watch of all DNSEndpoints in the namespace.
-pub struct ObjectStore<'a> {
-    api: &'a ApiClient,
-    /// UID of the cluster at the first contact.
-    cluster_uid: OnceLock<String>,
+pub struct ObjectStore {
     /// Objects, or the reason why they are unknown.
     objects: Mutex<Result<Objects, String>>,
     /// Names whose objects have changed.
     pub changed: Mailbox<BTreeSet<String>>,
 }
 
-impl<'a> ObjectStore<'a> {
-    pub fn new(api: &'a ApiClient) -> ObjectStore<'a> {
-        let objects = Mutex::new(Err("not listed yet".to_owned()));
-        ObjectStore { api, cluster_uid: OnceLock::new(), objects, changed: Mailbox::default() }
+impl Default for ObjectStore {
+    fn default() -> ObjectStore {
+        ObjectStore { objects: Mutex::new(Err("not listed yet".to_owned())), changed: Mailbox::default() }
     }
+}
 
+impl ObjectStore {
     pub fn objects(&self) -> MutexGuard<'_, Result<Objects, String>> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -156,7 +154,7 @@ impl<'a> ObjectStore<'a> {
     }
 }
 
-impl Store for ObjectStore<'_> {
+impl Store for ObjectStore {
     type List = Objects;
 
     fn collect(&self, list: &mut Objects, encoded: &EncodedObject) -> Result<(), String> {
@@ -188,7 +186,7 @@ impl Store for ObjectStore<'_> {
         while self.objects().is_ok() {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         }
-        tokio::time::sleep(self.api.timing().relist_retry_delay).await;
+        tokio::time::sleep(Timing::default().relist_retry_delay).await;
     }
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
@@ -197,23 +195,12 @@ impl Store for ObjectStore<'_> {
             warn!(reason = reason.label(), error, "cannot list or watch the DNSEndpoints, retrying");
         }
         let mut objects = self.objects();
-        if objects.is_err() || matches!(reason, ErrorReason::NotFound | ErrorReason::Forbidden | ErrorReason::Identity)
-        {
+        if objects.is_err() || matches!(reason, ErrorReason::NotFound | ErrorReason::Forbidden) {
             *objects = Err(error);
         }
     }
 
     fn report_recovery(&self) {
         info!("DNSEndpoints are listed and watched again");
-    }
-
-    async fn confirm_identity(&self) -> Result<(), ApiError> {
-        let got = match self.api.cluster_uid().await {
-            // The permission is optional, as for the clusters.
-            Err(error) if error.reason() == ErrorReason::Forbidden => return Ok(()),
-            result => result?,
-        };
-        let known = self.cluster_uid.get_or_init(|| got.clone()).clone();
-        if known == got { Ok(()) } else { Err(ApiError::OtherCluster { known, got }) }
     }
 }

@@ -21,7 +21,7 @@ use crate::report::Inspector;
 /// characters.
 const MAX_NAME_LENGTH: usize = 243;
 /// Label that replaces `*` in the names of these TXT records (`--txt-wildcard-replacement`).
-const WILDCARD_REPLACEMENT: &str = "_wildcard";
+pub const WILDCARD_REPLACEMENT: &str = "_wildcard";
 /// Maximum number of addresses in a record set, and of sets of one type. BIND and Route 53 refuse more.
 const MAX_RECORDS: usize = 100;
 /// Highest weight that Route 53 accepts.
@@ -29,7 +29,8 @@ const MAX_WEIGHT: u32 = 255;
 
 /// State that the object of a name should have.
 pub enum Desired {
-    Present(Content),
+    /// `awaits_verdict` is true if an endpoint is listed as failing only because the stored object lists it.
+    Present { content: Content, awaits_verdict: bool },
     /// The name has no address in the data of this instance.
     Absent,
     /// The object must stay as it is.
@@ -92,7 +93,7 @@ pub fn desired(
         Some((hostname, true)) if content.sets.is_empty() => Desired::Held(Hold::Unresolved(hostname.to_owned())),
         _ if content.sets.is_empty() => Desired::Absent,
         _ if name.replace('*', WILDCARD_REPLACEMENT).len() > MAX_NAME_LENGTH => Desired::Held(Hold::TooLong),
-        _ => Desired::Present(content),
+        _ => Desired::Present { content, awaits_verdict: !unconfirmed.is_empty() },
     }
 }
 

@@ -4,6 +4,8 @@
 //! somebody else, and a former leader cannot undo a change of the next one. A conflict is resolved by the next watch event.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::iter::from_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ use crate::source::status::SourceStatus;
 
 const LEASE: &str = "signpost-publish";
 /// Stand-in for a cluster name in errors about the API server of the objects, which then read "cluster of publish".
-const CLIENT_NAME: &str = "of publish";
+pub const CLIENT_NAME: &str = "of publish";
 /// Time between two checks whether this instance may write, and between two attempts for a name that has to wait.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of names that are computed together and then written. The last one is written with data of that age.
@@ -45,7 +47,8 @@ pub async fn run(
     identity: String,
     stop: CancellationToken,
 ) -> Result<(), String> {
-    let timing = Timing { write_timeout: WRITE_TIMEOUT, ..Timing::default() };
+    // `request_timeout` applies to creations and deletions.
+    let timing = Timing { write_timeout: WRITE_TIMEOUT, request_timeout: WRITE_TIMEOUT, ..Timing::default() };
     let api = access::open(CLIENT_NAME, &settings.source, timing).await.map_err(|error| error.to_string())?;
     let access = access::locate(CLIENT_NAME, &settings.source).map_err(|error| error.to_string())?;
     let client = signpost_kube::connect(CLIENT_NAME, access, None).await.map_err(|error| error.to_string())?;
@@ -53,7 +56,7 @@ pub async fn run(
     let (connection, status) = (Connection::new(api, source.clone()), Arc::<Mutex<Status>>::default());
     let scraped = (status.clone(), source.clone());
     inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
-    let store = ObjectStore::new(&connection.api);
+    let store = ObjectStore::default();
     let scopes = [(Some(&settings.namespace), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, DNS_ENDPOINTS, &[], scopes, timing.page_size);
     let (is_eligible, mut eligibility) = watch::channel(false);
@@ -96,7 +99,7 @@ enum Wait {
     /// The name has had no address since this time. It is deleted once all clusters have been heard from.
     Absent(Moment),
     Failed(ErrorReason),
-    /// The object was written by somebody else, or lists a failing endpoint, whose first verdict changes no answer.
+    /// A write had a conflict, or an endpoint waits for its first verdict, which changes no answer if it is Up.
     Recheck,
 }
 
@@ -140,7 +143,7 @@ struct Writer<'a> {
     inputs: Inputs,
     settings: &'a PublishConfig,
     api: &'a ApiClient,
-    store: &'a ObjectStore<'a>,
+    store: &'a ObjectStore,
     /// Counters of the errors of requests.
     source: &'a SourceStatus,
     status: &'a Mutex<Status>,
@@ -164,29 +167,35 @@ impl Writer<'_> {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // False if changes were skipped, so that all names have to be compared.
         let mut is_following = false;
+        // Names that are compared one batch at a time, so that a changed verdict does not wait for all of them.
+        let mut backlog = BTreeSet::new();
         loop {
             let (mut changed, mut names) = (ChangedServices::default(), BTreeSet::new());
             tokio::select! {
                 services = self.inputs.changes.take() => changed = services,
-                objects = self.store.changed.take() => names = objects,
+                objects = self.store.changed.take() => backlog.extend(objects),
+                () = ready(()), if !backlog.is_empty() => names.extend(from_fn(|| backlog.pop_first()).take(BATCH_SIZE)),
                 _ = checks.tick() => {
                     self.compare(Vec::new()).await;
                     let own = |objects: &Objects| objects.values().filter(|object| object.content.is_some()).count();
                     let objects = self.store.objects().as_ref().map_or(0, own);
                     let mut status = lock(self.status);
                     status.objects = objects;
-                    names.extend(status.waiting.keys().cloned());
+                    // Otherwise, repeated failures of the first names would keep the others waiting.
+                    if backlog.is_empty() {
+                        backlog.extend(status.waiting.keys().cloned());
+                    }
                     is_eligible.send_replace(status.pauses.is_empty());
                 }
             }
             if !lock(self.status).may_write() {
                 lock(self.status).waiting.clear();
-                is_following = false;
+                (is_following, backlog) = (false, BTreeSet::new());
                 continue;
             }
             if changed.all || !is_following {
-                names.extend(self.inputs.server.reports.inspector.inspect(all_names).await.unwrap_or_default());
-                names.extend(self.store.objects().iter().flat_map(|objects| objects.keys().cloned()));
+                backlog.extend(self.inputs.server.reports.inspector.inspect(all_names).await.unwrap_or_default());
+                backlog.extend(self.store.objects().iter().flat_map(|objects| objects.keys().cloned()));
             }
             let config = self.inputs.server.config.load().config.clone();
             names.extend(changed.keys.iter().flat_map(|key| names_of(key, &config)));
@@ -303,17 +312,19 @@ impl Writer<'_> {
         );
         match (desired, stored) {
             (Desired::Held(hold), _) => return Ok(Some(Wait::Held(hold))),
-            (Desired::Present(_), _) if is_foreign => return Ok(Some(Wait::Held(Hold::Foreign))),
-            (Desired::Present(content), Some(stored)) if stored.content.as_ref() == Some(&content) => {
-                return Ok((!content.failing.is_empty()).then_some(Wait::Recheck));
+            (Desired::Present { .. }, _) if is_foreign => return Ok(Some(Wait::Held(Hold::Foreign))),
+            (Desired::Present { content, awaits_verdict }, Some(stored))
+                if stored.content.as_ref() == Some(&content) =>
+            {
+                return Ok(awaits_verdict.then_some(Wait::Recheck));
             }
-            (Desired::Present(content), Some(stored)) => {
+            (Desired::Present { content, .. }, Some(stored)) => {
                 let mut patch = content.to_object(&name, namespace);
                 patch["metadata"]["resourceVersion"] = stored.resource_version.as_str().into();
                 self.api.patch(collection, &object_name(&name), &patch).await?;
                 debug!(name, "DNSEndpoint changed");
             }
-            (Desired::Present(content), None) => {
+            (Desired::Present { content, .. }, None) => {
                 self.api.create(collection, &content.to_object(&name, namespace)).await?;
                 debug!(name, "DNSEndpoint created");
             }

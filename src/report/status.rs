@@ -166,7 +166,7 @@ impl ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_seconds: now.0.as_secs(),
             not_ready: Vec::new(),
-            warnings: strings(config.location_warnings()),
+            warnings: if config.is_publishing { Vec::new() } else { strings(config.location_warnings()) },
             zones: config.zones.iter().map(zone).collect(),
             listeners: config.listeners.iter().map(listener).collect(),
             problems: match state.control.hostnames().unresolved_count() {
