@@ -166,7 +166,7 @@ pub fn diagnose_voters(config: &Config) -> Option<Finding> {
 }
 
 /// Describes why no request to the API server succeeds, with the remedy.
-fn describe_failure(error: &ApiError) -> String {
+pub fn describe_failure(error: &ApiError) -> String {
     match error.reason() {
         // The error names the file, or the command of the credential plugin.
         ErrorReason::Credentials => error.to_string(),

@@ -1,5 +1,6 @@
 //! `signpost diagnose`: checks the environment of an instance. Each finding about a problem suggests a fix.
 
+mod provider;
 mod stub;
 mod xdp;
 
@@ -105,7 +106,7 @@ pub fn run(path: &Path, stubs: &[SocketAddr], output: OutputFormat) -> ExitCode 
 
 fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     let LoadedConfig { config, zones, .. } = loaded;
-    let mut config = (**config).clone();
+    let mut config = if config.publish.is_some() { (**config).clone().for_publishing() } else { (**config).clone() };
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         printer.print("zone file", &Finding::warned(warning.to_string()));
     }
@@ -134,6 +135,9 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
             check_listeners(config, printer);
         }
         Err(error) => printer.print("server", &Finding::warned(format!("not running: {error}"))),
+    }
+    if let Some(publish) = &config.publish {
+        return provider::check(config, publish, printer);
     }
     for warning in warnings {
         printer.print("location", &Finding::warned(warning));
@@ -371,14 +375,7 @@ fn check_delegation(config: &Config, zone: &ZoneData) -> Finding {
             Finding::warned(format!("delegation not checked: the resolver {resolver} does not answer ({error})"))
         }
         Ok(message) => {
-            let found: BTreeSet<String> = message
-                .answers
-                .iter()
-                .filter_map(|record| match &record.data {
-                    RData::NS(host) => Some(host.0.to_string().to_lowercase()),
-                    _ => None,
-                })
-                .collect();
+            let found = ns_records(&message);
             let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
             if found == expected {
                 Finding::passed(format!("{resolver} finds the name servers {}", list(&expected)))
@@ -396,6 +393,12 @@ fn check_delegation(config: &Config, zone: &ZoneData) -> Finding {
             }
         }
     }
+}
+
+/// Returns the host names in the NS records of an answer.
+fn ns_records(message: &Message) -> BTreeSet<String> {
+    let records = message.answers.iter().filter(|record| record.record_type() == RecordType::NS);
+    records.map(|record| record.data.to_string().to_lowercase()).collect()
 }
 
 /// Returns the system's first resolver.
