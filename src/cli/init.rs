@@ -19,6 +19,9 @@ pub struct InitArgs {
     /// Public address of an instance of Signpost, for the NS records. Repeat it for each instance.
     #[arg(long = "name-server", value_name = "ADDRESS")]
     name_servers: Vec<IpAddr>,
+    /// Publish the names at a DNS provider instead of delegating the zones. CONTEXT is the cluster in which ExternalDNS runs.
+    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["remove", "name_servers"])]
+    publish: Option<String>,
     #[command(flatten)]
     config: ConfigFile,
     /// Delete the accounts and files that this command has created. With --context: only those of these clusters.
@@ -31,12 +34,12 @@ pub struct InitArgs {
 
 /// Shows the plan, asks, and carries it out. Returns the next steps for the user.
 pub fn run(arguments: &InitArgs) -> Result<String, String> {
-    let InitArgs { selection, name_servers, config, remove, yes } = arguments;
+    let InitArgs { selection, name_servers, publish, config, remove, yes } = arguments;
     handle_signals(Some("interrupted: run the same command again to complete the work"))?;
     let (path, runtime) = (config.path.clone().unwrap_or(DEFAULT_FILE.into()), runtime()?);
     let plan = match remove {
         true => runtime.block_on(Plan::for_removal(&path, selection))?,
-        false => runtime.block_on(Plan::for_setup(&path, selection, name_servers))?,
+        false => runtime.block_on(Plan::for_setup(&path, selection, name_servers, publish.as_deref()))?,
     };
     // Nothing is changed unless the plan could be shown.
     let show = |text: &str| io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());

@@ -36,6 +36,14 @@ pub enum Account {
     SignpostRegistration,
     /// Writes the objects of a federation
     SignpostFederate,
+    /// Writes DNSEndpoints for ExternalDNS
+    SignpostPublish,
+}
+
+impl Account {
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().expect("no account is hidden").get_name().to_owned()
+    }
 }
 
 /// Kubernetes object, as a manifest or as an API server has returned it.
@@ -51,12 +59,15 @@ impl KubeObject {
         KubeObject { resource: json["kind"].as_str().unwrap_or_default().to_ascii_lowercase() + "s", json }
     }
 
-    /// Returns the objects of config/rbac/rbac.yaml, the namespace first, and last the Secret `token` for the account that
-    /// only reads.
-    pub fn of_setup(token: &str) -> Vec<KubeObject> {
-        let manifests = serde_saphyr::from_multiple(include_str!("../../config/rbac/rbac.yaml"));
+    /// Returns the objects of config/rbac/rbac.yaml or config/rbac/publish, the namespace first, and last the Secret `token`
+    /// for `account`.
+    pub fn of_setup(account: Account, token: &str) -> Vec<KubeObject> {
+        let manifests = serde_saphyr::from_multiple(match account == Account::SignpostPublish {
+            true => include_str!("../../config/rbac/publish/publish.yaml"),
+            false => include_str!("../../config/rbac/rbac.yaml"),
+        });
         let objects =
-            manifests.expect("the manifests are valid YAML").into_iter().chain([token_secret("signpost", token)]);
+            manifests.expect("the manifests are valid YAML").into_iter().chain([token_secret(&account.name(), token)]);
         let label = |mut json: Value| {
             json["metadata"]["labels"][OWNER_LABEL.0] = OWNER_LABEL.1.into();
             KubeObject::new(json)
@@ -133,7 +144,7 @@ impl KubeObject {
 /// Returns an object in Signpost's namespace that does not belong to the setup with the Secret `token`, such as the token of
 /// another setup or the Service of an instance. The namespace and its accounts must then stay.
 pub(super) async fn find_foreign_object(cluster: &Cluster, token: &str) -> Result<Option<String>, String> {
-    let own = KubeObject::of_setup(token);
+    let own = KubeObject::of_setup(Account::Signpost, token);
     // Kubernetes and OpenShift create these accounts and Secrets in every namespace.
     let is_generated = |kind, name: &str| match kind {
         "ServiceAccount" => ["default", "builder", "deployer"].contains(&name),
@@ -197,7 +208,7 @@ pub async fn write_kubeconfig(
     if file.exists() && !fs::read_to_string(file).is_ok_and(is_ours) {
         return Err(format!("{} exists, and Signpost has not written it: choose another file", file.display()));
     }
-    let name = account.to_possible_value().expect("no account is hidden").get_name().to_owned();
+    let name = account.name();
     let metadata = json!({"name": name, "namespace": NAMESPACE});
     let service_account = KubeObject::new(json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}));
     if service_account.find_in(cluster).await?.is_none() {
@@ -205,6 +216,7 @@ pub async fn write_kubeconfig(
             Account::Signpost | Account::SignpostVoter => "config/rbac",
             Account::SignpostRegistration => "config/rbac/registration",
             Account::SignpostFederate => "config/rbac/federation",
+            Account::SignpostPublish => "config/rbac/publish",
         };
         let command = format!("kubectl {} apply -k {manifests}", cluster.choice.options("--context"));
         return Err(format!("the account {NAMESPACE}/{name} does not exist: run `{command}`"));

@@ -2,7 +2,7 @@
 
 use signpost_kube::{AccessError, ApiClient, ApiError, ErrorReason, Timing};
 
-use super::ContextChoice;
+use super::{Account, ContextChoice};
 use crate::source::access;
 
 /// Cluster whose API server has answered.
@@ -11,6 +11,8 @@ pub struct Cluster {
     pub(super) api: ApiClient,
     /// UID of the namespace kube-system, which identifies the cluster.
     pub(super) uid: String,
+    /// Account that `signpost init` creates or removes.
+    pub(super) account: Account,
 }
 
 impl Cluster {
@@ -24,7 +26,7 @@ impl Cluster {
             _ => error.to_string(),
         })?;
         api.fetch_first_credential().await;
-        let mut cluster = Cluster { choice, api, uid: String::new() };
+        let mut cluster = Cluster { choice, api, uid: String::new(), account: Account::Signpost };
         cluster.uid = cluster.read_uid().await?;
         Ok(cluster)
     }

@@ -18,6 +18,13 @@ const EXAMPLE_ADDRESSES: [[u8; 4]; 2] = [[192, 0, 2, 1], [198, 51, 100, 1]];
 /// Returns the next steps for a complete setup. `examples` are names that have an answer.
 pub(super) fn next_steps(record: &Record, paths: &Paths, examples: &[String]) -> String {
     let (option, address, port) = (config_option(&paths.config), DEFAULT_LISTENER.ip(), DEFAULT_LISTENER.port());
+    if record.publish.is_some() {
+        return format!(
+            "\nDone. The tokens do not expire; `signpost init --remove{option}` revokes them.\n\
+             Install ExternalDNS with its CRD and the flags in docs/providers.md. Then review the names and publish them:\n  \
+             signpost publish --dry-run{option}\n  signpost publish{option}\n"
+        );
+    }
     let queries: String =
         examples.iter().map(|name| format!("  dig +noall +answer -p {port} @{address} {name}\n")).collect();
     let installations: String = record.clusters.iter().map(|cluster| installation(record, paths, cluster)).collect();
@@ -25,7 +32,8 @@ pub(super) fn next_steps(record: &Record, paths: &Paths, examples: &[String]) ->
     format!(
         "\nLater, the steps A and B send real clients to Signpost. These clients then miss all other records of the\n\
          zones, such as MX. Copy such records into a zone file first (docs/init.md).\n\n\
-         A. The Internet. {}\n\
+         A. The Internet. {}\
+         Or keep the zones at Route 53, Cloud DNS or Cloudflare: add --publish CONTEXT to this command (docs/providers.md).\n\n\
          B. Pods. Run the commands in Signpost's directory. They need the image of `make image` in a registry: add\n\
          --set image.repository=NAME. k3s and AKS take the block in the ConfigMap coredns-custom; for GKE, see\n\
          docs/cluster-dns.md.\n{obstacles}{installations}\n\

@@ -48,8 +48,13 @@ struct ClusterChange {
 /// Planning of a new or extended setup.
 impl Plan {
     /// Plans the setup whose configuration file is `config`. Without contexts in `selection`, it completes all clusters of
-    /// an earlier run. Nothing is changed.
-    pub async fn for_setup(config: &Path, selection: &Selection, name_servers: &[IpAddr]) -> Result<Plan, String> {
+    /// an earlier run. `publish` is the context for the DNSEndpoint objects. Nothing is changed.
+    pub async fn for_setup(
+        config: &Path,
+        selection: &Selection,
+        name_servers: &[IpAddr],
+        publish: Option<&str>,
+    ) -> Result<Plan, String> {
         let paths = Paths::beside(config);
         let earlier = paths.read_record()?;
         match &earlier {
@@ -80,7 +85,10 @@ impl Plan {
             || plan.record.clusters.iter().any(|cluster| cluster.has_public_address);
         for (survey, cluster) in surveyed {
             let position = plan.record_cluster(&cluster, survey, has_public_address)?;
-            plan.add_accounts(cluster, position).await?;
+            plan.record.clusters[position] = plan.add_accounts(cluster, plan.record.clusters[position].clone()).await?;
+        }
+        if let Some(context) = publish {
+            plan.add_publishing(context, selection).await?;
         }
         plan.add_files()?;
         Ok(plan)
@@ -143,30 +151,43 @@ impl Plan {
             ),
         }));
         let new = RecordedCluster {
-            choice: cluster.choice.clone(),
-            token_secret: accounts::new_secret_name("signpost")?,
-            uid: cluster.uid.clone(),
             region,
             availability_zones: survey.place.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
             has_public_address: survey.has_public_address,
             ingress_cidrs: networks.into_iter().filter(|_| !has_public_address).collect(),
             cluster_ip: survey.free_cluster_ip,
+            ..RecordedCluster::new(cluster, accounts::new_secret_name("signpost")?)
         };
         check_unused(&self.paths.kubeconfig(&new))?;
         known.push(new);
         Ok(known.len() - 1)
     }
 
-    /// Plans the objects that the cluster at `position` in the record lacks, and its kubeconfig. Existing objects stay.
-    async fn add_accounts(&mut self, cluster: Cluster, position: usize) -> Result<(), String> {
-        let known = &mut self.record.clusters[position];
-        let secret = KubeObject::of_setup(&known.token_secret).pop().expect("the Secret is the last object");
+    /// Plans the account with which `signpost publish` writes to the cluster of `context`.
+    async fn add_publishing(&mut self, context: &str, selection: &Selection) -> Result<(), String> {
+        let (account, name) = (Account::SignpostPublish, Account::SignpostPublish.name());
+        let kubeconfig = selection.kubeconfig.as_ref().and_then(|file| std::path::absolute(file).ok());
+        let choice = ContextChoice { context: context.into(), kubeconfig, ..ContextChoice::named_after(&name) };
+        let cluster = Cluster { account, ..Cluster::connect(choice).await? };
+        let new = RecordedCluster::new(&cluster, accounts::new_secret_name(&name)?);
+        let known = self.record.publish.clone().unwrap_or(new);
+        if known.uid != cluster.uid {
+            return Err(cluster.error("this directory publishes to another cluster: use --remove first"));
+        }
+        self.record.publish = Some(self.add_accounts(cluster, known).await?);
+        Ok(())
+    }
+
+    /// Plans the objects that the cluster lacks, and its kubeconfig. Existing objects stay. Returns the updated `known`.
+    async fn add_accounts(&mut self, cluster: Cluster, mut known: RecordedCluster) -> Result<RecordedCluster, String> {
+        let account = cluster.account;
+        let secret = KubeObject::of_setup(account, &known.token_secret).pop().expect("the Secret is the last object");
         let has_token = secret.find_in(&cluster).await?.is_some();
         if !has_token {
-            known.token_secret = accounts::new_secret_name("signpost")?;
+            known.token_secret = accounts::new_secret_name(&account.name())?;
         }
         let (mut create, mut foreign) = (Vec::new(), 0);
-        for object in KubeObject::of_setup(&known.token_secret) {
+        for object in KubeObject::of_setup(account, &known.token_secret) {
             let subject = format!("the {} {}", object.kind(), object.name());
             match object.find_in(&cluster).await? {
                 Some(found) if found.is_being_deleted() => {
@@ -179,6 +200,9 @@ impl Plan {
                     return Err(cluster.error(format_args!("{subject} belongs to another installation: {advice}")));
                 }
                 Some(found) => foreign += usize::from(!found.is_created_by_init()),
+                // The change for the other account in this cluster creates it.
+                None if object.kind() == "Namespace"
+                    && self.clusters.iter().any(|other| other.cluster.uid == cluster.uid) => {}
                 None => {
                     object.check_permission("create", &cluster).await?;
                     create.push(object);
@@ -187,14 +211,13 @@ impl Plan {
         }
         if foreign > 0 && !create.is_empty() {
             let (name, objects) = (&known.choice.name, count_of(foreign, "object"));
-            self.notes
-                .push(format!("{name} already has {objects} of config/rbac/rbac.yaml, which will not be changed."));
+            self.notes.push(format!("{name} already has {objects} of config/rbac, which will not be changed."));
         }
-        let file = self.paths.kubeconfig(known);
+        let file = self.paths.kubeconfig(&known);
         let is_current = has_token && accounts::has_server(&file, &accounts::verified_server(&cluster).await?);
         let (token_secret, kubeconfig) = (known.token_secret.clone(), (!is_current).then_some(file));
         self.clusters.push(ClusterChange { cluster, token_secret, create, delete: Vec::new(), kubeconfig });
-        Ok(())
+        Ok(known)
     }
 
     fn add_files(&mut self) -> Result<(), String> {
@@ -211,10 +234,13 @@ impl Plan {
         // A cluster whose setup has failed stays in the record only so that its token can be removed.
         self.record.clusters.retain(|known| is_chosen(known) || self.paths.kubeconfig(known).exists());
         for (path, format) in self.paths.with_formats() {
-            let text = match read(&path)? {
+            let mut text = match read(&path)? {
                 Some(text) => self.edit_clusters(&path, format, text, &chosen, true),
                 None => self.record.file_text(format),
             };
+            if matches!(format, Format::Configuration) && !text.lines().any(|line| line.starts_with("publish:")) {
+                text += &self.record.publish_section();
+            }
             self.last_files.extend(FileChange::new(path, Some(text))?);
         }
         Ok(())
@@ -281,6 +307,15 @@ impl Plan {
         }
         plan.record.clusters.retain(|cluster| !removed.contains(cluster));
         let is_last = plan.record.clusters.is_empty();
+        // Without its kubeconfig, the cluster is skipped like the others.
+        if let Some(known) = earlier.publish.as_ref().filter(|known| is_last && plan.paths.kubeconfig(known).exists()) {
+            let file = plan.paths.kubeconfig(known);
+            let advice = |error| format!("{error}\nif the cluster no longer exists, delete {}", file.display());
+            let cluster = Cluster::connect(known.choice.clone()).await.map_err(advice)?;
+            check_identity(known, &cluster)?;
+            plan.remove_accounts(Cluster { account: Account::SignpostPublish, ..cluster }, &known.token_secret).await?;
+            plan.last_files.extend(FileChange::deletion(file));
+        }
         for (path, format) in plan.paths.with_formats() {
             let Some(text) = read(&path)? else { continue };
             let new = if !is_last {
@@ -299,8 +334,12 @@ impl Plan {
 
     /// Plans the deletion of this setup's token, and of the accounts if nobody else uses them.
     async fn remove_accounts(&mut self, cluster: Cluster, token_secret: &str) -> Result<(), String> {
-        let foreign = accounts::find_foreign_object(&cluster, token_secret).await?;
-        let objects = KubeObject::of_setup(token_secret).into_iter().rev();
+        let foreign = match cluster.account == Account::SignpostPublish {
+            // If the namespace were deleted with the DNSEndpoints, ExternalDNS would delete all names.
+            true => Some("the published names".to_owned()),
+            false => accounts::find_foreign_object(&cluster, token_secret).await?,
+        };
+        let objects = KubeObject::of_setup(cluster.account, token_secret).into_iter().rev();
         let mut delete = Vec::new();
         for object in objects.filter(|object| foreign.is_none() || object.kind() == "Secret") {
             if let Some(found) = object.find_in(&cluster).await?.filter(KubeObject::is_created_by_init) {
@@ -390,8 +429,7 @@ impl ClusterChange {
             object.delete_in(cluster).await?;
         }
         let Some(file) = kubeconfig else { return Ok(()) };
-        accounts::store_token(cluster, Account::Signpost, &accounts::read_token(cluster, token_secret).await?, file)
-            .await
+        accounts::store_token(cluster, cluster.account, &accounts::read_token(cluster, token_secret).await?, file).await
     }
 }
 
@@ -408,9 +446,10 @@ impl fmt::Display for ClusterChange {
                 writeln!(f, "  {verb} {kind} {}{content}", names.join(", "))?;
             }
         }
+        let right = if self.cluster.account == Account::Signpost { "only reads" } else { "writes DNSEndpoints" };
         self.kubeconfig
             .iter()
-            .try_for_each(|file| writeln!(f, "  write {}, for the account that only reads", file.display()))
+            .try_for_each(|file| writeln!(f, "  write {}, for the account that {right}", file.display()))
     }
 }
 

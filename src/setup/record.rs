@@ -13,7 +13,7 @@ use signpost_core::names::Name;
 use signpost_core::settings::NameServer;
 
 use super::accounts::NAMESPACE;
-use super::{ContextChoice, Selection};
+use super::{Cluster, ContextChoice, Selection};
 
 /// Directory of the kubeconfigs and the record, beside the configuration file.
 pub(super) const CREDENTIALS: &str = "signpost-credentials";
@@ -35,6 +35,9 @@ pub(super) struct Record {
     /// Public addresses of the instances.
     pub name_servers: Vec<IpAddr>,
     pub clusters: Vec<RecordedCluster>,
+    /// Cluster that stores the DNSEndpoint objects. Its name is that of its account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publish: Option<RecordedCluster>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -146,7 +149,8 @@ impl Record {
                  # `signpost drain` stores its orders in this namespace of the cluster.\n\
                  directives: {{namespace: {NAMESPACE}}}\n\
                  # Snapshots, from which Signpost answers after a restart while an API server is down.\n\
-                 state: {{directory: {STATE}}}\n"
+                 state: {{directory: {STATE}}}\n{}",
+                self.publish_section()
             ),
             Format::Values => format!(
                 "# Values of the Helm chart config/helm/signpost. `signpost init` prints the commands that install it.\n\
@@ -156,6 +160,13 @@ impl Record {
                  health: {{quorum: local}}\n  directives: {{namespace: {NAMESPACE}}}\n"
             ),
         }
+    }
+
+    /// Returns the section `publish` of the configuration, or nothing.
+    pub fn publish_section(&self) -> String {
+        let comment = "# API server to which `signpost publish` writes the names for ExternalDNS.";
+        let section = |file| format!("{comment}\npublish: {{kubeconfig: {CREDENTIALS}/{file}}}\n");
+        self.publish.as_ref().map(RecordedCluster::kubeconfig).map(section).unwrap_or_default()
     }
 
     fn zone_section(&self) -> String {
@@ -198,6 +209,13 @@ impl Record {
 }
 
 impl RecordedCluster {
+    /// Returns a cluster without a location or addresses.
+    pub fn new(cluster: &Cluster, token_secret: String) -> Self {
+        let (region, availability_zones, has_public_address, ingress_cidrs, cluster_ip) = Default::default();
+        let (choice, uid) = (cluster.choice.clone(), cluster.uid.clone());
+        Self { choice, token_secret, uid, region, availability_zones, has_public_address, ingress_cidrs, cluster_ip }
+    }
+
     /// Returns the name of the cluster's kubeconfig in the directory [`CREDENTIALS`].
     pub fn kubeconfig(&self) -> String {
         format!("{}.kubeconfig", self.choice.name)
