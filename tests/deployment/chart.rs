@@ -2,6 +2,7 @@
 //! are rejected with a reason. A linter checks the chart and the bases.
 
 mod linter;
+mod publish;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -196,7 +197,7 @@ fn no_shipped_account_may_change_the_configuration() {
 #[ignore = "needs the test bed: run `make test`"]
 fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate() {
     let is_token = |object: &Value| object["type"] == "kubernetes.io/service-account-token";
-    for path in ["config/rbac", "config/rbac/registration", "config/rbac/federation"] {
+    for path in ["config/rbac", "config/rbac/registration", "config/rbac/federation", "config/rbac/publish"] {
         let text = run("kubectl", &["kustomize", path], "").unwrap_or_else(|output| panic!("{output}"));
         assert!(!documents(&text).iter().any(is_token), "{path}");
     }
@@ -350,7 +351,7 @@ fn helm_lint_accepts_the_chart_and_versions_match() {
 #[ignore = "needs the test bed: run `make test`"]
 fn invalid_values_are_rejected_with_a_reason() {
     for (set, reason) in [
-        ("mode=both", "'/mode': value must be one of 'stub', 'public'"),
+        ("mode=both", "'/mode': value must be one of 'stub', 'public', 'publish'"),
         ("replica=3", "additional properties 'replica' not allowed"),
         ("replicas=0", "'/replicas': minimum: got 0, want 1"),
         ("replicas=two", "'/replicas': got string, want integer"),

@@ -7,11 +7,13 @@
 #     internal view of the cluster, the answer mode `nearest`, and a Service of type ClusterIP.
 #   public: the Internet. The instances have the external view, and a Service of type LoadBalancer with
 #     externalTrafficPolicy: Local.
+#   publish: none. The instances write DNSEndpoint objects for ExternalDNS to the namespace of the release, and have no
+#     Service. They read all clusters with kubeconfigs. config/helm/publish.yaml is an example.
 mode: stub
 
 # Name of the cluster in config.clusters in which this release runs. The instances read it with their own service
 # account instead of a kubeconfig, so the same values suit all clusters. Default: "", which means the cluster with
-# `inCluster: true`.
+# `inCluster: true`. Not possible in the mode publish.
 cluster: ""
 
 # Content of signpost.yaml, see config/reference.yaml. A change replaces the Pods. These keys have defaults
@@ -20,15 +22,16 @@ cluster: ""
 #   admin: port 8055, and the names of a Service with the name of the Deployment.
 #   limits.lameDuck: 5s for the mode stub, 15s for public.
 #   internalMode of each zone: nearest for the mode stub.
+#   health.quorum: local for the mode publish, else majority.
 #   health.namespace: the namespace of the release.
+#   publish: the API server of this cluster and the namespace of the release, for the mode publish.
 config:
   # At least one zone and one cluster are required.
   zones: []
   clusters: []
-  # An external address is down if more than half of the voting clusters cannot reach it, and at least two.
-  # null: no probes.
-  health:
-    quorum: majority
+  # With the quorum majority, an external address is down if more than half of the voting clusters cannot reach it,
+  # and at least two. null: no probes.
+  health: {}
   # Directory for snapshots. They survive a restart of the container, but not of the Pod.
   state:
     directory: /var/lib/signpost/state
@@ -50,7 +53,8 @@ imagePullSecrets: []
 
 # Service accounts and roles.
 rbac:
-  # Set it to false for the second release in a namespace.
+  # Set it to false for the second release in a namespace. The mode publish has only its own account, as in
+  # config/rbac/publish.
   create: true
   # Creates Secrets with tokens that do not expire, for instances that run outside of this cluster. A token from
   # `kubectl create token` is safer.
@@ -93,7 +97,7 @@ stateSize: 1Gi
 
 # Seconds. At least 15 more than limits.lameDuck.
 terminationGracePeriodSeconds: 30
-# Further arguments of `signpost serve`.
+# Further arguments of `signpost serve` or `signpost publish`.
 extraArgs: []
 podAnnotations: {}
 nodeSelector: {}

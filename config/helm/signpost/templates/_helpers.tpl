@@ -7,7 +7,7 @@ signpost{{ include "signpost.suffix" . }}
 {{- end }}
 
 {{- define "signpost.suffix" -}}
-{{ if eq .Values.mode "public" }}-public{{ end }}
+{{ if ne .Values.mode "stub" }}-{{ .Values.mode }}{{ end }}
 {{- end }}
 
 {{- define "signpost.selector" -}}
@@ -50,7 +50,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
     {{- $_ := set $zone "internalMode" "nearest" -}}
   {{- end -}}
 {{- end -}}
-{{- if not (hasKey $config "listeners") -}}
+{{- if eq .Values.mode "publish" -}}
+  {{- if $own -}}
+    {{- fail (printf "config.clusters: in the mode publish, the Pods may not read their own cluster; give %q a kubeconfig" (toString $own)) -}}
+  {{- end -}}
+  {{- $publish := merge (default dict $config.publish) (dict "namespace" .Release.Namespace) -}}
+  {{- $_ := set $config "publish" (ternary $publish (merge (dict "inCluster" true) $publish) (hasKey $publish "kubeconfig")) -}}
+{{- else if not (hasKey $config "listeners") -}}
   {{- $view := "external" -}}
   {{- if eq .Values.mode "stub" -}}
     {{- if not $own -}}
@@ -69,9 +75,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- if not (hasKey $config "limits") -}}
   {{- $_ := set $config "limits" dict -}}
 {{- end -}}
-{{- if not (hasKey $config.limits "lameDuck") -}}
+{{- if and (ne .Values.mode "publish") (not (hasKey $config.limits "lameDuck")) -}}
   {{- /* Time for kube-proxy and load balancers to stop sending queries to a terminating Pod. */ -}}
   {{- $_ := set $config.limits "lameDuck" (ternary "5s" "15s" (eq .Values.mode "stub")) -}}
+{{- end -}}
+{{- if and (kindIs "map" $config.health) (not (hasKey $config.health "quorum")) -}}
+  {{- /* Without servers in the clusters, nobody would vote. */ -}}
+  {{- $_ := set $config.health "quorum" (ternary "local" "majority" (eq .Values.mode "publish")) -}}
 {{- end -}}
 {{- with $config.health -}}
   {{- if and (eq (toString .quorum) "majority") (not (hasKey . "namespace")) (ne $.Release.Namespace "signpost") -}}

@@ -1,3 +1,4 @@
+{{- $publishes := eq .Values.mode "publish" -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -27,8 +28,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- if $publishes }}
+      serviceAccountName: signpost-publish
+      {{- else }}
       # This account may read its own cluster and write its votes there.
       serviceAccountName: signpost-pod
+      {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
@@ -82,7 +87,7 @@ spec:
           imagePullPolicy: {{ . }}
           {{- end }}
           args:
-            - serve
+            - {{ ternary "publish" "serve" $publishes }}
             - --config
             - /etc/signpost/signpost.yaml
             - --log-format
@@ -102,12 +107,14 @@ spec:
                 fieldRef:
                   fieldPath: metadata.uid
           ports:
+            {{- if not $publishes }}
             - name: dns-udp
               containerPort: 8053
               protocol: UDP
             - name: dns-tcp
               containerPort: 8053
               protocol: TCP
+            {{- end }}
             - name: admin
               containerPort: 8055
               protocol: TCP

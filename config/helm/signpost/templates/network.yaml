@@ -15,11 +15,13 @@ spec:
       {{- include "signpost.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
+    {{- if ne .Values.mode "publish" }}
     - ports:
         - port: dns-udp
           protocol: UDP
         - port: dns-tcp
           protocol: TCP
+    {{- end }}
     {{- with .Values.networkPolicy.monitoringNamespace }}
     - from:
         - namespaceSelector:

@@ -1,4 +1,4 @@
-{{- if .Values.rbac.create }}
+{{- if and .Values.rbac.create (ne .Values.mode "publish") }}
 # These objects match config/rbac/rbac.yaml, which explains them. `tests/deployment/chart.rs` compares them.
 ---
 apiVersion: v1

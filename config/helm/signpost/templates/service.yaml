@@ -1,3 +1,4 @@
+{{- if ne .Values.mode "publish" -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,3 +40,4 @@ spec:
       port: 53
       targetPort: dns-tcp
       protocol: TCP
+{{- end }}

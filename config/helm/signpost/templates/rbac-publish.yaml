@@ -1,0 +1,47 @@
+{{- if and .Values.rbac.create (eq .Values.mode "publish") }}
+# These objects match config/rbac/publish/publish.yaml, which explains them. `tests/deployment/chart.rs` compares them.
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: signpost-publish
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: signpost-publish
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+rules:
+  - apiGroups: [externaldns.k8s.io]
+    resources: [dnsendpoints]
+    verbs: [list, watch, create, patch, delete]
+  # The Lease elects the writer. RBAC cannot limit a creation to one name.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [signpost-publish]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: signpost-publish
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: signpost-publish
+subjects:
+  - kind: ServiceAccount
+    name: signpost-publish
+    namespace: {{ .Release.Namespace }}
+{{- end }}
