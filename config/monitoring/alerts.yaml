@@ -152,3 +152,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops or shortens responses above the rate limit. The log names a client network."
           runbook: docs/operations.md#signpostresponseslimited
+      - alert: SignpostNotPublishing
+        expr: max by (job) (signpost_publish_leader) == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "No instance of {{ $labels.job }} writes DNSEndpoints, so the records at the provider do not change."
+          runbook: docs/operations.md#signpostnotpublishing
+      - alert: SignpostNamesHeld
+        expr: max by (job, reason) (signpost_publish_names_held) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} does not update some names at the provider, reason {{ $labels.reason }}."
+          runbook: docs/operations.md#signpostnamesheld

@@ -150,3 +150,27 @@ tests:
             exp_annotations:
               summary: a ignores host names of routes or Ingresses, reason claim_conflict.
               runbook: docs/operations.md#signpostclaimrejected
+  - name: a new writer takes over and holds a name, and later pauses too
+    interval: 1m
+    input_series:
+      - {series: 'signpost_publish_leader{job="publish", instance="a"}', values: 1x4 0x25}
+      - {series: 'signpost_publish_leader{job="publish", instance="b"}', values: 0x5 1x14 0x9}
+      - {series: 'signpost_publish_names_held{job="publish", instance="b", reason="foreign"}', values: 0x5 1x14 0x9}
+      - {series: 'signpost_publish_names_held{job="publish", instance="b", reason="failed"}', values: 0x30}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SignpostNotPublishing, exp_alerts: []}
+      - {eval_time: 15m, alertname: SignpostNamesHeld, exp_alerts: []}
+      - eval_time: 17m
+        alertname: SignpostNamesHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: publish, reason: foreign}
+            exp_annotations:
+              summary: publish does not update some names at the provider, reason foreign.
+              runbook: docs/operations.md#signpostnamesheld
+      - eval_time: 25m
+        alertname: SignpostNotPublishing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: publish}
+            exp_annotations:
+              summary: No instance of publish writes DNSEndpoints, so the records at the provider do not change.
+              runbook: docs/operations.md#signpostnotpublishing
