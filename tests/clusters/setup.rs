@@ -14,6 +14,8 @@ use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, 
 use signpost_testkit::{check_equal, free_port, loopback, repository, wait_for};
 use tempfile::TempDir;
 
+use crate::publish::{CRD_URL, documented_commands, install_crd, start_publish};
+
 const DEADLINE: Duration = Duration::from_secs(90);
 const INIT: &str = "init --yes --zone fed.example.com --context";
 
@@ -322,4 +324,41 @@ fn a_token_that_will_expire_causes_warnings_until_it_is_replaced() {
     wait_for("the end of the warning", DEADLINE, || {
         check_equal((expiring(), status().contains("expires")), (None, false))
     });
+}
+
+/// Follows docs/providers.md. The context hub leads to a cluster that also serves.
+#[test]
+#[ignore = "needs the test bed: run `make test`"]
+fn init_prepares_publishing_and_its_removal_keeps_the_names() {
+    let clusters = Cluster::start_all(&["berlin", "oregon"]);
+    let [berlin, oregon] = [0, 1].map(|n| clusters[n].kubeconfig_text(User::Admin));
+    let user = Newcomer::new(&[("berlin", berlin), ("oregon", oregon.clone()), ("hub", oregon)]);
+    clusters[1].kubectl(&["delete", "namespace", "signpost"]);
+    clusters[0].apply(&workload("shop", "cart", 1));
+    clusters[0].set_ingress("shop", "cart", &["104.16.1.1"]);
+    let [crd, init, dry_run] = &documented_commands("Set up")[..] else { panic!("the page has other commands") };
+    assert_eq!(*crd, format!("kubectl --context hub apply --server-side -f {CRD_URL}"));
+    install_crd(&clusters[1]);
+    let init = format!("{} --yes", &init["signpost ".len()..]);
+    let printed = user.run(&init).unwrap_or_else(|error| panic!("{error}"));
+    assert!(printed.contains("create Role signpost-publish") && printed.ends_with("  signpost publish\n"), "{printed}");
+    assert!(user.run(&init).is_ok_and(|printed| printed.starts_with("Nothing to change.")));
+    user.assert_error("init --publish berlin", "this directory publishes to another cluster");
+    let objects = user.run(&dry_run["signpost ".len()..]).unwrap_or_else(|error| panic!("{error}"));
+    assert!(objects.contains("name: cart.shop.fed.example.com"), "{objects}");
+
+    let config = fs::read_to_string(user.path("signpost.yaml")).expect("the file was written");
+    let write = |text: &str| fs::write(user.path("signpost.yaml"), text).expect("a writable directory");
+    write(&format!("{config}admin: off\n"));
+    let process = start_publish(&user.path(""), None);
+    let names =
+        || clusters[1].kubectl(&["-n", "signpost", "get", "dnsendpoints", "-o", "jsonpath={.items[*].metadata.name}"]);
+    wait_for("the object", DEADLINE, || {
+        check_equal(names().as_str(), "cart.shop.fed.example.com").map_err(|_| process.log())
+    });
+    drop(process);
+    write(&config);
+    user.run("init --remove --yes").unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(names(), "cart.shop.fed.example.com");
+    assert!(!accounts(&clusters[1]).contains("-token-") && !user.path("signpost.yaml").exists());
 }

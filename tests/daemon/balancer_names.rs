@@ -18,7 +18,7 @@ ns1 A 192.0.2.1
 ";
 
 /// Starts a server for the zone `elb.test`.
-fn start_resolver(records: &str) -> DemoServer {
+pub fn start_resolver(records: &str) -> DemoServer {
     let demo = Demo::new();
     fs::write(demo.path().join("zones/elb.test.zone"), format!("{ZONE}{records}"))
         .expect("the test directory is writable");

@@ -18,6 +18,7 @@ mod location_files;
 mod mcs;
 mod metrics;
 mod not_ready;
+mod publish;
 mod rate_limit;
 mod reload;
 mod resolvers;

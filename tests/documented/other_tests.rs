@@ -26,6 +26,8 @@ const INSTALLATION: &[&str] = &[
 const PARTS: &[&str] =
     &["documented_commands(\"Install across clusters\")", "documented_commands(\"Replace a lost part\")"];
 
+const PUBLISHING: &[&str] = &["documented_commands(\"Set up\")"];
+
 const ENTRIES: &[Entry] = &[
     Entry { command: "make test", file: ".ci/run", evidence: &["\nmake test "] },
     Entry { command: "make lint", file: ".ci/run", evidence: &["\nmake lint\n"] },
@@ -101,6 +103,28 @@ const ENTRIES: &[Entry] = &[
         command: "cargo test --workspace --test daemon snapshots:: -- --include-ignored",
         file: "tests/daemon/main.rs",
         evidence: &["\nmod snapshots;"],
+    },
+    // These commands need a cluster for ExternalDNS. The tests read them from the page.
+    Entry {
+        command: "kubectl --context hub apply --server-side -f \\\n  https://raw.githubusercontent.com/kubernetes-sigs/external-dns/v0.24.0/config/crd/standard/dnsendpoints.externaldns.k8s.io.yaml",
+        file: "tests/clusters/setup.rs",
+        evidence: PUBLISHING,
+    },
+    Entry {
+        command: "signpost init --zone fed.example.com --hosts example.com --context berlin --context oregon --publish hub",
+        file: "tests/clusters/setup.rs",
+        evidence: PUBLISHING,
+    },
+    Entry { command: "signpost publish --dry-run", file: "tests/clusters/setup.rs", evidence: PUBLISHING },
+    Entry {
+        command: "external-dns --source=crd --namespace=signpost --label-filter=signpost.dev/published=true --policy=sync --events \\\n  --txt-owner-id=signpost '--txt-prefix=_own-%{record_type}.' --txt-wildcard-replacement=_wildcard \\\n  --domain-filter=example.com --provider=aws",
+        file: "tests/clusters/publish/provider.rs",
+        evidence: &["documented_commands(\"Run ExternalDNS\")"],
+    },
+    Entry {
+        command: "helm --kube-context hub install signpost-publish config/helm/signpost --namespace signpost --create-namespace --values config/helm/publish.yaml",
+        file: "tests/deployment/chart/publish.rs",
+        evidence: &["line.strip_prefix(\"helm \")"],
     },
     // These commands need a federation. The tests read them from the page.
     Entry {
