@@ -96,6 +96,10 @@ zones:
     # Domain in which ACME clients write their DNS challenges, for example acme.example.net. For each NAME in the
     # zone, _acme-challenge.NAME is then a CNAME record for NAME.acme.example.net. Default: none.
     acmeChallenges: null
+    # Signing with DNSSEC (docs/dnssec.md). Default: null, which means that the zone is not signed. It has one key:
+    #   keys: required. Directory with the file ZONE.json, which `signpost keys generate` creates. The file is read
+    #     again when it changes. All instances need the same file.
+    dnssec: null
     # Services or host names with settings of their own: up to 10000. Missing keys have the zone's values. Not
     # possible with the schema static. Default: none.
     services:
@@ -335,6 +339,9 @@ limits:
   objectsPerCluster: 200000
   # Endpoints of one service in one cluster. 1 to 1000000. Default: 20000. Further endpoints are ignored.
   endpointsPerService: 20000
+  # New DNSSEC signatures per second; cached ones do not count. 10 to 10000000. Default: null, which means 4000 times
+  # udpWorkers. Names that exist have priority. Above the limit, UDP clients are told to use TCP.
+  signaturesPerSecond: null
 
 # Probes of the external addresses of Services. By default, a probe connects to the first TCP port; the
 # annotation signpost.dev/probe selects another probe. An address that is down is omitted from answers while

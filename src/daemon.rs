@@ -5,6 +5,7 @@
 
 mod driver;
 mod handover;
+mod key_files;
 mod loaded_config;
 mod location_files;
 mod offline;
@@ -88,7 +89,7 @@ pub enum DaemonError {
     #[error("{0}")]
     ZoneFile(ZoneFileError),
     #[error("{0}")]
-    Delegation(String),
+    Zone(String),
     #[error("{0}")]
     LocationFile(LocationFileError),
     #[error("{0}")]
@@ -167,6 +168,7 @@ struct Daemon {
     /// Watch on the Secrets that register clusters.
     secrets_watcher: Option<BackgroundTask>,
     acme_task: BackgroundTask,
+    key_files: key_files::KeyFiles,
     /// Task that writes or prints the DNSEndpoint objects. Its end also ends the process.
     writer: Option<JoinHandle<Result<(), String>>>,
     stop_writer: CancellationToken,
@@ -291,6 +293,7 @@ impl Daemon {
             apply_discovered_at: None,
             discovery_pause_end: started,
             secrets_watcher,
+            key_files: key_files::KeyFiles::default(),
             acme_task: BackgroundTask::start(|stop| stop.run_until_cancelled_owned(acme_task).map(drop)),
             writer,
             stop_writer,
@@ -424,6 +427,7 @@ impl Daemon {
     /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
         let mut limit_checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
+        let mut key_checks = tokio::time::interval(key_files::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
@@ -464,6 +468,7 @@ impl Daemon {
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
+                _ = key_checks.tick() => self.check_key_files(),
                 () = self.registrations.changed.notified() => self.schedule_registrations(),
                 () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))), if !is_upgrading => {
                     self.apply_discovered_at = None;
@@ -494,6 +499,13 @@ impl Daemon {
                     return Err(DaemonError::TaskEnded { task: "the snapshot writer".to_owned() });
                 }
             }
+        }
+    }
+
+    /// Schedules the update of the configuration if DNSSEC keys have changed.
+    fn check_key_files(&mut self) {
+        if !self.key_files.changed(&self.config, &self.admin_state.metrics).is_empty() {
+            self.apply_discovered_at.get_or_insert(Instant::now());
         }
     }
 

@@ -28,6 +28,8 @@ pub struct Metrics {
     pub config_reloads: Counters<ReloadResult>,
     /// Reloads of changed location files.
     pub location_reloads: Counters<ReloadResult>,
+    /// Reloads of DNSSEC key files. Each read of an invalid file counts.
+    pub key_reloads: Counters<ReloadResult>,
     /// Queries that were sampled for the query log.
     pub logged_queries: Counters<QueryLogResult>,
     /// Requests that the admin interface refused.
@@ -337,6 +339,8 @@ impl Metrics {
         self.write_transports(&udp, &mut scrape);
         lock(&self.xdp).iter().filter_map(Weak::upgrade).for_each(|interface| interface.write(&mut scrape));
         lock(&self.sources).iter().for_each(|source| source(&mut scrape));
+        let help = "Changed DNSSEC key files that were applied, and reads of invalid ones.";
+        self.key_reloads.write(&mut scrape, "signpost_dnssec_key_reloads_total", "result", help);
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
         let mut histograms = vec![encoding::histogram(

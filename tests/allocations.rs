@@ -11,18 +11,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use signpost::config::KeyFile;
 use signpost::metrics::Metrics;
 use signpost::net::datagram::AnswerHandler;
 use signpost::net::proxy_protocol::Proxies;
 use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
+use signpost_core::dnssec::Algorithm;
 use signpost_core::health::Health;
 use signpost_core::load::Shedding;
 use signpost_core::model::{
     Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, HostName, HostOrigin,
     Region, ServiceBinding, View, ViewRule,
 };
-use signpost_core::settings::{PlaceList, RateLimitConfig, Schema};
+use signpost_core::settings::{DnssecConfig, PlaceList, RateLimitConfig, Schema};
 use signpost_core::table::{RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::{headless, parse_query};
 use signpost_core::test_support::test_query::TestQuery;
@@ -276,6 +278,34 @@ fn answers_for_host_names_allocate_nothing() {
     let before = ALLOCATIONS.get();
     let answers = answer_loop.round();
     assert_eq!(ALLOCATIONS.get() - before, 0, "allocations in {answers} answers");
+}
+
+#[test]
+fn cached_signatures_allocate_nothing() {
+    let (directory, mut config) = (tempfile::tempdir().unwrap(), config(vec![cluster("c0", "r"), cluster("c1", "r")]));
+    let keys = KeyFile::create(directory.path(), &config.zones[0].name, Algorithm::EcdsaP256Sha256, 60).unwrap();
+    config.zones[0].dnssec = Some(DnssecConfig { directory: directory.path().to_owned(), keys: Arc::new(keys) });
+    config.limits.signatures_per_second = 1_000_000;
+    let mut server = TestServer::new(config, &format!("{ZONE_FILE}www CNAME svc.ns\n*.w TXT wild\n")).synced();
+    server.publish(key("ns", "svc"), backends(1)[..2].to_vec());
+    let positive =
+        ["svc.ns A", "svc.ns AAAA", "svc.ns SRV", "www A", "x.w TXT"].map(|text| (text, RcodeClass::NoError));
+    let queries = positive.into_iter().chain([("svc.ns TXT", RcodeClass::NoData), ("a.b.ns A", RcodeClass::NxDomain)]);
+    let signed = |(text, rcode)| {
+        let mut query = parse_query(text).edns(1232);
+        query.opt.as_mut().unwrap().dnssec_ok = true;
+        (query.to_vec(), Transport::Udp, rcode)
+    };
+    let TestServer { reader, responder, .. } = server;
+    let mut answer_loop =
+        AnswerLoop { reader, responder, buffer: vec![0; 65_535], queries: queries.map(signed).collect() };
+    answer_loop.responder.set_time(Duration::from_secs(1_800_000_000));
+    let before = ALLOCATIONS.get();
+    answer_loop.round();
+    let after_signing = ALLOCATIONS.get();
+    assert!(after_signing > before + 20, "new signatures allocate");
+    let answers: u32 = (0..100).map(|_| answer_loop.round()).sum();
+    assert_eq!(ALLOCATIONS.get() - after_signing, 0, "allocations in {answers} answers");
 }
 
 /// Sends the queries in groups, each after the PROXY header, and checks the response code of each answer. Returns the

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use signpost_core::dnssec::ZoneKeys;
 use signpost_core::model::{CookieSecret, CookieSecrets};
+use signpost_core::names::Name;
 use signpost_core::settings::TsigSecret;
 use signpost_core::settings::document::{Machine, PathKind};
 
@@ -73,6 +75,10 @@ impl Machine for ThisMachine {
         })
     }
 
+    fn zone_keys(&self, directory: &Path, zone: &Name) -> Result<ZoneKeys, String> {
+        super::KeyFile::read(directory, zone).map(|(_, keys)| keys)
+    }
+
     fn cores(&self) -> usize {
         std::thread::available_parallelism().map_or(1, |cores| cores.get())
     }
@@ -83,7 +89,7 @@ impl Machine for ThisMachine {
 }
 
 /// Returns the content of a small file. `what` names it in errors.
-fn read_secret_file(path: &Path, what: &str) -> Result<String, String> {
+pub(super) fn read_secret_file(path: &Path, what: &str) -> Result<String, String> {
     let file = format!("{what} {path:?}");
     ThisMachine.check_path(path, PathKind::ReadableFile).map_err(|error| format!("{file}{error}"))?;
     let mut text = String::new();

@@ -8,6 +8,7 @@
 //! settings read.
 
 mod federate;
+mod keys;
 mod machine;
 #[cfg(test)]
 mod schema_tests;
@@ -27,6 +28,7 @@ use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
 use signpost_core::zonefile::ZoneData;
 
 pub use self::federate::{FederateConfig, MemberConfig, SECRET_NAMESPACE};
+pub use self::keys::{KeyFile, PrivateKey};
 use self::machine::ThisMachine;
 pub use self::zone_file::{load_zone, zone_data};
 

@@ -14,7 +14,7 @@ use super::*;
 
 /// Other ways to write the keys that `reference.yaml` shows in one way only.
 const OTHER_FORMS: &str = "
-zones: [{name: a, schema: hosts, file: a, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
+zones: [{name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
 clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
 clusterSecrets: {kubeconfig: a}
 publish: {kubeconfig: a}

@@ -65,11 +65,12 @@ impl Daemon {
         Ok(())
     }
 
-    /// Applies changes that need no edit of the configuration file: clusters registered by Secrets, and cluster locations
-    /// read from Nodes. Unaffected clusters and the listeners are not interrupted.
+    /// Applies changes that need no edit of the configuration file: clusters registered by Secrets, cluster locations
+    /// read from Nodes, and DNSSEC keys. Unaffected clusters and the listeners are not interrupted.
     pub(super) async fn apply_discovered(&mut self) -> Result<(), DaemonError> {
         let mut config = (*self.config).clone();
         add_discovered(&mut config, &self.discovered, &self.registrations);
+        self.key_files.apply_to(&mut config, &self.admin_state.metrics);
         if config == *self.config {
             return Ok(());
         }

@@ -64,7 +64,7 @@ impl AnswerHandler {
         }
         let is_logged = sampler.as_ref().is_some_and(Sampler::is_enabled);
         let now = unix_time();
-        responder.set_time(now.as_secs() as u32);
+        responder.set_time(now);
         // The table is released before sending, because a reader must not delay updates while it waits for
         // the kernel.
         reader.with(|table| {

@@ -173,7 +173,7 @@ impl UdpServer {
         buffer[..query.len()].copy_from_slice(query);
         let policy = ViewRule::Fixed(View::External).into();
         let client = Client { address, policy, transport, keepalive: 0 };
-        responder.set_time(now.as_secs() as u32);
+        responder.set_time(*now);
         let action = reader.with(|table| {
             limiter.start_batch(table, *now);
             let action = responder.answer(table, client, &mut buffer, query.len());

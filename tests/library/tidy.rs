@@ -21,8 +21,8 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("h2::", &["daemon/prober/"]),
     ("hyper::", &["daemon/prober/"]),
     ("tokio_rustls", &["daemon/prober/"]),
-    ("ring::", &["admin/page.rs", "cli/directive.rs", "snapshot.rs"]),
-    ("base64::", &["acme/", "admin/page.rs", "config/machine.rs", "setup/", "source/access.rs"]),
+    ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "snapshot.rs"]),
+    ("base64::", &["acme/", "admin/page.rs", "config/", "setup/", "source/access.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 

@@ -2,6 +2,7 @@
 //!
 //! [`Responder`] tries `fast_path.rs` first. All other queries take `full_path.rs`: `search.rs` finds the data at the
 //! name, and `service.rs` or `static_records.rs` encodes it. `routing` selects and orders the backends for both paths.
+//! In a signed zone, `signed.rs` then adds the DNSSEC records.
 //!
 //! `S.N.Z` is the name of the service S in the namespace N and the zone Z.
 
@@ -13,10 +14,12 @@ mod outcome;
 mod search;
 mod service;
 mod shared;
+mod signed;
 mod static_records;
 
 use std::hint::cold_path;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use cookie::{CookieStanding, ResponseCookie};
 pub use explain::{CandidateExplanation, CandidateView, ServiceExplanation, explain_service, has_service_name};
@@ -24,6 +27,7 @@ use fast_path::FastAnswer;
 pub use outcome::{AnswerOutcome, RcodeClass, ResponseAction, ResponseClass, ViewClass};
 pub use service::{ServiceName, ServiceRecordType};
 pub use shared::{MAX_SHARED_ADDRESSES, SharedResponse};
+use signed::SigningBuffers;
 
 use crate::location::LookupProgress;
 use crate::model::{ListenerPolicy, View, ViewRule};
@@ -62,8 +66,9 @@ pub struct Responder {
     request: RequestHeader,
     scratch: Scratch,
     random: Random,
-    /// Unix time in seconds, see [`Responder::set_time`].
-    now: u32,
+    signing: SigningBuffers,
+    /// Time since 1970, see [`Responder::set_time`].
+    now: Duration,
 }
 
 /// Query of a batch that has been read but not answered yet.
@@ -103,6 +108,8 @@ enum ReadStage {
     Parsed,
     /// Zone, service name and EDNS data are known, and the fast path can answer the query.
     FastPath,
+    /// The same as `FastPath`, but the zone is signed.
+    SignedFastPath,
 }
 
 impl Responder {
@@ -138,13 +145,14 @@ impl Responder {
             request: RequestHeader::default(),
             scratch: Scratch::new(),
             random: Random::new(seed),
-            now: 0,
+            signing: SigningBuffers::new(),
+            now: Duration::ZERO,
         }
     }
 
-    /// Sets the Unix time in seconds for cookies. Call it before each batch; a difference of some seconds has no effect.
+    /// Sets the time since 1970 for cookies and signatures. Call it before each batch; it may be some milliseconds late.
     #[inline(always)]
-    pub fn set_time(&mut self, now: u32) {
+    pub fn set_time(&mut self, now: Duration) {
         self.now = now;
     }
 
@@ -156,7 +164,7 @@ impl Responder {
     }
 
     /// Answers the query in `buffer[..length]` and writes the answer over it. This function uses no
-    /// allocation, lock or system call.
+    /// allocation, lock or system call, except to create a signature.
     ///
     /// The buffer has at least [`wire::MAX_UDP_PAYLOAD`] octets, or [`wire::MAX_TCP_MESSAGE`] for TCP. An
     /// answer that does not fit is truncated.
@@ -244,6 +252,9 @@ impl Responder {
         {
             return action;
         }
+        if self.slots[index].stage == ReadStage::SignedFastPath {
+            return self.answer_in_signed_zone(index, table, buffer);
+        }
         self.answer_full_path(index, table, entry, buffer)
     }
 
@@ -288,8 +299,12 @@ impl Responder {
         length: usize,
     ) -> bool {
         let Some(cookie) = cookie else { return false };
-        let response =
-            ResponseCookie::new(table.cookie_secrets(), self.now, &self.slots[index].client.address, &cookie);
+        let response = ResponseCookie::new(
+            table.cookie_secrets(),
+            self.now.as_secs() as u32,
+            &self.slots[index].client.address,
+            &cookie,
+        );
         let option = cookie_option(&response.octets);
         buffer[length - option.len()..length].copy_from_slice(&option);
         response.standing == CookieStanding::Valid
@@ -395,7 +410,7 @@ impl QuerySlot {
         self.stage = ReadStage::Parsed;
         let needs_full_path = table.needs_full_path() || self.client.transport != Transport::Udp;
         if !needs_full_path && fast_path::is_eligible(&self.plain, front.labels, zone) {
-            self.stage = ReadStage::FastPath;
+            self.stage = if zone.keys.is_some() { ReadStage::SignedFastPath } else { ReadStage::FastPath };
         }
         self.set_subnet();
         if let Some(lookup_progress) = table.prefetch_location(|| self.client_address()) {

@@ -13,6 +13,7 @@
 //! | [`names`] | defines domain names |
 //! | [`wire`] | parses queries and writes responses |
 //! | [`zonefile`] | parses zone files |
+//! | [`dnssec`] | holds the keys of signed zones, caches signatures, and computes the spans of denials |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
 //! | [`health`] | decides from probes and votes which endpoints are up, suspect or down |
@@ -34,6 +35,7 @@
 
 pub mod answer;
 pub mod control;
+pub mod dnssec;
 pub mod health;
 pub mod index;
 pub mod load;

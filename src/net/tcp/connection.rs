@@ -179,7 +179,7 @@ impl TcpConnection {
         let (mut read, mut answered) = (0, 0);
         self.answering_since = Instant::now();
         let result = self.service.responders.with_responder(|pooled| {
-            pooled.responder.set_time(unix_time().as_secs() as u32);
+            pooled.responder.set_time(unix_time());
             while let Some(message) = first_message(&input[read..]) {
                 read += LENGTH_PREFIX + message.len();
                 pooled.buffer[..message.len()].copy_from_slice(message);

@@ -1,13 +1,17 @@
 //! Full path, which answers every query: checks of the request, then RFC 1034 section 4.3.2 with aliases, referrals
 //! and negative answers.
 
+mod signed;
+
 use std::net::IpAddr;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use super::cookie::{CookieStanding, ResponseCookie};
 use super::search::{SearchResult, ZoneSearch};
 use super::service::explanation::write_explanation;
 use super::service::{RrsetEncoder, ServiceRrset};
+use super::signed::SigningBuffers;
 use super::static_records::{AdditionalRecords, write_soa, write_static, write_static_additional};
 use super::{AnswerOutcome, RcodeClass, ReadStage, Responder, ResponseAction, Transport};
 use crate::names::{MAX_NAME_LENGTH, NameLabels};
@@ -37,7 +41,7 @@ impl Responder {
         entry: Option<ServiceEntry<'_>>,
         buffer: &mut [u8],
     ) -> ResponseAction {
-        let Responder { slots, query, request, scratch, random, now } = self;
+        let Responder { slots, query, request, scratch, random, signing, now } = self;
         let slot = &mut slots[index];
         // The fast path writes nothing to the buffer unless it answers.
         if let Err(reason) = wire::parse(&buffer[..usize::from(slot.length)], query, request) {
@@ -66,7 +70,8 @@ impl Responder {
             Transport::Tcp => (true, Some(client.keepalive)),
         };
         let cookie = slot.cookie(buffer);
-        let cookie = cookie.map(|cookie| ResponseCookie::new(table.cookie_secrets(), *now, &client.address, &cookie));
+        let cookie = cookie
+            .map(|cookie| ResponseCookie::new(table.cookie_secrets(), now.as_secs() as u32, &client.address, &cookie));
         let cookie_standing = cookie.map_or(CookieStanding::Missing, |cookie| cookie.standing);
         let cookie = cookie.map(|cookie| cookie.octets);
         let options = ResponseOptions { edns: slot.response_edns(), server: table.server(), keepalive, cookie };
@@ -86,6 +91,7 @@ impl Responder {
             is_tcp,
             cookie_standing,
             fails_open: false,
+            signing: request.edns.is_some_and(|edns| edns.dnssec_ok).then_some((signing, now)),
         };
         let rcode = builder.answer_query(request, query);
         let outcome = AnswerOutcome {
@@ -131,6 +137,8 @@ struct AnswerBuilder<'a, 't> {
     cookie_standing: CookieStanding,
     /// True if the answer includes addresses that are down, see [`AnswerOutcome::fails_open`].
     fails_open: bool,
+    /// Buffers and the time for signatures; `None` if the client does not ask for them.
+    signing: Option<(&'a mut SigningBuffers, &'a Duration)>,
 }
 
 impl<'a> AnswerBuilder<'a, '_> {
@@ -179,6 +187,10 @@ impl<'a> AnswerBuilder<'a, '_> {
             Some(zone) if self.table.refuses(self.table.zone_at(zone), self.client_context) => {
                 self.fail(wire::Rcode::Refused, Some(ExtendedError::Prohibited))
             }
+            // Signatures exist only together with their answers.
+            Some(zone) if qtype == rtype::RRSIG && self.table.zone_at(zone).keys.is_some() => {
+                self.fail(wire::Rcode::Refused, Some(ExtendedError::NotSupported))
+            }
             Some(zone) => self.resolve(self.table.zone_at(zone), query, qtype),
             None => self.fail(wire::Rcode::Refused, Some(ExtendedError::NotAuthoritative)),
         }
@@ -216,11 +228,16 @@ impl<'a> AnswerBuilder<'a, '_> {
             let (client_context, address) = (self.client_context, self.address);
             let search = ZoneSearch { table, zone, client_context, address, query, qtype, hash, entry };
             let mut tie_breaker = TieBreaker { random: &mut *self.random, client: self.effective_address };
+            self.scratch.is_signed = zone.keys.is_some() && self.signing.is_some();
             let mut result = search.run(self.scratch, &mut tie_breaker);
-            if zone.accepts_updates && self.write_challenges(&mut result, query, qtype, owner) {
-                return RcodeClass::NoError;
+            if zone.accepts_updates {
+                self.apply_challenges(&mut result, query, qtype);
             }
-            match self.write_result(result, zone, query, qtype, owner) {
+            let flow = match self.scratch.is_signed {
+                true => self.write_signed(result, search, owner),
+                false => self.write_result(result, zone, query, qtype, owner),
+            };
+            match flow {
                 ControlFlow::Continue(target) => owner = target,
                 ControlFlow::Break(rcode) => return rcode,
             }
@@ -248,7 +265,7 @@ impl<'a> AnswerBuilder<'a, '_> {
     /// Writes the records for `result`, the outcome of searching one name. `owner` is that name's offset in the response.
     /// Returns `Break` with the response code if the answer is complete. Returns `Continue` with the offset of a CNAME's
     /// target if that name must be searched next.
-    #[inline]
+    #[inline(always)]
     fn write_result(
         &mut self,
         result: SearchResult<'a>,
@@ -279,7 +296,7 @@ impl<'a> AnswerBuilder<'a, '_> {
                     self.writer.set_truncated();
                 } else if rrset.rtype() == rtype::CNAME && qtype != rtype::CNAME && qtype != rtype::ANY {
                     return ControlFlow::Continue(record_start + RR_HEADER);
-                } else if owner == HEADER_LENGTH {
+                } else if owner == HEADER_LENGTH && !self.scratch.is_signed {
                     // An incomplete additional section does not make the answer truncated.
                     let _ = write_static_additional(rrsets, rrset, &mut self.writer);
                 }
@@ -298,6 +315,7 @@ impl<'a> AnswerBuilder<'a, '_> {
                     Err(rcode) => rcode,
                 }
             }
+            SearchResult::Challenges => self.write_challenges(query, owner),
             SearchResult::Referral { node, labels, mandatory_glue } => {
                 self.write_referral(node, owner + query.suffix_at(labels), owner, mandatory_glue)
             }
@@ -320,26 +338,15 @@ impl<'a> AnswerBuilder<'a, '_> {
         })
     }
 
-    /// Writes the challenges that ACME clients have stored at the name. Returns false if the query needs none, and adjusts
-    /// `result` for their names and ancestors. Unlike other records, challenges do not hide a wildcard from their ancestors,
-    /// because a new certificate must not make its host name vanish.
+    /// Changes `result` at the names and ancestors of the challenges that ACME clients have stored. Unlike other records,
+    /// challenges do not hide a wildcard from their ancestors, because a new certificate must not make its host name vanish.
     #[cold]
-    fn write_challenges(&mut self, result: &mut SearchResult<'a>, query: &Question, qtype: u16, owner: usize) -> bool {
+    fn apply_challenges(&self, result: &mut SearchResult<'a>, query: &Question, qtype: u16) {
         let challenges = self.table.challenges();
         let values = challenges.get(query.name());
-        if let Some(values) = values.filter(|values| !values.is_empty() && matches!(qtype, rtype::TXT | rtype::ANY)) {
-            for value in values {
-                let header = rr_header(pointer_to(owner), rtype::TXT, CHALLENGE_TTL, value.len() as u16 + 1);
-                let Some(record) = self.writer.reserve_records(MessageSection::Answer, RR_HEADER + 1 + value.len(), 1)
-                else {
-                    self.writer.set_truncated();
-                    break;
-                };
-                record[..RR_HEADER].copy_from_slice(&header);
-                record[RR_HEADER] = value.len() as u8;
-                record[RR_HEADER + 1..].copy_from_slice(value);
-            }
-            return true;
+        if values.is_some_and(|values| !values.is_empty()) && matches!(qtype, rtype::TXT | rtype::ANY) {
+            *result = SearchResult::Challenges;
+            return;
         }
         let is_empty = match result {
             SearchResult::NxDomain => values.is_some(),
@@ -353,7 +360,33 @@ impl<'a> AnswerBuilder<'a, '_> {
         if is_empty {
             *result = SearchResult::NoData { pending: true };
         }
-        false
+    }
+
+    /// Writes the TXT records of the challenges at the name.
+    #[cold]
+    fn write_challenges(&mut self, query: &Question, owner: usize) -> RcodeClass {
+        let challenges = self.table.challenges();
+        let Some(values) = challenges.get(query.name()).filter(|values| !values.is_empty()) else {
+            // They were deleted since the search. The client's next attempt gets a negative answer.
+            self.writer.abandon(wire::Rcode::ServFail, false);
+            return RcodeClass::ServFail;
+        };
+        for value in values {
+            let Some(record) = self.writer.reserve_records(MessageSection::Answer, RR_HEADER + 1 + value.len(), 1)
+            else {
+                self.writer.set_truncated();
+                break;
+            };
+            record[..RR_HEADER].copy_from_slice(&rr_header(
+                pointer_to(owner),
+                rtype::TXT,
+                CHALLENGE_TTL,
+                value.len() as u16 + 1,
+            ));
+            record[RR_HEADER] = value.len() as u8;
+            record[RR_HEADER + 1..].copy_from_slice(value);
+        }
+        RcodeClass::NoError
     }
 
     /// Writes an RRset of a service to the response. `owner` is the message offset of the owner name. `service` is the
@@ -397,7 +430,7 @@ impl<'a> AnswerBuilder<'a, '_> {
     }
 
     /// Writes a referral (RFC 1034 section 4.3.2 step 3b). `zone_cut` and `owner` are the message offsets of the delegated
-    /// name and of the searched name.
+    /// name and of the searched name. In a signed answer, the caller adds the glue after the DNSSEC records.
     fn write_referral(&mut self, node: &ZoneNode, zone_cut: usize, owner: usize, mandatory_glue: bool) -> RcodeClass {
         if owner == HEADER_LENGTH {
             self.writer.set_authoritative(false);
@@ -407,6 +440,14 @@ impl<'a> AnswerBuilder<'a, '_> {
             self.writer.set_truncated();
             return RcodeClass::NoError;
         }
+        if self.scratch.is_signed {
+            return RcodeClass::NoError;
+        }
+        self.write_glue(node, mandatory_glue)
+    }
+
+    fn write_glue(&mut self, node: &ZoneNode, mandatory_glue: bool) -> RcodeClass {
+        let Some(rrset) = node.rrsets.find(rtype::NS, false) else { return RcodeClass::NoError };
         // RFC 9471: a referral without mandatory glue is truncated.
         if write_static_additional(&node.rrsets, rrset, &mut self.writer) == AdditionalRecords::Incomplete
             && mandatory_glue

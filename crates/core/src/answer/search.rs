@@ -71,6 +71,8 @@ pub(super) enum SearchResult<'a> {
     ChallengeAlias {
         domain: &'a Name,
     },
+    /// TXT records that ACME clients have stored. The search itself does not look for them.
+    Challenges,
     /// The name is unknown, but a cluster whose objects are not loaded yet could have it.
     NotReady,
 }

@@ -82,6 +82,10 @@ impl ServiceRecordType {
         Self::ALL.iter().copied().filter(move |record_type| record_type.properties().names.contains(&name))
     }
 
+    pub(super) fn numbers() -> impl Iterator<Item = u16> {
+        Self::ALL.iter().map(|record_type| record_type.properties().number)
+    }
+
     /// Returns the name of the type in zone files.
     pub fn mnemonic(self) -> &'static str {
         self.properties().mnemonic
@@ -188,6 +192,9 @@ pub(super) fn look_up_service<'a>(
         Some(ServiceNode::Records(part)) => {
             if qtype == rtype::SRV {
                 view.list_starting_last(scratch);
+                if scratch.is_signed {
+                    view.round_weights(scratch);
+                }
             }
             match_type(view, part, qtype, scratch)
         }

@@ -90,6 +90,10 @@ impl Responder {
             return None;
         }
         let zone = table.zone_at(table.find_zone(query)?);
+        // Signatures expire, and depend on the drawn addresses.
+        if zone.keys.is_some() && self.request.edns.is_some_and(|edns| edns.dnssec_ok) {
+            return None;
+        }
         let client_context = table.client_context(view, || ClientAddress::new(&ANY_CLIENT, false));
         let (address, hash, entry) = (ANY_CLIENT, None, None);
         scratch.has_aliases = false;
@@ -118,7 +122,7 @@ impl Responder {
             }
             // The target of an alias would need these checks, too.
             SearchResult::Static { rrset, .. } if rrset.rtype() == rtype::CNAME => return None,
-            SearchResult::Dname { .. } | SearchResult::ChallengeAlias { .. } => return None,
+            SearchResult::Dname { .. } | SearchResult::ChallengeAlias { .. } | SearchResult::Challenges => return None,
             SearchResult::Explanation { .. } | SearchResult::NotReady => return None,
             SearchResult::Static { .. }
             | SearchResult::Referral { .. }

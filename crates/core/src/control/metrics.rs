@@ -35,6 +35,15 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         let help = "Directives that stay in force although their namespace was deleted.";
         scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
     }
+    control.publisher.signatures().into_iter().for_each(|signatures| signatures.write_metrics(scrape));
+    for (zone, dnssec) in
+        control.config().zones.iter().filter_map(|zone| Some((zone.name.to_string(), zone.dnssec.as_ref()?)))
+    {
+        for (key, role) in dnssec.keys.all().zip(["signing", "published"]) {
+            let labels = &[("zone", &*zone), ("tag", &key.tag.to_string()), ("role", role)];
+            scrape.gauge("signpost_dnssec_key", "DNSSEC keys in use. A zone has two during a rollover.", labels, 1_u64);
+        }
+    }
     write_cluster_metrics(control, scrape);
     if let Some(health) = control.health() {
         health.write_metrics(now, scrape);

@@ -86,7 +86,7 @@ impl<'a> ServiceView<'a> {
         scratch: &mut Scratch,
         random: &mut Random,
     ) -> impl Iterator<Item = &'a [u8]> {
-        shuffle_addresses(&mut scratch.addresses, count, random);
+        shuffle_addresses(&mut scratch.addresses, count, scratch.is_signed, random);
         let entry = self.entry;
         scratch.addresses[..count].iter().map(move |address| entry.address(address.offset, v4))
     }

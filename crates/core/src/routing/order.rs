@@ -17,7 +17,14 @@ pub(super) struct WeightedAddress {
 
 /// Moves a random choice of addresses to the first `count` positions. Equally good addresses form a group and are
 /// consecutive. They only change places within their group, so better groups stay in front.
-pub(super) fn shuffle_addresses(addresses: &mut [WeightedAddress], count: usize, random: &mut Random) {
+///
+/// With `has_fixed_subsets`, the first address of a group that does not fit determines the others: they are its successors.
+pub(super) fn shuffle_addresses(
+    addresses: &mut [WeightedAddress],
+    count: usize,
+    has_fixed_subsets: bool,
+    random: &mut Random,
+) {
     let mut draws = Draws::new(random);
     let mut remaining = count;
     for group in addresses.chunk_by_mut(|a, b| a.group == b.group) {
@@ -30,6 +37,9 @@ pub(super) fn shuffle_addresses(addresses: &mut [WeightedAddress], count: usize,
                 true => draw_weighted(rest.iter().map(|address| address.weight), &mut draws),
                 false => draws.below(rest.len() as u32) as usize,
             };
+            if has_fixed_subsets && remaining < rest.len() && n == 0 {
+                return rest.rotate_left(drawn);
+            }
             rest.swap(0, drawn);
         }
         if remaining <= group.len() {
@@ -79,6 +89,11 @@ impl AddressOrder {
     pub fn draw(random: &mut Random) -> AddressOrder {
         let bits = random.draw();
         AddressOrder { first: (bits >> 32) as u32, step: AddressOrder::STEPS[bits as usize % 8] }
+    }
+
+    /// Returns the order with the same first address, in which the others follow as they are stored.
+    pub fn consecutive(self) -> AddressOrder {
+        AddressOrder { step: 1, ..self }
     }
 
     /// Returns which of `count` stored addresses comes at position `n` in this order. Requires `n` < `count` < 2³¹ - 1.

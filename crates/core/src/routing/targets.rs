@@ -124,6 +124,8 @@ const WEIGHT_PARTS: u32 = 840;
 
 /// Maximum number of SRV records from which the records of an answer are drawn. It limits the work for one query.
 const MAX_SAMPLED_TARGETS: usize = 4_000;
+/// Number of different subsets in signed answers. If a tenth of the records fits, 99.9 % of them are in one of the subsets.
+const SIGNED_SAMPLES: u64 = 64;
 
 /// State for choosing a random subset of a service's SRV records when they do not all fit into the answer. Records with
 /// better priorities are chosen first.
@@ -181,6 +183,15 @@ impl<'a> ServiceView<'a> {
             }
         }
         summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
+    }
+
+    /// Rounds the weights that load has changed down to four significant bits, so that most changes of the load need no
+    /// new signature.
+    #[cold]
+    pub fn round_weights(&self, scratch: &mut Scratch) {
+        for candidate in scratch.candidates.iter_mut().filter(|candidate| candidate.shedding.fraction > 0) {
+            candidate.weight &= u16::MAX << 12_u32.saturating_sub(candidate.weight.leading_zeros());
+        }
     }
 
     #[inline]
@@ -334,8 +345,8 @@ impl<'a> ServiceView<'a> {
         let (priority, same, before) =
             if worst_priority == 0 { (0, count, 0) } else { self.find_sampled_priority(targets, scratch, limit) };
         let wanted = limit.saturating_sub(before) as u32;
-        targets.sample =
-            Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(random.draw()) });
+        let seed = if scratch.is_signed { random.draw() % SIGNED_SAMPLES } else { random.draw() };
+        targets.sample = Some(TargetSample { priority, remaining: same as u32, wanted, random: Random::new(seed) });
     }
 
     /// Finds the SRV priority at which an answer reaches `limit` records. Returns this priority, the number of records that

@@ -198,6 +198,9 @@ pub struct Scratch {
     pub summary: CandidateSummary,
     /// True if one of the service's clusters has aliases, which are host names of load balancers.
     pub has_aliases: bool,
+    /// True if the answer will be signed. Each different set of records needs a signature, so an answer that cannot have
+    /// all records is then one of few fixed subsets.
+    pub is_signed: bool,
     /// Order in which this answer lists the addresses within each cluster.
     pub address_order: AddressOrder,
     /// True if equally preferred clusters have equally good addresses, which allows faster code. False with pods, failing
@@ -219,6 +222,7 @@ impl Scratch {
             is_simple: false,
             max_penalty: 0,
             has_aliases: false,
+            is_signed: false,
             has_several_addresses: false,
             address_order: AddressOrder::UNCHANGED,
             addresses: Vec::with_capacity(max_rrset_addresses(true)),
@@ -235,6 +239,7 @@ impl Scratch {
     pub fn draw_address_order(&mut self, random: &mut Random, affinity: Option<u64>) {
         // With session affinity, a client also keeps its address within the cluster, so their order must not change.
         self.address_order = match affinity {
+            None if self.has_several_addresses && self.is_signed => AddressOrder::draw(random).consecutive(),
             None if self.has_several_addresses => AddressOrder::draw(random),
             _ => AddressOrder::UNCHANGED,
         };

@@ -22,7 +22,9 @@ use std::time::Duration;
 
 use super::TsigSecret;
 use super::values::{is_not, quoted, suggestion};
+use crate::dnssec::ZoneKeys;
 use crate::model::{CookieSecrets, parse_duration, parse_seconds};
+use crate::names::Name;
 
 /// Value in a YAML file, after anchors and merge keys have been resolved.
 #[derive(Debug)]
@@ -68,6 +70,8 @@ pub trait Machine {
     fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
     /// Returns the secret of a TSIG key from a file.
     fn tsig_secret(&self, file: &Path) -> Result<TsigSecret, String>;
+    /// Returns the DNSSEC keys of a zone from its file in `directory`.
+    fn zone_keys(&self, directory: &Path, zone: &Name) -> Result<ZoneKeys, String>;
     /// Returns the number of available processor cores.
     fn cores(&self) -> usize;
     /// Returns the user's home directory, which replaces `~` in paths.

@@ -22,6 +22,10 @@ impl Machine for AnyMachine {
         Ok(TsigSecret::default())
     }
 
+    fn zone_keys(&self, _: &Path, _: &Name) -> Result<crate::dnssec::ZoneKeys, String> {
+        Err("no keys".to_owned())
+    }
+
     fn cores(&self) -> usize {
         1
     }

@@ -45,7 +45,7 @@ pub use self::registered::{ClusterSecrets, Credentials, Registration, Registrati
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
 use self::values::{cidr, default_label, is_not, socket_address};
-pub use self::zone::{AnswerMode, BalancerNameMode, FamilyRule, Schema, ServiceConfig, ZoneConfig};
+pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
 use crate::names::Name;
 
@@ -208,6 +208,8 @@ pub struct Limits {
     pub objects_per_cluster: u32,
     /// Maximum number of endpoints of a service in one cluster.
     pub endpoints_per_service: u32,
+    /// Maximum rate of new DNSSEC signatures in this process.
+    pub signatures_per_second: u32,
 }
 
 impl Limits {
@@ -216,8 +218,14 @@ impl Limits {
         let is_number = workers.word(&[("auto", false), ("NUMBER", true)]) == Some(true);
         let udp_workers = is_number.then(|| workers.number(1..=256, "threads, or `auto`")).flatten();
         let tcp_connections = at.key("tcpConnections").number(1..=65_536, "connections").unwrap_or(1024);
+        let udp_workers = udp_workers.unwrap_or(at.document.machine.cores().clamp(1, 256) as u16);
         Limits {
-            udp_workers: udp_workers.unwrap_or(at.document.machine.cores().clamp(1, 256) as u16),
+            udp_workers,
+            // A signature takes 30 to 65 µs, so the default is about a fifth of the workers' time.
+            signatures_per_second: at
+                .key("signaturesPerSecond")
+                .number(10..=10_000_000, "signatures")
+                .unwrap_or(4_000 * u32::from(udp_workers)),
             // The buffer holds the queries that arrive while a worker is not running. The kernel doubles its size.
             udp_receive_buffer: at.key("udpReceiveBuffer").number(65_536..=268_435_456, "octets").unwrap_or(4 << 20),
             tcp_connections,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::ingress::published_address;
 use super::values::{earlier_use, is_not, is_topology, quoted, zone_name};
 use super::{ClaimRule, ClusterNames, Key, PathKind};
+use crate::dnssec::ZoneKeys;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{FederatedKey, HostName, HostNameError, Label, ServiceKey};
 use crate::names::{Name, NameError};
@@ -57,6 +58,24 @@ pub struct ZoneConfig {
     pub acme_challenges: Option<Name>,
     /// True if a key of the section `acme` may store challenges in this zone. `Config::read` sets it.
     pub accepts_updates: bool,
+    /// Keys that sign the answers; `None`: the zone is not signed.
+    pub dnssec: Option<DnssecConfig>,
+}
+
+/// Keys of a signed zone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnssecConfig {
+    /// Directory with the zone's key file, which is read again when it changes.
+    pub directory: PathBuf,
+    pub keys: Arc<ZoneKeys>,
+}
+
+impl DnssecConfig {
+    fn read(at: &Key<'_>, zone: &Name) -> Option<DnssecConfig> {
+        let key = at.required("keys");
+        let directory = key.relative_path()?;
+        Some(DnssecConfig { keys: Arc::new(key.check(at.document.machine.zone_keys(&directory, zone))?), directory })
+    }
 }
 
 /// Settings of one service. They replace those of its zone.
@@ -185,6 +204,7 @@ impl ZoneConfig {
             https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
             accepts_updates: false,
+            dnssec: at.key("dnssec").if_set().and_then(|at| DnssecConfig::read(&at, &name)),
             name,
         };
         zone.services = zone.read_services(&at.key("services"), modes);

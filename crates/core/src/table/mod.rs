@@ -37,6 +37,7 @@ mod views;
 mod zone;
 
 use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
@@ -62,6 +63,7 @@ pub use static_names::{NameSource, replaces_service};
 pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
+use crate::dnssec::Signatures;
 use crate::location::{ClientTable, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View};
 use crate::settings::{Config, Namespaces};
@@ -106,6 +108,9 @@ pub struct AnswerTable {
     server: Option<Box<[u8]>>,
     cookie_secrets: CookieSecrets,
     response_limit: Option<ResponseLimit>,
+    /// Cache of signatures; `None` if no zone is signed.
+    signatures: Option<Arc<Signatures>>,
+    signatures_per_second: u32,
 }
 
 /// Index in `AnswerTable::views`.
@@ -116,7 +121,13 @@ struct ViewIndex(usize);
 const EXTERNAL: ViewIndex = ViewIndex(0);
 
 impl AnswerTable {
-    fn new(config: &Config, zones: &[ZoneData], seed: u64) -> (AnswerTable, map::MapWriter) {
+    /// Creates a table without services. `signatures` are those of the previous table.
+    fn new(
+        config: &Config,
+        zones: &[ZoneData],
+        seed: u64,
+        signatures: Option<Arc<Signatures>>,
+    ) -> (AnswerTable, map::MapWriter) {
         debug_assert_eq!(config.zones.len(), zones.len());
         let mut compiled: Vec<Zone> = (0..)
             .zip(&config.zones)
@@ -141,6 +152,7 @@ impl AnswerTable {
         }));
         let pending_registrations = config.cluster_secrets.as_ref().filter(|secrets| !secrets.listed);
         let pending_registrations = pending_registrations.map(|secrets| secrets.namespaces.clone());
+        let is_signed = config.zones.iter().any(|zone| zone.dnssec.is_some());
         let table = AnswerTable {
             zones: compiled.into(),
             names,
@@ -162,6 +174,8 @@ impl AnswerTable {
             server: config.identity.server.as_deref().map(|text| text.as_bytes().into()),
             cookie_secrets: config.cookie_secrets,
             response_limit: ResponseLimit::new(config),
+            signatures: is_signed.then(|| signatures.unwrap_or_else(|| Arc::new(Signatures::new(seed)))),
+            signatures_per_second: config.limits.signatures_per_second,
         };
         (table, writer)
     }

@@ -10,6 +10,8 @@ pub struct NegativeSoa {
     pub(crate) octets: Box<[u8]>,
     /// Offsets in `octets` of the compression pointers of the owner name, MNAME and RNAME; 0 for a name without one.
     pub(crate) pointers: [usize; 3],
+    /// Record without compression, as it is signed. Its owner is a placeholder, and its TTL the highest of negative answers.
+    pub(crate) uncompressed: Box<[u8]>,
 }
 
 impl NegativeSoa {
@@ -32,7 +34,9 @@ impl NegativeSoa {
         compressed.extend_from_slice(rest);
         let mut octets = vec![0; 2];
         append_record(&mut octets, rtype::SOA, 0, &compressed);
-        NegativeSoa { octets: octets.into(), pointers }
+        let (mut uncompressed, minimum) = (vec![0; 2], rdata.last_chunk().expect("SOA data ends with MINIMUM"));
+        append_record(&mut uncompressed, rtype::SOA, u32::from_be_bytes(*minimum), rdata);
+        NegativeSoa { octets: octets.into(), pointers, uncompressed: uncompressed.into() }
     }
 
     #[inline]

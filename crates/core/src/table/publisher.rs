@@ -19,6 +19,7 @@ use super::{
     AnswerTable, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone,
     hash_key, map,
 };
+use crate::dnssec::Signatures;
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::names::{Name, NameError, write_service_name};
@@ -56,7 +57,7 @@ impl Publisher {
     /// Creates an empty table. `zones` has the data of `config.zones` in the same order. `seed` must be
     /// random, so that attackers cannot choose names that collide.
     pub fn new(config: Arc<Config>, zones: &[ZoneData], seed: u64) -> (Publisher, TableReader) {
-        let (table, names) = AnswerTable::new(&config, zones, seed);
+        let (table, names) = AnswerTable::new(&config, zones, seed, None);
         let table = Arc::new(table);
         let reader = TableReader {
             published: Arc::new(ArcSwap::from(table.clone())),
@@ -106,7 +107,7 @@ impl Publisher {
         fill: impl FnOnce(&mut Publisher),
         synced: impl Fn(ClusterId) -> bool,
     ) -> Retired {
-        let (table, names) = AnswerTable::new(&config, zones, self.table.seed);
+        let (table, names) = AnswerTable::new(&config, zones, self.table.seed, self.table.signatures.clone());
         let mut next = Publisher::with_table(config, Arc::new(table), names, self.reader.clone());
         next.zone_labeler = self.zone_labeler.take();
         next.apply_zone_labels();
@@ -356,6 +357,11 @@ impl Publisher {
     /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
         GeoMapPublisher(self.reader.clone())
+    }
+
+    /// Returns the cache of DNSSEC signatures, or `None` if no zone is signed.
+    pub fn signatures(&self) -> Option<&Signatures> {
+        self.table.signatures.as_deref()
     }
 
     pub fn challenge_publisher(&self) -> ChallengePublisher {

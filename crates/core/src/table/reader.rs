@@ -13,6 +13,7 @@ use super::{
     AnswerTable, Challenges, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit,
     ServiceEntry, ViewIndex, Zone, hash_key, map,
 };
+use crate::dnssec::Signatures;
 use crate::location::{LookupProgress, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View, ViewRule, is_label};
 use crate::names::names_equal;
@@ -313,6 +314,12 @@ impl PinnedTable<'_> {
     /// Reports whether any zone accepts dynamic updates.
     pub fn accepts_updates(&self) -> bool {
         self.table.zones.iter().any(|zone| zone.accepts_updates)
+    }
+
+    /// Returns the cache of signatures and the permitted rate of new ones. Call it only for a signed zone.
+    #[inline]
+    pub(crate) fn signatures(&self) -> (&Signatures, u32) {
+        (self.table.signatures.as_deref().expect("a zone is signed"), self.table.signatures_per_second)
     }
 
     pub(crate) fn challenges(&self) -> Guard<Arc<Challenges>> {

@@ -43,6 +43,10 @@ impl PreparedRrsets {
         self.rrsets.is_empty()
     }
 
+    pub fn types(&self) -> impl Iterator<Item = u16> {
+        self.rrsets.iter().map(PreparedRrset::rtype)
+    }
+
     /// Finds the RRset of a type. `any`: the query type is ANY, which is answered with one RRset (RFC 8482).
     pub fn find(&self, qtype: u16, any: bool) -> Option<&PreparedRrset> {
         self.rrsets.iter().find(|rrset| rrset.rtype == qtype || any)

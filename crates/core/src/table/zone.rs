@@ -2,8 +2,9 @@
 //!
 //! `S.N.Z` is the name of the service S in the namespace N and the zone Z.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use foldhash::fast::FixedState;
@@ -12,6 +13,7 @@ use super::map::NameKey;
 use super::rrsets::{AdditionalRrset, RrsetBuilder};
 use super::static_names::{StaticChildren, replaces_service};
 use super::{NegativeSoa, PreparedRrsets};
+use crate::dnssec::ZoneKeys;
 use crate::names::{Name, names_equal};
 use crate::settings::{self, AnswerMode, BalancerNameMode, FamilyRule, Schema};
 use crate::wire::record::ARecordHeader;
@@ -77,6 +79,10 @@ pub struct Zone {
     acme_challenges: Option<Name>,
     /// True if ACME clients may store challenges in the zone.
     pub(crate) accepts_updates: bool,
+    /// Keys that sign the answers; `None`: the zone is not signed.
+    pub(crate) keys: Option<Arc<ZoneKeys>>,
+    /// Types of the records that the zone file has at wildcards.
+    pub(crate) wildcard_types: BTreeSet<u16>,
     /// Names in the zone file, which wildcard hosts of Ingresses and routes must not match. Empty in other kinds of zones.
     pub(super) static_children: StaticChildren,
 }
@@ -138,6 +144,11 @@ pub enum StaticMatch<'a> {
 impl ZoneNode {
     pub fn has_rrsets(&self) -> bool {
         !self.rrsets.is_empty()
+    }
+
+    /// Reports whether the name is delegated to another zone.
+    pub fn is_zone_cut(&self) -> bool {
+        matches!(self.kind, NodeKind::ZoneCut { .. })
     }
 
     /// Reports whether an RRset [replaces](replaces_service) the records of a service with this name.
@@ -236,13 +247,18 @@ impl Zone {
                 || config.acme_challenges.is_some()
                 || config.accepts_updates,
             accepts_updates: config.accepts_updates,
+            keys: config.dnssec.as_ref().map(|dnssec| dnssec.keys.clone()),
+            wildcard_types: BTreeSet::new(),
             acme_challenges: config.acme_challenges.clone(),
             static_children: if schema == ZoneSchema::Hosts { StaticChildren::new(data) } else { Default::default() },
         };
         // The apex exists even if it has no data.
         zone.nodes.entry(apex.as_wire().into()).or_default();
         for (owner, rrsets) in data.sets.iter().filter(|(owner, _)| owner.is_at_or_below(apex)) {
-            zone.add(owner, rrsets, data, &soa_rdata);
+            match config.dnssec.as_ref().filter(|_| *owner == config.name) {
+                Some(dnssec) => zone.add(owner, &[rrsets, &dnssec.keys.rrsets(owner)[..]].concat(), data, &soa_rdata),
+                None => zone.add(owner, rrsets, data, &soa_rdata),
+            }
         }
         zone
     }
@@ -267,6 +283,7 @@ impl Zone {
         let depth = owner.label_count() - self.label_count;
         let wildcard = owner.labels().next() == Some(b"*") && depth > 0;
         self.has_wildcards |= wildcard;
+        self.wildcard_types.extend(rrsets.iter().filter(|_| wildcard).map(|rrset| rrset.rtype));
         self.has_synthesized_names |= wildcard;
         self.has_deep_names |= depth >= 2 || kind != NodeKind::Plain;
         let node = self.nodes.entry(owner.as_wire().into()).or_default();

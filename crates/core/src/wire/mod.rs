@@ -42,6 +42,11 @@ pub mod rtype {
     pub const DNAME: u16 = 39;
     pub const OPT: u16 = 41;
     pub const DS: u16 = 43;
+    pub const RRSIG: u16 = 46;
+    pub const NSEC: u16 = 47;
+    pub const DNSKEY: u16 = 48;
+    pub const CDS: u16 = 59;
+    pub const CDNSKEY: u16 = 60;
     pub const TXT: u16 = 16;
     pub const SVCB: u16 = 64;
     pub const HTTPS: u16 = 65;
@@ -95,6 +100,7 @@ pub enum ExtendedError {
     Prohibited = 18,
     /// The name is in no zone of this server.
     NotAuthoritative = 20,
+    NotSupported = 21,
     InvalidQueryType = 30,
 }
 

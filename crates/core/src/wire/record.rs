@@ -37,6 +37,22 @@ pub(crate) fn append_record(octets: &mut Vec<u8>, rtype: u16, ttl: u32, rdata: &
     octets.extend_from_slice(rdata);
 }
 
+/// Appends a bitmap of record types (RFC 4034 section 4.1.2). Each non-empty block of 256 types is written as block number,
+/// bitmap length in octets, and bitmap.
+pub(crate) fn push_type_bitmap(out: &mut Vec<u8>, numbers: &mut [u16]) {
+    numbers.sort_unstable();
+    for block in numbers.chunk_by(|a, b| a >> 8 == b >> 8) {
+        let [window, last] = block[block.len() - 1].to_be_bytes();
+        out.extend([window, last / 8 + 1]);
+        let start = out.len();
+        out.resize(start + usize::from(last / 8) + 1, 0);
+        for number in block {
+            let [_, low] = number.to_be_bytes();
+            out[start + usize::from(low / 8)] |= 0x80 >> (low % 8);
+        }
+    }
+}
+
 /// Prepared A record for the queried name, in which only the address is missing.
 #[derive(Clone, Copy)]
 pub(crate) struct ARecordHeader(u128);

@@ -2,7 +2,7 @@
 
 use super::{
     COOKIE_LENGTH, Edns, ExtendedError, HEADER_LENGTH, MAX_TCP_MESSAGE, MAX_UDP_PAYLOAD, MIN_UDP_PAYLOAD, OPT_LENGTH,
-    Rcode, option, rtype,
+    Rcode, option, read_u16, rtype,
 };
 
 /// Length of an extended error option without text, in octets.
@@ -103,6 +103,15 @@ impl<'a> MessageWriter<'a> {
         }
     }
 
+    /// Takes over a complete response of `length` octets that is already in the buffer, to append further records. Its OPT
+    /// record must be the one for this writer's options, and must be its only additional record.
+    #[inline]
+    pub fn resume(&mut self, length: usize) {
+        self.at = length - self.options.reserve();
+        self.counts = [read_u16(self.buffer, 6), read_u16(self.buffer, 8), 0];
+        self.authoritative = true;
+    }
+
     pub fn set_authoritative(&mut self, aa: bool) {
         self.authoritative = aa;
     }
@@ -180,6 +189,11 @@ impl<'a> MessageWriter<'a> {
         &self.buffer[..self.at]
     }
 
+    /// Returns the records from offset `from` of the message on.
+    pub fn records_mut(&mut self, from: usize) -> &mut [u8] {
+        &mut self.buffer[from..self.at]
+    }
+
     /// Sets TC, because a required RRset is incomplete (RFC 2181 section 9). The records that fit stay in the
     /// message for clients that ignore TC.
     pub fn set_truncated(&mut self) {
@@ -190,6 +204,12 @@ impl<'a> MessageWriter<'a> {
     pub fn clear(&mut self) {
         self.at = self.question_end;
         self.counts = [0; 3];
+    }
+
+    /// Turns the response into one without records that has this response code and TC bit.
+    pub fn abandon(&mut self, rcode: Rcode, truncated: bool) {
+        self.clear();
+        (self.rcode, self.truncated, self.authoritative) = (rcode, truncated, rcode == Rcode::NoError);
     }
 
     pub fn is_truncated(&self) -> bool {

@@ -11,6 +11,7 @@ use super::text::{self, Token, number, shortened};
 use super::types::{RdataField, RdataFormat, format_of, type_name, type_number};
 use super::{MAX_TTL, ZoneFileFault, location, svcb};
 use crate::names::Name;
+use crate::wire::record::push_type_bitmap;
 
 /// Mnemonics of DNSSEC algorithms (RFC 4034 appendix A.1 and its updates).
 const ALGORITHMS: &[(&str, u16)] = &[
@@ -166,7 +167,7 @@ fn encode_field(
                     expected: "a record type like AAAA",
                 })
             };
-            push_type_bitmap(out, std::iter::once(word).chain(words).map(parse).collect::<Result<_, _>>()?);
+            push_type_bitmap(out, &mut std::iter::once(word).chain(words).map(parse).collect::<Result<Vec<_>, _>>()?);
         }
         RdataField::Location => {
             let words: Vec<&str> = std::iter::once(word).chain(words).map(|word| word.raw).collect();
@@ -250,22 +251,6 @@ fn field_length(field: RdataField, octets: &[u8]) -> Option<usize> {
         RdataField::Types => is_type_bitmap(octets).then_some(octets.len()),
         // RFC 1876 section 2: the format of other versions is unknown.
         RdataField::Location => (octets.first() == Some(&0)).then_some(location::LENGTH),
-    }
-}
-
-/// Appends a bitmap of record types (RFC 4034 section 4.1.2). Each non-empty block of 256 types is written as block number,
-/// bitmap length in octets, and bitmap.
-fn push_type_bitmap(out: &mut Vec<u8>, mut numbers: Vec<u16>) {
-    numbers.sort_unstable();
-    for block in numbers.chunk_by(|a, b| a >> 8 == b >> 8) {
-        let [window, last] = block[block.len() - 1].to_be_bytes();
-        let mut bits = vec![0; usize::from(last / 8) + 1];
-        for number in block {
-            let [_, low] = number.to_be_bytes();
-            bits[usize::from(low / 8)] |= 0x80 >> (low % 8);
-        }
-        out.extend([window, bits.len() as u8]);
-        out.extend(bits);
     }
 }
 

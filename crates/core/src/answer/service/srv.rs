@@ -16,7 +16,8 @@ pub const SRV_HEADER: usize = RR_HEADER + 6;
 
 impl RrsetEncoder<'_, '_> {
     /// Writes the SRV records for `targets`, and returns whether they fit into the response. Also adds the targets'
-    /// addresses to the additional section, unless the query reached the service through a CNAME.
+    /// addresses to the additional section, unless the query reached the service through a CNAME, or they would need
+    /// signatures.
     pub(super) fn write_srv(self, mut targets: Targets<'_>) -> bool {
         let (view, apex, service_name) = (self.view, self.apex, self.view.entry.name());
         // The targets only differ in the labels before `S.N.Z`.
@@ -38,7 +39,7 @@ impl RrsetEncoder<'_, '_> {
             }
             fits
         });
-        if fits && self.owner == HEADER_LENGTH {
+        if fits && self.owner == HEADER_LENGTH && !self.scratch.is_signed {
             self.write_additional(&targets);
         }
         fits

@@ -7,7 +7,7 @@ use crate::routing::{MAX_HINTS, Selection};
 use crate::table::entry::{BindingEntry, MAX_UNIFORM_CANDIDATES, address_size};
 use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
-use crate::wire::{pointer_to, rtype};
+use crate::wire::{pointer_to, read_u16, rtype};
 
 /// Maximum number of SVCB or HTTPS records in an answer. Clients try only the first few.
 const MAX_RECORDS: u16 = 8;
@@ -80,6 +80,27 @@ pub(in crate::answer) fn alpn_parameters(alpn: Alpn) -> &'static [u8] {
         (false, false) => return &[],
     };
     if alpn.contains(Alpn::HTTP1) { &both[..both.len() - PARAMETER_HEADER] } else { both }
+}
+
+/// Sorts the address hints within each of these generated records. Clients choose a hint at random, and each order would
+/// need its own signature.
+pub(in crate::answer) fn sort_hints(mut records: &mut [u8]) {
+    while !records.is_empty() {
+        let (record, following) = records.split_at_mut(RR_HEADER + usize::from(read_u16(records, 10)));
+        let (target, _) = split_first_name(&record[RR_HEADER + 2..]).expect("the record has a target");
+        let mut at = RR_HEADER + 2 + target.len();
+        while at < record.len() {
+            let (key, length) = (read_u16(record, at), usize::from(read_u16(record, at + 2)));
+            let value = &mut record[at + PARAMETER_HEADER..][..length];
+            match key {
+                key::IPV4_HINT => value.as_chunks_mut().0.sort_unstable_by_key(|address| u32::from_be_bytes(*address)),
+                key::IPV6_HINT => value.as_chunks_mut().0.sort_unstable_by_key(|address| u128::from_be_bytes(*address)),
+                _ => {}
+            }
+            at += PARAMETER_HEADER + length;
+        }
+        records = following;
+    }
 }
 
 impl RrsetEncoder<'_, '_> {

@@ -1,0 +1,85 @@
+//! Names and types that exist in a client's view. The regular search decides this, so proofs cannot contradict answers.
+
+use crate::answer::ServiceRecordType;
+use crate::answer::search::{SearchResult, ZoneSearch};
+use crate::dnssec::NameClass;
+use crate::names::NameLabels;
+use crate::routing::{Scratch, TieBreaker};
+use crate::table::{ClientContext, PinnedTable, Zone};
+use crate::wire::{Question, rtype};
+
+/// Stores the types of the name for which `search` has found no data in `types`.
+///
+/// Resolvers deny all other types without asking, so the list must be complete. It must not have the queried type, which
+/// may have appeared since the search.
+pub fn collect_types(
+    search: ZoneSearch<'_, '_, '_>,
+    scratch: &mut Scratch,
+    tie_breaker: &mut TieBreaker<'_>,
+    types: &mut Vec<u16>,
+) {
+    let ZoneSearch { table, zone, query, qtype, .. } = search;
+    types.clear();
+    types.extend(zone.node(query.name()).into_iter().flat_map(|node| node.rrsets.types()));
+    let certain = types.len();
+    types.extend(ServiceRecordType::numbers().chain(zone.wildcard_types.iter().copied()));
+    // `_explain` and `_acme-challenge` have generated TXT records.
+    types.extend((query.name().get(1) == Some(&b'_')).then_some(rtype::TXT));
+    let has_challenge =
+        || zone.accepts_updates && table.challenges().get(query.name()).is_some_and(|values| !values.is_empty());
+    let mut index = 0;
+    types.retain(|&rtype| {
+        index += 1;
+        let mut is_found = || match (ZoneSearch { qtype: rtype, ..search }).run(scratch, tie_breaker) {
+            SearchResult::Static { rrset, .. } => rrset.rtype() == rtype,
+            SearchResult::Service { .. } | SearchResult::Explanation { .. } => true,
+            _ => false,
+        };
+        rtype != qtype && (index <= certain || rtype == rtype::TXT && has_challenge() || is_found())
+    });
+}
+
+/// Returns the number of labels of the longest ancestor that exists, or may exist, of a name that does not.
+pub fn closest_encloser(
+    search: ZoneSearch<'_, '_, '_>,
+    scratch: &mut Scratch,
+    tie_breaker: &mut TieBreaker<'_>,
+) -> usize {
+    let ZoneSearch { table, zone, query, .. } = search;
+    let mut ancestor = Question::new();
+    let exists = |labels: &usize| {
+        ancestor.read_name(query.suffix(*labels), 0).expect("a suffix of a name is a name");
+        let search = ZoneSearch { query: &ancestor, qtype: rtype::A, hash: None, entry: None, ..search };
+        !matches!(search.run(scratch, tie_breaker), SearchResult::NxDomain)
+            || zone.accepts_updates && table.challenges().get(ancestor.name()).is_some()
+    };
+    // From the apex downwards, so that the work does not depend on the length of the question.
+    (zone.label_count() + 1..query.label_count()).take_while(exists).last().unwrap_or(zone.label_count())
+}
+
+/// Returns the priority of an owner name that needs a new signature.
+#[cold]
+pub fn classify(table: &PinnedTable<'_>, zone: &Zone, client_context: ClientContext<'_>, owner: &[u8]) -> NameClass {
+    // Each encloser has one denial of its wildcard, so that record is as frequent as the encloser.
+    let name = owner.strip_prefix(b"\x02)\xFF").unwrap_or(owner);
+    let relative = &name[..name.len().saturating_sub(zone.apex().as_wire().len())];
+    let is_service = |relative: &[u8]| table.service(table.hash_name(zone, relative), zone, relative).is_some();
+    // The names of ports, clusters, pods and challenges have up to two more labels than their service or host.
+    let mut rest = relative;
+    let is_below_service = NameLabels::new(name).take(2).any(|label| {
+        let is_attribute = !zone.has_hosts() || label.starts_with(b"_");
+        rest = if is_attribute { rest.get(1 + label.len()..).unwrap_or_default() } else { &[] };
+        // A wildcard of the zone file can match any name below a service.
+        !label.contains(&0xFF) && zone.wildcard_types.is_empty() && !rest.is_empty() && is_service(rest)
+    });
+    let has_names_below = || table.has_namespace(zone, if zone.has_hosts() { name } else { relative }, client_context);
+    match relative.is_empty()
+        || zone.node(name).is_some()
+        || is_service(relative)
+        || is_below_service
+        || has_names_below()
+    {
+        true => NameClass::Stored,
+        false => NameClass::Invented,
+    }
+}

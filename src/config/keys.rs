@@ -1,0 +1,147 @@
+//! File with the DNSSEC keys of a zone, `DIRECTORY/ZONE.json`.
+//!
+//! One file has the keys and the stage of their rollover, so that each step replaces them together. It is a valid key of a
+//! Kubernetes Secret. Errors never contain its content.
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use jiff::Timestamp;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use serde::{Deserialize, Serialize};
+use signpost_core::dnssec::{Algorithm, SigningKey, ZoneKeys};
+use signpost_core::names::Name;
+
+use super::machine::read_secret_file;
+use super::shell_word;
+use crate::atomic_file::{PRIVATE, create_private_directory};
+
+/// Content of a key file.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct KeyFile {
+    /// Name of the zone, with the final dot.
+    pub zone: String,
+    /// TTL of the DNSKEY, CDS and CDNSKEY records in seconds.
+    pub ttl: u32,
+    /// Key that signs the data.
+    pub signing: PrivateKey,
+    /// Key that is published, and signs the data after the next step of the rollover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<PrivateKey>,
+    /// Key that has signed the data before, and is removed by the next step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<PrivateKey>,
+    /// Earliest time for the next step of the rollover. The server ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_until: Option<Timestamp>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PrivateKey {
+    /// Number of the DNSSEC algorithm: 13 or 15.
+    pub algorithm: u8,
+    /// Key in the format PKCS #8 (RFC 5958), in base64.
+    pkcs8: String,
+}
+
+impl KeyFile {
+    pub const DEFAULT_TTL: u32 = 3_600;
+
+    /// Writes the first file of a zone, with one new key. It never replaces a file, because a DS record may depend on it.
+    pub fn create(directory: &Path, zone: &Name, algorithm: Algorithm, ttl: u32) -> Result<ZoneKeys, String> {
+        let signing = PrivateKey::generate(algorithm)?;
+        let file = KeyFile { zone: zone.to_string(), ttl, signing, next: None, previous: None, wait_until: None };
+        let (keys, path) = (file.keys()?, KeyFile::path(directory, zone));
+        let write = || {
+            create_private_directory(directory)?;
+            let mut new = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(&path)?;
+            new.write_all(file.to_json().as_bytes()).and_then(|()| new.sync_all())
+        };
+        write().map(|()| keys).map_err(|error| match path.exists() && error.kind() == ErrorKind::AlreadyExists {
+            true => format!("{} exists: `signpost keys rollover` replaces its key", path.display()),
+            false => format!("{}: cannot be written: {error}", path.display()),
+        })
+    }
+
+    pub fn path(directory: &Path, zone: &Name) -> PathBuf {
+        directory.join(format!("{zone}json"))
+    }
+
+    /// Reads the file of a zone, and returns it with its keys. The error names the file.
+    pub fn read(directory: &Path, zone: &Name) -> Result<(KeyFile, ZoneKeys), String> {
+        let path = KeyFile::path(directory, zone);
+        let text = read_secret_file(&path, "the key file").map_err(|error| match path.exists() {
+            true => error,
+            false => format!(
+                "{error}; `signpost keys generate --zone {zone} --directory {}` creates it",
+                shell_word(directory.display())
+            ),
+        })?;
+        let in_file = |error| format!("{}: {error}", path.display());
+        let file: KeyFile = serde_json::from_str(&text)
+            .map_err(|error| in_file(format!("line {} is not part of a valid key file", error.line())))?;
+        if Name::parse(&file.zone).ok().as_ref() != Some(zone) {
+            return Err(in_file(format!("the keys belong to the zone {:.255}, not to {zone}", file.zone)));
+        }
+        file.keys().map(|keys| (file.clone(), keys)).map_err(in_file)
+    }
+
+    pub fn keys(&self) -> Result<ZoneKeys, String> {
+        if self.next.is_some() && self.previous.is_some() {
+            return Err("`next` and `previous` exclude each other".to_owned());
+        } else if !(1..=86_400).contains(&self.ttl) {
+            return Err(format!("the ttl {} is out of range: 1 to 86400 s", self.ttl));
+        }
+        let (active, other) =
+            (self.signing.load()?, self.next.as_ref().or(self.previous.as_ref()).map(PrivateKey::load).transpose()?);
+        match other.as_ref().is_some_and(|other| other.tag == active.tag) {
+            true => Err(format!("both keys have the tag {}", active.tag)),
+            false => Ok(ZoneKeys { active, other, ttl: self.ttl }),
+        }
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("the file has only texts and numbers") + "\n"
+    }
+}
+
+impl PrivateKey {
+    pub fn generate(algorithm: Algorithm) -> Result<PrivateKey, String> {
+        let pkcs8 = match algorithm {
+            Algorithm::EcdsaP256Sha256 => EcdsaKeyPair::generate_pkcs8(&P256, &SystemRandom::new()),
+            Algorithm::Ed25519 => Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()),
+        };
+        let pkcs8 = pkcs8.map_err(|_| "the operating system returned no random numbers")?;
+        Ok(PrivateKey { algorithm: algorithm as u8, pkcs8: BASE64_STANDARD.encode(pkcs8) })
+    }
+
+    pub fn load(&self) -> Result<SigningKey, String> {
+        let (pkcs8, random) = (BASE64_STANDARD.decode(&self.pkcs8).unwrap_or_default(), SystemRandom::new());
+        let invalid = |error| format!("a key is damaged, or does not have the algorithm {} ({error})", self.algorithm);
+        match self.algorithm {
+            13 => {
+                let pair = EcdsaKeyPair::from_pkcs8(&P256, &pkcs8, &random).map_err(invalid)?;
+                // RFC 6605 section 4 omits the first octet, which marks an uncompressed point.
+                let public_key = pair.public_key().as_ref()[1..].to_vec();
+                let sign = move |data: &[u8]| pair.sign(&random, data).ok()?.as_ref().try_into().ok();
+                Ok(SigningKey::new(Algorithm::EcdsaP256Sha256, &public_key, Box::new(sign)))
+            }
+            15 => {
+                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8).map_err(invalid)?;
+                let public_key = pair.public_key().as_ref().to_vec();
+                Ok(SigningKey::new(
+                    Algorithm::Ed25519,
+                    &public_key,
+                    Box::new(move |data| pair.sign(data).as_ref().try_into().ok()),
+                ))
+            }
+            other => Err(format!("the algorithm {other} is not supported: use 13 or 15")),
+        }
+    }
+}
