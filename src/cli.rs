@@ -7,6 +7,7 @@ mod dump;
 mod explain;
 mod federate;
 mod init;
+mod keys;
 mod known_uids;
 mod reload;
 mod server;
@@ -148,7 +149,7 @@ enum Command {
     ///
     /// Checks the configuration and zone files; the directory of `state`; API server, clock, identity and
     /// permissions of each cluster; the running server and its listeners over UDP and TCP; the SOA record on
-    /// all name servers; and the delegation. Exits with 1 if a check failed.
+    /// all name servers; the delegation; and DNSSEC keys and DS records. Exits with 1 if a check failed.
     Diagnose {
         #[command(flatten)]
         config: ConfigFile,
@@ -236,6 +237,11 @@ enum Command {
         #[command(flatten)]
         options: DirectiveOptions,
     },
+    /// Show, create and replace the DNSSEC keys of zones.
+    ///
+    /// Without a command, shows the keys in the directory, the DS record that each parent zone needs, and the next step of a
+    /// rollover.
+    Keys(keys::KeysArgs),
     /// Write a kubeconfig for one of the service accounts in config/rbac.
     ///
     /// `signpost init` does this for the account that reads a cluster. Voters, the federation and registered clusters need
@@ -394,6 +400,7 @@ fn run(command: Command) -> Result<ExitCode, String> {
         Command::Release { target, options } => run_directive(target, DirectiveCommand::Release(options)),
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
         Command::ForceDown { target, options } => run_directive(target, DirectiveCommand::ForceDown(options)),
+        Command::Keys(arguments) => keys::run(&arguments),
         Command::Kubeconfig(arguments) => init::write_kubeconfig(&arguments),
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -1,5 +1,7 @@
 //! `signpost diagnose`: checks the environment of an instance. Each finding about a problem suggests a fix.
 
+pub mod dnssec;
+mod lookup;
 mod provider;
 mod stub;
 mod xdp;
@@ -74,6 +76,7 @@ impl FindingPrinter {
     }
 }
 
+pub use lookup::find_name_servers;
 pub use stub::parse_address as parse_stub;
 
 /// Runs all checks. `stubs` are DNS servers inside clusters that must forward the zones to Signpost.
@@ -142,10 +145,13 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     for warning in warnings {
         printer.print("location", &Finding::warned(warning));
     }
+    let resolver = config.resolvers.first().copied().or_else(system_resolver);
     for (zone, data) in config.zones.iter().zip(zones.iter()).filter(|(zone, _)| zone.schema != Schema::Mcs) {
         let subject = format!("zone {}", zone.name);
         check_name_servers(data).iter().for_each(|finding| printer.print(&subject, finding));
-        printer.print(&subject, &check_delegation(config, data));
+        printer.print(&subject, &check_delegation(resolver, data));
+        let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
+        dnssec::check(zone, servers.collect(), resolver).iter().for_each(|finding| printer.print(&subject, finding));
     }
 }
 
@@ -329,32 +335,35 @@ fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::names::N
     rdatas.filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok())
 }
 
-/// Checks that each name server with an address in the zone file returns the same SOA serial as the zone file.
-fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for host in name_servers(zone) {
+/// Returns the name servers that have an address in the zone file, once for each address.
+fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (signpost_core::names::Name, IpAddr)> {
+    name_servers(zone).flat_map(|host| {
         let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
         let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));
         let v6 = rdatas(rtype::AAAA).filter_map(|rdata| Some(IpAddr::from(<[u8; 16]>::try_from(&rdata[..]).ok()?)));
-        for address in v4.chain(v6) {
-            let server = SocketAddr::new(address, DNS_PORT);
-            let answer = query_udp(server, &[], &zone.apex.to_string(), RecordType::SOA);
-            findings.push(match answer.map(|message| serial(&message)) {
-                Ok(Some(serial)) if serial == zone.soa.serial => {
-                    Finding::passed(format!("{host} at {address} has the serial {serial}"))
-                }
-                Ok(Some(serial)) => Finding::warned(format!(
-                    "{host} at {address} has the serial {serial}, the zone file here has {}: use the same file everywhere",
-                    zone.soa.serial
-                )),
-                Ok(None) => Finding::warned(format!("{host} at {address} does not answer for the zone")),
-                Err(error) => Finding::warned(format!(
-                    "{host} at {address} does not answer ({error}): start it, or remove its NS record"
-                )),
-            });
+        Vec::from_iter(v4.chain(v6).map(|address| (host.clone(), address)))
+    })
+}
+
+/// Checks that each name server with an address in the zone file returns the same SOA serial as the zone file.
+fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
+    let check = |(host, address)| {
+        let answer = query_udp(SocketAddr::new(address, DNS_PORT), &[], &zone.apex.to_string(), RecordType::SOA);
+        match answer.map(|message| serial(&message)) {
+            Ok(Some(serial)) if serial == zone.soa.serial => {
+                Finding::passed(format!("{host} at {address} has the serial {serial}"))
+            }
+            Ok(Some(serial)) => Finding::warned(format!(
+                "{host} at {address} has the serial {serial}, the zone file here has {}: use the same file everywhere",
+                zone.soa.serial
+            )),
+            Ok(None) => Finding::warned(format!("{host} at {address} does not answer for the zone")),
+            Err(error) => Finding::warned(format!(
+                "{host} at {address} does not answer ({error}): start it, or remove its NS record"
+            )),
         }
-    }
-    findings
+    };
+    name_server_addresses(zone).map(check).collect()
 }
 
 fn serial(message: &Message) -> Option<u32> {
@@ -365,8 +374,8 @@ fn serial(message: &Message) -> Option<u32> {
 }
 
 /// Compares the name servers that a resolver finds with those in the zone file.
-fn check_delegation(config: &Config, zone: &ZoneData) -> Finding {
-    let Some(resolver) = config.resolvers.first().copied().or_else(system_resolver) else {
+fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
+    let Some(resolver) = resolver else {
         return Finding::warned("delegation not checked: the system has no resolver");
     };
     let expected: BTreeSet<String> = name_servers(zone).map(|host| host.to_string()).collect();
@@ -402,7 +411,7 @@ fn ns_records(message: &Message) -> BTreeSet<String> {
 }
 
 /// Returns the system's first resolver.
-fn system_resolver() -> Option<SocketAddr> {
+pub fn system_resolver() -> Option<SocketAddr> {
     let (config, _) = hickory_resolver::system_conf::read_system_conf().ok()?;
     config.name_servers().first().map(|server| SocketAddr::new(server.ip, DNS_PORT))
 }

@@ -1,18 +1,17 @@
 //! Checks for `signpost publish`: the API server of the DNSEndpoint objects, and their records at the DNS provider.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::iter::successors;
 use std::net::SocketAddr;
 
-use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
 use signpost_core::model::{HostName, count_of};
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, PublishConfig};
 use signpost_kube::{Collection, Timing};
 
-use super::{DNS_PORT, FindingPrinter, ns_records, query_tcp, query_udp, runtime, system_resolver};
+use super::lookup::{ask, find_name_servers};
+use super::{FindingPrinter, runtime, system_resolver};
 use crate::diagnose::{Finding, describe_failure};
 use crate::publish::{CLIENT_NAME, Content, DNS_ENDPOINTS, StoredObject, WILDCARD_REPLACEMENT, describe_error};
 use crate::source::access;
@@ -65,12 +64,15 @@ fn check_zone(
     zone: &Name,
     objects: &[(&String, &Content)],
     print: &mut impl FnMut(Finding),
-) -> io::Result<()> {
-    let servers = find_servers(config, zone)?;
+) -> Result<(), String> {
+    let resolver = config.resolvers.first().copied().or_else(system_resolver).ok_or("the system has no resolver")?;
+    // The provider's zone may contain this one, but the servers of a top-level domain are not those of a provider.
+    let names = successors(Some(zone.clone()), Name::parent).filter(|name| name == zone || name.label_count() > 1);
+    let servers =
+        find_name_servers(resolver, names).map_err(|error| error + "; for a private zone, set `resolvers`")?;
     let (sample, mut differences) = (objects.iter().step_by(objects.len().div_ceil(MAX_NAMES)), Vec::new());
     for ((name, content), server) in sample.clone().zip(servers.iter().cycle()) {
-        let compared = compare(*server, name, content);
-        differences.extend(compared.map_err(|error| io::Error::other(format!("{server}: {error}")))?);
+        differences.extend(compare(*server, name, content)?);
     }
     let (different, compared, all) = (differences.len(), sample.len(), objects.len());
     differences.into_iter().take(MAX_DIFFERENCES).for_each(|difference| print(Finding::failed(difference)));
@@ -79,37 +81,19 @@ fn check_zone(
     Ok(())
 }
 
-/// Returns the IPv4 addresses of the name servers of `zone`, or of the provider's zone that contains it.
-fn find_servers(config: &Config, zone: &Name) -> io::Result<Vec<SocketAddr>> {
-    let resolver = config.resolvers.first().copied().or_else(system_resolver);
-    let resolver = resolver.ok_or_else(|| io::Error::other("the system has no resolver"))?;
-    // The servers of a top-level domain are not those of a provider.
-    for name in successors(Some(zone.clone()), Name::parent).filter(|name| name == zone || name.label_count() > 1) {
-        let hosts = ns_records(&ask(resolver, &name.to_string(), RecordType::NS)?);
-        let answers = hosts.iter().filter_map(|host| ask(resolver, host, RecordType::A).ok());
-        let addresses = answers.filter_map(|answer| answer.answers.iter().find_map(|record| record.data.ip_addr()));
-        let servers = Vec::from_iter(addresses.map(|address| SocketAddr::new(address, DNS_PORT)));
-        if !servers.is_empty() {
-            return Ok(servers);
-        }
-    }
-    Err(io::Error::other(format!("{resolver} finds none; for a private zone, set `resolvers`")))
-}
-
 /// Describes the difference between an object and the answers of `server`, if any, with its likely cause.
-fn compare(server: SocketAddr, name: &str, content: &Content) -> io::Result<Option<String>> {
+fn compare(server: SocketAddr, name: &str, content: &Content) -> Result<Option<String>, String> {
     for (rtype, label) in [(RecordType::A, "_own-a"), (RecordType::AAAA, "_own-aaaa")] {
         let sets = Vec::from_iter(content.sets.iter().filter(|set| set.record_type == rtype.to_string()));
         let wanted = BTreeSet::from_iter(sets.iter().flat_map(|set| set.targets.iter().cloned()));
-        let answer = ask(server, name, rtype)?;
-        let found = BTreeSet::from_iter(answer.answers.iter().map(|record| record.data.to_string()));
+        let found = BTreeSet::from_iter(ask(server, name, rtype)?.iter().map(|record| record.data.to_string()));
         // With weights or regions, Route 53 answers with one of the sets.
         let is_routed = sets.iter().any(|set| !set.set_identifier.is_empty());
         if found == wanted || is_routed && !found.is_empty() && found.is_subset(&wanted) {
             continue;
         }
         let owner = format!("{label}.{}", name.replace('*', WILDCARD_REPLACEMENT));
-        let is_owned = ask(server, &owner, RecordType::TXT)?.answers.iter().any(|r| r.record_type() == RecordType::TXT);
+        let is_owned = !ask(server, &owner, RecordType::TXT)?.is_empty();
         let cause = match (is_owned, found.is_empty()) {
             (false, false) => {
                 format!("ExternalDNS does not own it without the TXT record {owner}; delete the old records")
@@ -122,14 +106,4 @@ fn compare(server: SocketAddr, name: &str, content: &Content) -> io::Result<Opti
         )));
     }
     Ok(None)
-}
-
-/// Returns the response to a query, if it has data or denies it.
-fn ask(server: SocketAddr, name: &str, rtype: RecordType) -> io::Result<Message> {
-    let answer = query_udp(server, &[], name, rtype)?;
-    match answer.metadata.response_code {
-        _ if answer.metadata.truncation => query_tcp(server, &[], name, rtype),
-        ResponseCode::NoError | ResponseCode::NXDomain => Ok(answer),
-        code => Err(io::Error::other(format!("the answer for {name} is {code}"))),
-    }
 }
