@@ -43,6 +43,9 @@ files: {}
 # /etc/signpost-kubeconfigs.
 kubeconfigsSecret: signpost-kubeconfigs
 
+# Secret with the files of `signpost keys`. If a zone has the key `dnssec`, it is mounted in /etc/signpost-keys.
+keysSecret: signpost-keys
+
 image:
   repository: signpost
   # Default: "", which means the chart's appVersion. `latest` is refused.

@@ -1,4 +1,6 @@
 {{- $publishes := eq .Values.mode "publish" -}}
+{{- $signs := false -}}
+{{- range .Values.config.zones }}{{ $signs = or $signs .dnssec }}{{ end -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -144,6 +146,11 @@ spec:
             - name: kubeconfigs
               mountPath: /etc/signpost-kubeconfigs
               readOnly: true
+            {{- if $signs }}
+            - name: keys
+              mountPath: /etc/signpost-keys
+              readOnly: true
+            {{- end }}
             - name: state
               mountPath: /var/lib/signpost
       volumes:
@@ -156,6 +163,12 @@ spec:
             secretName: {{ .Values.kubeconfigsSecret }}
             defaultMode: 288 # 0440
             optional: true
+        {{- if $signs }}
+        - name: keys
+          secret:
+            secretName: {{ .Values.keysSecret }}
+            defaultMode: 288 # 0440
+        {{- end }}
         # Snapshots survive a restart of the container, but not of the Pod.
         - name: state
           emptyDir:
