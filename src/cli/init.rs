@@ -22,6 +22,9 @@ pub struct InitArgs {
     /// Publish the names at a DNS provider instead of delegating the zones. CONTEXT is the cluster in which ExternalDNS runs.
     #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["remove", "name_servers"])]
     publish: Option<String>,
+    /// Sign the zones with DNSSEC. Creates their keys, and prints the DS records.
+    #[arg(long, conflicts_with_all = ["remove", "publish"])]
+    dnssec: bool,
     #[command(flatten)]
     config: ConfigFile,
     /// Delete the accounts and files that this command has created. With --context: only those of these clusters.
@@ -34,12 +37,12 @@ pub struct InitArgs {
 
 /// Shows the plan, asks, and carries it out. Returns the next steps for the user.
 pub fn run(arguments: &InitArgs) -> Result<String, String> {
-    let InitArgs { selection, name_servers, publish, config, remove, yes } = arguments;
+    let InitArgs { selection, name_servers, publish, dnssec, config, remove, yes } = arguments;
     handle_signals(Some("interrupted: run the same command again to complete the work"))?;
     let (path, runtime) = (config.path.clone().unwrap_or(DEFAULT_FILE.into()), runtime()?);
     let plan = match remove {
         true => runtime.block_on(Plan::for_removal(&path, selection))?,
-        false => runtime.block_on(Plan::for_setup(&path, selection, name_servers, publish.as_deref()))?,
+        false => runtime.block_on(Plan::for_setup(&path, selection, name_servers, publish.as_deref(), *dnssec))?,
     };
     // Nothing is changed unless the plan could be shown.
     let show = |text: &str| io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());

@@ -16,6 +16,8 @@ pub(super) struct Paths {
     pub config: PathBuf,
     pub values: PathBuf,
     pub credentials: PathBuf,
+    /// DNSSEC keys. They are below `credentials`, which git ignores.
+    pub keys: PathBuf,
     pub state: PathBuf,
 }
 
@@ -23,7 +25,7 @@ impl Paths {
     pub fn beside(config: &Path) -> Paths {
         let [values, credentials, state] =
             ["signpost-values.yaml", CREDENTIALS, STATE].map(|name| config.with_file_name(name));
-        Paths { config: config.to_owned(), values, credentials, state }
+        Paths { config: config.to_owned(), values, keys: credentials.join("keys"), credentials, state }
     }
 
     pub fn record(&self) -> PathBuf {

@@ -9,7 +9,7 @@ use signpost_core::settings::{ClusterSource, DEFAULT_LISTENER, NameServer};
 use super::accounts::NAMESPACE;
 use super::files::Paths;
 use super::record::{Record, RecordedCluster};
-use crate::config::{config_option, shell_word};
+use crate::config::{KeyFile, config_option, shell_word};
 use crate::source::access::server_entry;
 
 /// Addresses that stand for the instances in printed NS records, if the user has given none (RFC 5737).
@@ -39,12 +39,12 @@ pub(super) fn next_steps(record: &Record, paths: &Paths, examples: &[String]) ->
          docs/cluster-dns.md.\n{obstacles}{installations}\n\
          Done. The tokens do not expire; `signpost init --remove{option}` revokes them.\n\
          Now start the server, or run `signpost reload{option}` if it is running:\n  signpost serve{option}\n{queries}",
-        delegation(record)
+        delegation(record, paths)
     )
 }
 
 /// Returns the records that the parent zones need.
-fn delegation(record: &Record) -> String {
+fn delegation(record: &Record, paths: &Paths) -> String {
     let (addresses, condition) = match &record.name_servers[..] {
         [] => (EXAMPLE_ADDRESSES.map(IpAddr::from).to_vec(), ",\nwith the same addresses as in `nameServers`"),
         addresses => (addresses.to_vec(), ""),
@@ -55,7 +55,14 @@ fn delegation(record: &Record) -> String {
     let outermost: Vec<&Name> = zones.iter().filter(is_outermost).collect();
     let records = NameServer::records(&record.name_servers(&addresses), &outermost, &Name::root());
     let records: String = records.lines().map(|line| format!("  {line}\n")).collect();
-    format!("Let the instances listen on port 53, and add these records to the parent zone{condition}:\n{records}")
+    let ds_record = |zone| Some(format!("  {}\n", KeyFile::read(&paths.keys, zone).ok()?.1.active.ds_record(zone)));
+    let signed = match zones.iter().filter_map(ds_record).collect::<String>() {
+        records if records.is_empty() => records,
+        records => format!("When the delegation works, also add these (docs/dnssec.md):\n{records}"),
+    };
+    format!(
+        "Let the instances listen on port 53, and add these records to the parent zone{condition}:\n{records}{signed}"
+    )
 }
 
 /// Returns the commands that install or update the instances in a cluster, and the block that makes CoreDNS use them.
@@ -73,8 +80,16 @@ fn installation(
     let (name, values) = (&choice.name, absolute(&paths.values));
     let fixed = cluster_ip.map(|address| format!(" --set service.clusterIP={address}")).unwrap_or_default();
     let address = cluster_ip.map_or("CLUSTER_IP_OF_THE_SERVICE".to_owned(), |address| address.to_string());
+    let keys = match record.is_signed {
+        true => format!(
+            "  kubectl {kubectl} create secret generic signpost-keys --from-file {} \\\n    \
+             --dry-run=client -o yaml | kubectl {kubectl} apply -f -\n",
+            absolute(&paths.keys)
+        ),
+        false => String::new(),
+    };
     format!(
-        "Install two instances in {name}:\n  \
+        "Install two instances in {name}:\n{keys}  \
          kubectl {kubectl} create secret generic signpost-kubeconfigs \\\n{files}    \
          --dry-run=client -o yaml | kubectl {kubectl} apply -f -\n  \
          helm {helm} upgrade --install --wait signpost config/helm/signpost \\\n    \

@@ -9,7 +9,9 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use signpost_core::dnssec::Algorithm;
 use signpost_core::model::{HostName, Label, count_of};
+use signpost_core::names::Name;
 
 use super::accounts::{self, Account, KubeObject};
 use super::files::{FileChange, Paths, check_unused, read};
@@ -18,7 +20,7 @@ use super::record::{self, Format, Record, RecordedCluster};
 use super::survey::Survey;
 use super::{Cluster, ContextChoice, Selection};
 use crate::atomic_file;
-use crate::config::config_option;
+use crate::config::{KeyFile, config_option};
 
 /// Changes of clusters and files. Its `Display` form is what the user confirms.
 pub struct Plan {
@@ -54,10 +56,16 @@ impl Plan {
         selection: &Selection,
         name_servers: &[IpAddr],
         publish: Option<&str>,
+        is_signed: bool,
     ) -> Result<Plan, String> {
         let paths = Paths::beside(config);
         let earlier = paths.read_record()?;
         match &earlier {
+            Some(record) if is_signed && !record.is_signed => {
+                return Err(
+                    "this directory is set up without DNSSEC: follow docs/dnssec.md to sign its zones".to_owned()
+                );
+            }
             Some(record) => check_same_zones(record, selection, name_servers)?,
             None => selection.check_complete().and(check_unused(&paths.config)).and(check_unused(&paths.values))?,
         }
@@ -71,6 +79,7 @@ impl Plan {
         let record = earlier.unwrap_or_else(|| Record {
             config: config.file_name().unwrap_or_default().into(),
             name_servers: name_servers.to_vec(),
+            is_signed,
             ..Record::new(selection, &routes)
         });
         let service = surveyed.iter().find_map(|(survey, _)| survey.example.as_ref()).zip(record.zones.first());
@@ -246,6 +255,14 @@ impl Plan {
         Ok(())
     }
 
+    /// Returns the signed zones that have no key yet. Once the configuration exists, a missing key is an error instead,
+    /// because a new one would not match the parent's DS record.
+    fn zones_without_key(&self) -> Vec<Name> {
+        let is_new = self.record.is_signed && self.examples.is_some() && !self.paths.config.exists();
+        let zones = self.record.all_zones().filter_map(|zone| Name::parse(zone).ok());
+        zones.filter(|zone| is_new && !KeyFile::path(&self.paths.keys, zone).exists()).collect()
+    }
+
     fn record_text(&self) -> String {
         serde_json::to_string_pretty(&self.record).expect("the keys of the record are strings") + "\n"
     }
@@ -316,6 +333,9 @@ impl Plan {
             plan.remove_accounts(Cluster { account: Account::SignpostPublish, ..cluster }, &known.token_secret).await?;
             plan.last_files.extend(FileChange::deletion(file));
         }
+        if is_last && earlier.is_signed {
+            plan.notes.push(format!("{} stays, because DS records may depend on its keys.", plan.paths.keys.display()));
+        }
         for (path, format) in plan.paths.with_formats() {
             let Some(text) = read(&path)? else { continue };
             let new = if !is_last {
@@ -368,6 +388,9 @@ impl Plan {
         let created = atomic_file::create_private_directory(credentials);
         created.map_err(|error| format!("{}: cannot be created: {error}", credentials.display()))?;
         self.first_files.iter().try_for_each(|change| change.apply(credentials))?;
+        for zone in self.zones_without_key() {
+            KeyFile::create(&self.paths.keys, &zone, Algorithm::EcdsaP256Sha256, KeyFile::DEFAULT_TTL)?;
+        }
         for change in &self.clusters {
             change.apply().await?;
         }
@@ -394,8 +417,11 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.clusters.iter().filter(|change| !change.is_empty()).try_for_each(|change| change.fmt(f))?;
-        let files: String =
+        let mut files: String =
             self.first_files.iter().chain(&self.last_files).map(|change| format!("  {change}\n")).collect();
+        for zone in self.zones_without_key() {
+            files += &format!("  write {}, with a new key\n", KeyFile::path(&self.paths.keys, &zone).display());
+        }
         match (self.is_empty(), files.is_empty()) {
             (true, _) => writeln!(f, "Nothing to change.")?,
             (false, true) => {}

@@ -34,6 +34,9 @@ pub(super) struct Record {
     pub hosts: BTreeMap<String, BTreeMap<String, BTreeSet<Label>>>,
     /// Public addresses of the instances.
     pub name_servers: Vec<IpAddr>,
+    /// True if the zones have DNSSEC.
+    #[serde(default)]
+    pub is_signed: bool,
     pub clusters: Vec<RecordedCluster>,
     /// Cluster that stores the DNSEndpoint objects. Its name is that of its account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -135,7 +138,8 @@ impl Record {
 
     pub fn file_text(&self, format: Format) -> String {
         let clusters: String = self.clusters.iter().map(|cluster| cluster.entry(format)).collect();
-        let [zones, name_servers] = [self.zone_section(), self.name_server_section()].map(|text| format.indent(&text));
+        let [zones, name_servers] =
+            [self.zone_section(format), self.name_server_section()].map(|text| format.indent(&text));
         match format {
             Format::Configuration => format!(
                 "# Written by `signpost init`. config/reference.yaml explains all keys. After an edit, run `signpost reload`.\n\
@@ -169,11 +173,16 @@ impl Record {
         self.publish.as_ref().map(RecordedCluster::kubeconfig).map(section).unwrap_or_default()
     }
 
-    fn zone_section(&self) -> String {
+    fn zone_section(&self, format: Format) -> String {
+        let dnssec = match format {
+            _ if !self.is_signed => String::new(),
+            Format::Configuration => format!("    dnssec: {{keys: {CREDENTIALS}/keys}}\n"),
+            Format::Values => "    dnssec: {keys: /etc/signpost-keys}\n".to_owned(),
+        };
         let mut section = "zones:\n".to_owned();
         for zone in &self.zones {
             section += &format!(
-                "  # Services of type LoadBalancer, as SERVICE.NAMESPACE.{zone}\n  - name: {}\n",
+                "  # Services of type LoadBalancer, as SERVICE.NAMESPACE.{zone}\n  - name: {}\n{dnssec}",
                 scalar(zone)
             );
         }
@@ -182,7 +191,7 @@ impl Record {
                 "  # Host names of Ingresses and routes. `claims` lets namespaces use a name and all names below it.\n";
         }
         for (zone, claims) in &self.hosts {
-            section += &format!("  - name: {}\n    schema: hosts\n    claims:\n", scalar(zone));
+            section += &format!("  - name: {}\n    schema: hosts\n{dnssec}    claims:\n", scalar(zone));
             if !claims.contains_key(zone) {
                 section += &format!("      - {{suffix: $namespace.{zone}}}\n");
             }

@@ -179,10 +179,14 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     cluster.apply(&workload("shop", "cart", 1));
     cluster.set_ingress("shop", "cart", &["172.18.255.200"]);
     let user = Newcomer::new(&[("kind-berlin", cluster.kubeconfig_text(User::Admin))]);
-    let output = user.run(&format!("{INIT} kind-berlin --name-server 192.0.2.7")).expect("the setup succeeds");
+    let output = user.run(&format!("{INIT} kind-berlin --name-server 192.0.2.7 --dnssec")).expect("the setup succeeds");
     assert!(output.contains("  ns1.fed.example.com. 3600 IN A 192.0.2.7\n"), "{output}");
     let config = signpost::config::load(&user.path("signpost.yaml")).expect("a valid configuration");
     assert_eq!(config.clusters[0].ingress.everywhere, ["172.18.255.0/24".parse().expect("a CIDR")]);
+
+    let keys = &config.zones[0].dnssec.as_ref().expect("the zone is signed").keys;
+    assert!(output.contains(&keys.active.ds_record(&config.zones[0].name)), "{output}");
+    assert!(output.contains("create secret generic signpost-keys --from-file"), "{output}");
 
     assert!(output.contains("Warning for kind-berlin: other clusters cannot reach 127.0.0.1."), "{output}");
     let commands = output.split_once("in kind-berlin:\n").and_then(|(_, rest)| rest.split_once("If that succeeds"));
@@ -199,10 +203,17 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
         "{corefile}"
     );
     let file = user.path("in-pod.yaml");
-    fs::write(&file, get("secret/signpost-config", r#"go-template={{index .data "signpost.yaml" | base64decode}}"#))
+    let content = |secret, key| get(secret, &format!(r#"go-template={{{{index .data "{key}" | base64decode}}}}"#));
+    let mounted = get("deployment/signpost", "jsonpath={..secretName} {..mountPath}");
+    assert!(mounted.contains(" signpost-keys ") && mounted.contains(" /etc/signpost-keys "), "{mounted}");
+    fs::write(user.path("fed.example.com.json"), content("secret/signpost-keys", "fed.example.com.json"))
+        .and_then(|()| {
+            fs::write(&file, content("secret/signpost-config", "signpost.yaml").replace("/etc/signpost-keys", "."))
+        })
         .expect("a writable directory");
     let in_pod = signpost::config::load(&file).unwrap_or_else(|errors| panic!("{errors}"));
     assert_eq!(in_pod.clusters[0].source, signpost_core::settings::ClusterSource::InCluster);
+    assert_eq!(in_pod.zones[0].dnssec.as_ref().map(|dnssec| &dnssec.keys), Some(keys));
     assert!(in_pod.listeners[0].policy.view.is_internal() && in_pod.name_servers.len() == 1);
     assert!(
         user.run("init --yes --remove").expect("the removal succeeds").contains("The accounts in kind-berlin stay")
