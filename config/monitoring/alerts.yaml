@@ -152,6 +152,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops or shortens responses above the rate limit. The log names a client network."
           runbook: docs/operations.md#signpostresponseslimited
+      - alert: SignpostSignaturesLimited
+        expr: rate(signpost_dnssec_over_budget_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot sign all answers for {{ $labels.names }} names."
+          runbook: docs/operations.md#signpostsignatureslimited
+      - alert: SignpostKeysRejected
+        expr: rate(signpost_dnssec_key_reloads_total{result="rejected"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read its DNSSEC keys, and would not start again."
+          runbook: docs/operations.md#signpostkeysrejected
+      - alert: SignpostKeysDiffer
+        # Not every instance that signs the zone has each key in the same role.
+        expr: >-
+          min by (zone) (count by (zone, tag, role) (signpost_dnssec_key))
+          < count by (zone) (signpost_dnssec_key{role="signing"})
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "The instances have different DNSSEC keys for {{ $labels.zone }}"
+          runbook: docs/operations.md#signpostkeysdiffer
       - alert: SignpostNotPublishing
         expr: max by (job) (signpost_publish_leader) == 0
         for: 3m

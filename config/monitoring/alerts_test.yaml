@@ -174,3 +174,27 @@ tests:
             exp_annotations:
               summary: No instance of publish writes DNSEndpoints, so the records at the provider do not change.
               runbook: docs/operations.md#signpostnotpublishing
+  - name: one instance misses the first stage of a rollover, because its file is invalid
+    interval: 1m
+    input_series:
+      - {series: 'signpost_dnssec_key{instance="a", zone="z.", tag="1", role="signing"}', values: 1x200}
+      - {series: 'signpost_dnssec_key{instance="b", zone="z.", tag="1", role="signing"}', values: 1x200}
+      - {series: 'signpost_dnssec_key{instance="a", zone="z.", tag="2", role="published"}', values: _x100 1x100}
+      - {series: 'signpost_dnssec_key_reloads_total{instance="b", result="rejected"}', values: 0x100 0+30x100}
+    alert_rule_test:
+      - {eval_time: 90m, alertname: SignpostKeysDiffer, exp_alerts: []}
+      - {eval_time: 90m, alertname: SignpostKeysRejected, exp_alerts: []}
+      - eval_time: 110m
+        alertname: SignpostKeysRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b, result: rejected}
+            exp_annotations:
+              summary: b cannot read its DNSSEC keys, and would not start again.
+              runbook: docs/operations.md#signpostkeysrejected
+      - eval_time: 170m
+        alertname: SignpostKeysDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, zone: z.}
+            exp_annotations:
+              summary: The instances have different DNSSEC keys for z.
+              runbook: docs/operations.md#signpostkeysdiffer
