@@ -53,7 +53,7 @@ pub fn measure(server: &Server, mix: Mix, queries: &Path, rate: u32, time: Durat
             command.args(["-e", "-E", &format!("10:{cookie}")])
         }
         Mix::Subnet | Mix::MixedSubnet => command.args(["-e", "-E", SUBNET]),
-        Mix::A | Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::Case | Mix::Browser(_) => &mut command,
+        Mix::A | Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::Case | Mix::Browser(_) | Mix::MissingHost => &mut command,
     };
     let before = server.cpu()?;
     let output = command.output()?;

@@ -12,6 +12,7 @@ mod options;
 pub mod peers;
 pub mod report;
 pub mod servers;
+mod signed;
 mod workers;
 
 use std::env;
@@ -122,6 +123,7 @@ fn bench(name: &str, options: &Options) -> io::Result<bool> {
     let mut about = report::machine(server_cores, own);
     println!("{about}");
     let sections = match options.workers {
+        None if options.dnssec => vec![signed::measure(options, core)?],
         None => {
             let mut sections = if options.mixes.is_empty() { Vec::new() } else { compare(options, core, &mut about)? };
             sections.extend(measure_browsers(options, core)?);

@@ -39,6 +39,7 @@ pub const HELP: &str = "Options:
   --write FILE         also writes the tables to a file, as Markdown
   --dnsperf            repeats the measurement with dnsperf at a fixed rate
   --dnsperf-rate N     queries per second of dnsperf; default 50000
+  --dnssec             compares signed answers with unsigned ones and with Knot's onlinesign, and measures a flood
   --workers N          compares N workers on N cores with one worker on one core, at a low rate";
 
 pub struct Options {
@@ -60,6 +61,8 @@ pub struct Options {
     pub loaded: bool,
     /// Workers of Signpost, each on its own core. `None` compares servers on one core.
     pub workers: Option<u16>,
+    /// True if only signed zones are measured.
+    pub dnssec: bool,
     pub help: bool,
     /// Arguments as given, for the report.
     pub arguments: Vec<String>,
@@ -81,6 +84,7 @@ impl Options {
             networks: 0,
             loaded: false,
             workers: None,
+            dnssec: false,
             help: false,
             // cargo passes --bench to every benchmark.
             arguments: arguments.iter().filter(|argument| *argument != "--bench").cloned().collect(),
@@ -102,6 +106,7 @@ impl Options {
                 "--places" => options.networks = network_count(value()?)?,
                 "--load" => options.loaded = true,
                 "--workers" => options.workers = Some(workers(value()?)?),
+                "--dnssec" => options.dnssec = true,
                 "--help" => options.help = true,
                 other => return Err(format!("unknown option {other}. {HELP}")),
             }

@@ -53,7 +53,7 @@ pub struct Server {
     /// Size of the sockets' receive buffer in bytes, or the reason why it could not be set.
     pub receive_buffer: Result<usize, String>,
     process: Process,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 /// Program of a server and the function that prepares its directory.
@@ -145,7 +145,7 @@ impl Server {
         });
         let receive_buffer = Err("it was not set".into());
         let ServerCommand { name, version, addresses, .. } = command;
-        let mut server = Server { name, version, address, addresses, receive_buffer, process, _directory: directory };
+        let mut server = Server { name, version, address, addresses, receive_buffer, process, directory };
         let mut random = Random::new(2);
         let answered = try_wait_for(START_TIMEOUT, || {
             if let Err(error) =
@@ -175,6 +175,7 @@ impl Server {
         let mix = match self.addresses {
             ExpectedAddresses::All | ExpectedAddresses::NearestFirst | ExpectedAddresses::Nearest => Mix::A,
             ExpectedAddresses::NearestGateway(gateways) => Mix::Browser(gateways),
+            ExpectedAddresses::Signed => Mix::Browser(Gateways::DualStack),
         };
         write_burst(mix, 1, 0, &mut query, random);
         client.send_to(&query, self.address)?;
@@ -182,6 +183,14 @@ impl Server {
         let length = client.recv(&mut answer)?;
         answer.truncate(length);
         Ok(answer)
+    }
+
+    /// Replaces Signpost's configuration by another file in its directory.
+    pub fn reload_from(&self, file: &str) -> io::Result<()> {
+        let config = self.directory.path().join("signpost.yaml");
+        fs::rename(self.directory.path().join(file), &config)?;
+        let output = Command::new(env!("CARGO_BIN_EXE_signpost")).args(["reload", "--config"]).arg(config).output()?;
+        output.status.success().then_some(()).ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr)))
     }
 
     /// Returns the end of the server's output.

@@ -17,7 +17,7 @@ use super::client_networks::{REGIONS, nearest_cluster};
 use super::queries::{CLUSTERS, SUBNET_FIRST_OCTET, client_subnet, expect_equal, sorted};
 use super::server_data::RECEIVE_BUFFER;
 
-const ZONE: &str = "example.com";
+pub const ZONE: &str = "example.com";
 const NAMES: u32 = 10_000;
 const NAMES_PER_ROUTE: u32 = 10;
 /// Number of client networks with a known location. Each is a /24.
@@ -72,9 +72,18 @@ fn network(number: u32) -> Ipv4Addr {
 
 /// Returns a query for a random name from a random network. A, AAAA and HTTPS are equally likely.
 pub fn query(random: &mut Random) -> Vec<u8> {
+    query_for(random, |random| host_name(random.below(NAMES)))
+}
+
+/// Returns such a query for a new name that does not exist.
+pub fn missing(random: &mut Random) -> Vec<u8> {
+    query_for(random, |random| format!("{:016x}.{ZONE}", random.draw()))
+}
+
+fn query_for(random: &mut Random, name: fn(&mut Random) -> String) -> Vec<u8> {
     let qtype = [rtype::A, rtype::AAAA, rtype::HTTPS][random.below(3) as usize];
     let [a, b, c, _] = network(random.below(NETWORKS)).octets();
-    let query = TestQuery::new(&host_name(random.below(NAMES)), qtype).mixed_case(random.draw());
+    let query = TestQuery::new(&name(random), qtype).mixed_case(random.draw());
     let mut query = query.edns(1232).option(8, &[0, 1, 24, 0, a, b, c]);
     query.opt.as_mut().expect("the query has EDNS").dnssec_ok = true;
     query.to_vec()
@@ -110,6 +119,19 @@ fn hints(parameter: &SvcParamValue) -> Vec<IpAddr> {
         SvcParamValue::Ipv6Hint(hints) => hints.0.iter().map(|address| address.0.into()).collect(),
         _ => Vec::new(),
     }
+}
+
+/// Returns a zone file for other servers. Its answers have as many records as those of Signpost, but are the same everywhere.
+pub fn zone_file(gateways: Gateways) -> String {
+    let record = |address: IpAddr| format!("{} {address}", if address.is_ipv4() { "A" } else { "AAAA" });
+    let https = |cluster| {
+        let [first, second] = gateways.addresses(cluster);
+        let separator = if second.is_ipv4() { "," } else { " ipv6hint=" };
+        format!("HTTPS {} . alpn=h2 ipv4hint={first}{separator}{second}", cluster + 1)
+    };
+    let records = Vec::from_iter(gateways.addresses(0).map(record).into_iter().chain((0..CLUSTERS).map(https)));
+    let host = |number| records.iter().map(move |record| format!("{}. 30 {record}\n", host_name(number)));
+    [ZONE_FILE.to_owned()].into_iter().chain((0..NAMES).flat_map(host)).collect()
 }
 
 /// Writes zone, manifests and configuration for Signpost with one worker, and returns the path of the configuration.

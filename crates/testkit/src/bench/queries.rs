@@ -64,6 +64,8 @@ pub enum Mix {
     Case,
     /// A, AAAA and HTTPS records of host names. This mix needs a server with the data of [`browsers`].
     Browser(Gateways),
+    /// The same queries for names that do not exist. Each name is new.
+    MissingHost,
 }
 
 /// Addresses that a correct answer contains.
@@ -77,6 +79,8 @@ pub enum ExpectedAddresses {
     Nearest,
     /// Addresses of the nearest gateway, for [`Mix::Browser`].
     NearestGateway(Gateways),
+    /// Any records with a signature, for [`Mix::Browser`] and [`Mix::MissingHost`].
+    Signed,
 }
 
 /// Kind of one query. The message ID contains it, so that an answer can be checked without its query.
@@ -117,13 +121,14 @@ impl Mix {
             Mix::Case => "case",
             Mix::Browser(Gateways::DualStack) => "browser",
             Mix::Browser(Gateways::Ipv4) => "browser-ipv4",
+            Mix::MissingHost => "missing-host",
         }
     }
 
     fn kind(self, random: &mut Random) -> Kind {
         match self {
             Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case | Mix::Browser(_) => Kind::A,
-            Mix::NxDomain => Kind::NxDomain,
+            Mix::NxDomain | Mix::MissingHost => Kind::NxDomain,
             Mix::Srv => Kind::Srv,
             Mix::Mixed | Mix::MixedSubnet => match random.below(10) {
                 0 => Kind::Srv,
@@ -177,7 +182,8 @@ pub fn write_burst(mix: Mix, count: usize, tag: u16, burst: &mut Vec<u8>, random
     let long = match mix {
         Mix::A | Mix::Edns | Mix::Cookie | Mix::ServerCookie | Mix::Subnet | Mix::Case => random.below(2) == 1,
         Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::MixedSubnet => true,
-        Mix::Browser(_) => return (0..count).for_each(|_| write_browser_query(tag, burst, random)),
+        Mix::Browser(_) => return (0..count).for_each(|_| write_with_tag(&browsers::query(random), tag, burst)),
+        Mix::MissingHost => return (0..count).for_each(|_| write_with_tag(&browsers::missing(random), tag, burst)),
     };
     for _ in 0..count {
         let start = burst.len() + 12;
@@ -225,9 +231,9 @@ fn randomize_case(question: &mut [u8], random: &mut Random) {
     }
 }
 
-fn write_browser_query(tag: u16, out: &mut Vec<u8>, random: &mut Random) {
+fn write_with_tag(query: &[u8], tag: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&(WITH_EDNS | tag & TAG_MASK).to_be_bytes());
-    out.extend_from_slice(&browsers::query(random)[2..]);
+    out.extend_from_slice(&query[2..]);
 }
 
 fn write_query(mix: Mix, long: bool, tag: u16, out: &mut Vec<u8>, random: &mut Random) {
@@ -306,7 +312,13 @@ pub fn check_answer(answer: &[u8], addresses: ExpectedAddresses, count: u64) -> 
     let edns = u16::from(field(0) & WITH_EDNS != 0);
     // QR and AA; RCODE; answers, authority, additional.
     let actual = [field(2), field(6), field(8), field(10)];
-    if let ExpectedAddresses::NearestGateway(gateways) = addresses {
+    if addresses == ExpectedAddresses::Signed {
+        // QR, AA and no TC. The header cannot show more than that there is a second record.
+        expect_equal("flags and records", &(field(2) & 0x8600, field(6) + field(8) > 1), &(0x8400, true))?;
+        let is_signed = |message: Message| message.all_sections().any(|record| record.record_type().is_rrsig());
+        let is_signed = !count.is_multiple_of(DECODE_INTERVAL) || Message::from_vec(answer).is_ok_and(is_signed);
+        return expect_equal("a signature", &is_signed, &true);
+    } else if let ExpectedAddresses::NearestGateway(gateways) = addresses {
         // The numbers of records depend on the type. The flag RD is copied from the query.
         expect_equal("flags", &(field(2) & !0x0100), &0x8400)?;
         return if count.is_multiple_of(DECODE_INTERVAL) {
