@@ -24,7 +24,7 @@ echo "Their servers are neither started nor enabled."
 
 "${sudo[@]}" bash -euo pipefail -s -- "${missing[@]}" <<'ROOT'
 export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
-# Debian would start five name servers on port 53. This file forbids it during the installation (invoke-rc.d(8)).
+# Debian would start several name servers on port 53. This file forbids it during the installation (invoke-rc.d(8)).
 policy=/usr/sbin/policy-rc.d
 if [[ ! -e $policy ]]; then
     trap 'rm -f "$policy"' EXIT
@@ -35,7 +35,7 @@ apt-get update -qq </dev/null
 apt-get install -qq -y --no-install-recommends "$@" </dev/null
 for package in "$@"; do
     case $package in
-    bind9 | dnsdist | haproxy | knot | nsd | prometheus | unbound)
+    bind9 | dnsdist | haproxy | knot | knot-resolver | nsd | pdns-recursor | prometheus | unbound)
         dpkg --listfiles "$package" | sed -n 's|.*/systemd/system/\([^/@]*\.service\)$|\1|p' |
             xargs --no-run-if-empty systemctl disable --quiet
         ;;

@@ -169,7 +169,7 @@ fn invalid_updates_get_their_response_code_and_change_nothing() {
         (signed(update([valid()]), "a", SECRET, -400), "bad_time", NotAuth, Some(TsigError::BadTime)),
         (replayed, "replayed", NotAuth, Some(TsigError::BadTime)),
         (changed(|message| message.queries.clear()), "malformed", FormErr, None),
-        (changed(|message| drop(message.queries[0].set_name(name("shop")))), "other_zone", NotAuth, None),
+        (changed(|message| _ = message.queries[0].set_name(name("shop"))), "other_zone", NotAuth, None),
         (changed(|message| message.answers = message.authorities.clone()), "forbidden", Refused, None),
         (by_a(update([valid(), outside])), "outside_zone", NotZone, None),
         (by_a(update([valid(), address])), "forbidden", Refused, None),

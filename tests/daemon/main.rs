@@ -7,6 +7,7 @@ mod commands;
 mod demo;
 mod diagnose;
 mod directives;
+mod dnssec;
 mod dump;
 mod explain;
 mod health;

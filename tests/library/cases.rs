@@ -4,6 +4,7 @@
 //! manifests, JSON as in the lists of an API server, and a real API server.
 
 mod response;
+mod signed;
 mod sources;
 mod xdp;
 

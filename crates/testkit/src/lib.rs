@@ -26,6 +26,7 @@ pub mod shared;
 pub mod signpost;
 pub mod source_code;
 pub mod tunnel;
+pub mod validators;
 pub mod veth;
 pub mod voting;
 

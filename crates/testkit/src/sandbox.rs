@@ -24,16 +24,17 @@ pub struct Sandbox {
 
 impl Default for Sandbox {
     fn default() -> Sandbox {
-        let sandbox = Sandbox {
-            namespace: NetworkNamespace::new(),
-            directory: tempfile::tempdir().expect("a temporary directory"),
-        };
-        sandbox.write("resolv.conf", &format!("nameserver {RESOLVER}\n"));
-        sandbox
+        Sandbox::with_namespace(NetworkNamespace::new())
     }
 }
 
 impl Sandbox {
+    pub fn with_namespace(namespace: NetworkNamespace) -> Sandbox {
+        let sandbox = Sandbox { namespace, directory: tempfile::tempdir().expect("a temporary directory") };
+        sandbox.write("resolv.conf", &format!("nameserver {RESOLVER}\n"));
+        sandbox
+    }
+
     pub fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }
