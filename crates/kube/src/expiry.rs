@@ -53,6 +53,11 @@ impl Expiry {
         all
     }
 
+    /// Returns the end of a certificate in DER format, from a file that another program may renew.
+    pub fn of_certificate(credential: &'static str, der: &[u8], now: Timestamp) -> Option<Expiry> {
+        Some(Expiry::new(credential, certificate_validity(der)?, true, now))
+    }
+
     /// Logs a warning if the credential should be replaced now. `cluster` names its API server.
     pub fn warn_if_near(&self, cluster: &str) {
         if self.is_near {
