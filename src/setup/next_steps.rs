@@ -36,7 +36,7 @@ pub(super) fn next_steps(record: &Record, paths: &Paths, examples: &[String]) ->
          Or keep the zones at Route 53, Cloud DNS or Cloudflare: add --publish CONTEXT to this command (docs/providers.md).\n\n\
          B. Pods. Run the commands in Signpost's directory. They need the image of `make image` in a registry: add\n\
          --set image.repository=NAME. k3s and AKS take the block in the ConfigMap coredns-custom; for GKE, see\n\
-         docs/cluster-dns.md.\n{obstacles}{installations}\n\
+         docs/cluster-dns.md. To serve all clusters from one address over TLS instead, see docs/transports.md.\n{obstacles}{installations}\n\
          Done. The tokens do not expire; `signpost init --remove{option}` revokes them.\n\
          Now start the server, or run `signpost reload{option}` if it is running:\n  signpost serve{option}\n{queries}",
         delegation(record, paths)
