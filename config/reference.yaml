@@ -201,7 +201,7 @@ clusters:
       # Name of a context in the file. Default: null, which means the file's current-context.
       context: null
 
-# Listening addresses for queries over UDP and TCP: 1 to 512 in total. Default: 127.0.0.1:8053.
+# Listening addresses for queries: 1 to 512 in total. Default: 127.0.0.1:8053.
 listeners:
   - # Required. IP addresses with a port from 1 to 65535. Addresses with brackets need quotes.
     addresses: ["127.0.0.1:8053", "[::1]:8053"]
@@ -211,7 +211,22 @@ listeners:
     #   {internal: CLUSTER}: addresses for clients inside that cluster, including its clusterIPs.
     #   bySource: depends on the client's address. It is the internal view of the cluster whose clientCidrs
     #     contain the address, else external.
+    #   byCertificate: the internal view of the cluster whose name is a DNS name in the client's certificate. It needs
+    #     tls.clientCa, and uses one view for each entry of `clusters`. Other clients are disconnected.
     view: external
+    # Transport of the queries (docs/transports.md). Default: plain.
+    #   plain: UDP and TCP without encryption.
+    #   tls: DNS over TLS, usually on port 853.
+    #   https: DNS over HTTPS with HTTP/2, at the path /dns-query.
+    #   quic: DNS over QUIC, usually on port 853. It can have the same address as a listener with tls or https.
+    transport: plain
+    # Files in PEM format, which all transports except plain need. Changed files are used after at most 2 s, without a
+    # reload. Default: null.
+    #   certificate: the certificate of the server, followed by those of intermediate authorities. Required.
+    #   key: its private key, without a password. Required.
+    #   clientCa: the authorities of which one must have signed the certificate of each client. Default: null, which
+    #     means that clients need no certificate.
+    tls: null
     # Use of the client subnet option (RFC 7871) in queries for the external view. If true, the client's
     # location is that of the subnet, else that of the query's source address. Default: true; with an internal
     # view: false.
@@ -219,16 +234,16 @@ listeners:
     # Proxies and load balancers that pass on the address of their client with the PROXY protocol, version 2
     # (docs/proxies.md). All queries from these addresses must have a PROXY header, over UDP in each datagram.
     # Queries from other addresses must not. List only the proxies: they can choose the client's address, and
-    # with it the view and the location. Up to 256 CIDRs. Default: none.
+    # with it the view and the location. Not possible with quic. Up to 256 CIDRs. Default: none.
     proxyProtocol: []
     # true: a firewall admits only clients inside the clusters, and for bySource no forged source addresses. This
     # suppresses the warning about an internal view or bySource on an address that may be reachable from outside:
     # a globally routable one, or 0.0.0.0 and [::] if the process does not run in a pod (`inCluster: true`).
-    # Default: false.
+    # Listeners with tls.clientCa cause no warning. Default: false.
     protected: false
     # Network interface whose UDP queries are taken directly from its driver (docs/xdp.md), which needs about a third
     # of the CPU time. The addresses must not be 0.0.0.0 or [::], and an interface can have up to 8. If XDP cannot be
-    # used, the sockets answer. Default: null, which means only sockets.
+    # used, the sockets answer. Only for the transport plain. Default: null, which means only sockets.
     #   NAME: the interface, for example eth0.
     #   {interface: NAME, copy: false, cache: false}: the same with options.
     #     copy: true copies the frames even if the driver supports zero copy. All listeners of an interface must agree.
@@ -317,15 +332,15 @@ limits:
   udpWorkers: auto
   # Receive buffer of each UDP socket. Bytes, 65536 to 268435456. Default: 4194304 (4 MiB).
   udpReceiveBuffer: 4194304
-  # Maximum number of open TCP connections. 1 to 65536. Default: 1024. At the limit, the connection that has
-  # been idle longest is closed for a new one. As many connections of proxies can wait for their PROXY header
-  # in addition. A change needs a restart.
+  # Maximum number of open connections over TCP, TLS, HTTPS and QUIC together. 1 to 65536. Default: 1024. At the limit,
+  # the connection that has been idle longest is closed for a new one. As many connections can wait for their PROXY
+  # header or client certificate in addition. A change needs a restart.
   tcpConnections: 1024
-  # Maximum number of open TCP connections per external client, which is a /24 (IPv4) or /56 (IPv6) network.
+  # Maximum number of open connections per external client, which is a /24 (IPv4) or /56 (IPv6) network.
   # Each address inside a cluster may use half of tcpConnections if that is more. 1 to tcpConnections. Default:
   # 32, or tcpConnections if that is lower. A change needs a restart.
   tcpConnectionsPerClient: 32
-  # Idle time after which a TCP connection is closed. 1s to 1h. Default: 10s. On listeners with an internal view,
+  # Idle time after which a connection is closed. 1s to 1h. Default: 10s. On listeners with an internal view,
   # whose clients are resolvers that reuse connections, it is always 30s.
   tcpIdle: 10s
   # Longest wait for all clusters to be synced after the start. No queries are answered during this wait. For

@@ -58,10 +58,10 @@ use tracing::{error, info, warn};
 use crate::acme::Acme;
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
-use crate::metrics::Metrics;
+use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
-use crate::net::{self, BindError, BoundListener, Resources, Updates};
+use crate::net::{self, BindError, BoundListener, CertificateError, Certificates, Resources, Updates};
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
@@ -92,6 +92,8 @@ pub enum DaemonError {
     Zone(String),
     #[error("{0}")]
     LocationFile(LocationFileError),
+    #[error("{0}")]
+    Certificate(CertificateError),
     #[error("{0}")]
     Source(signpost_kube::AccessError),
     #[error("{0}")]
@@ -177,6 +179,7 @@ struct Daemon {
     /// Writer of the query log, started when the log is first enabled. It keeps running if a reload disables the log.
     query_log_writer: Option<QueryLogWriter>,
     connections: Connections,
+    certificates: Certificates,
     /// Sockets and tasks of each listener. The key omits the XDP settings ([`Listener::without_xdp`]).
     listeners: HashMap<Listener, ActiveListener>,
     xdp: XdpService,
@@ -219,13 +222,15 @@ impl Daemon {
             }
         })?;
         loaded.log_warnings();
-        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
+        let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
         // Sources of inherited clusters start after the handover, so that the inherited state cannot overwrite their lists.
         let is_read_now = |cluster: &ClusterConfig| offer.is_none_or(|offer| !offer.covers(cluster));
         let prepared = prepare_sources(&config, is_read_now).await?;
         let secrets = prepare_secrets(&config, None).await?;
         check_listeners(&config, &inherited)?;
         let metrics = Metrics::new();
+        let scraped = certificates.clone();
+        metrics.add_source(move |scrape| scraped.write_metrics(scrape));
         let query_log = QueryLog::new(metrics.clone());
         let mut query_log_writer = None;
         configure_query_log(&query_log, &mut query_log_writer, config.query_log).map_err(DaemonError::QueryLog)?;
@@ -301,6 +306,7 @@ impl Daemon {
             query_log,
             query_log_writer,
             connections,
+            certificates,
             listeners: HashMap::new(),
             xdp,
             admin: None,
@@ -402,7 +408,8 @@ fn start_writer(
 
 /// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
 fn check_listeners(config: &Config, inherited: &InheritedSockets) -> Result<(), DaemonError> {
-    for listener in config.listeners.iter().filter(|listener| !inherited.contains(SocketRole::Udp, listener.address)) {
+    let is_new = |new: &&Listener| !inherited.contains(SocketRole::for_connections(new.protocol()), new.address);
+    for listener in config.listeners.iter().filter(is_new) {
         drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
     }
     Ok(())
@@ -426,8 +433,8 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
 impl Daemon {
     /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
-        let mut limit_checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
-        let mut key_checks = tokio::time::interval(key_files::CHECK_INTERVAL);
+        let ended = |task: &str| DaemonError::TaskEnded { task: task.to_owned() };
+        let mut checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
@@ -464,11 +471,10 @@ impl Daemon {
                     self.reload(prepared).await?;
                 }
                 () = wait_until(sync_deadline) => {}
-                _ = limit_checks.tick() => self.admin_state.rate_limit.check(Instant::now()),
+                _ = checks.tick() => self.check_periodically(),
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
-                _ = key_checks.tick() => self.check_key_files(),
                 () = self.registrations.changed.notified() => self.schedule_registrations(),
                 () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))), if !is_upgrading => {
                     self.apply_discovered_at = None;
@@ -487,23 +493,22 @@ impl Daemon {
                 ) => {
                     return Err(DaemonError::TaskEnded { task });
                 }
-                Some(ended) = OptionFuture::from(self.writer.as_mut()) => {
+                Some(result) = OptionFuture::from(self.writer.as_mut()) => {
                     self.writer = None;
-                    let task = "the writer of DNSEndpoints".to_owned();
-                    return ended.map_err(|_| DaemonError::TaskEnded { task })?.map_err(DaemonError::Publish);
+                    return result.map_err(|_| ended("the writer of DNSEndpoints"))?.map_err(DaemonError::Publish);
                 }
-                _ = &mut self.acme_task.task => {
-                    return Err(DaemonError::TaskEnded { task: "the receiver of dynamic updates".to_owned() });
-                }
-                () = self.snapshot_task.ended() => {
-                    return Err(DaemonError::TaskEnded { task: "the snapshot writer".to_owned() });
-                }
+                _ = &mut self.acme_task.task => return Err(ended("the receiver of dynamic updates")),
+                () = self.snapshot_task.ended() => return Err(ended("the snapshot writer")),
             }
         }
     }
 
-    /// Schedules the update of the configuration if DNSSEC keys have changed.
-    fn check_key_files(&mut self) {
+    /// Reports exceeded rate limits, reloads changed certificates, and schedules the use of changed DNSSEC keys.
+    fn check_periodically(&mut self) {
+        self.admin_state.rate_limit.check(Instant::now());
+        if !self.certificates.is_empty() {
+            block_in_place(|| self.certificates.refresh());
+        }
         if !self.key_files.changed(&self.config, &self.admin_state.metrics).is_empty() {
             self.apply_discovered_at.get_or_insert(Instant::now());
         }
@@ -518,7 +523,9 @@ impl Daemon {
     }
 
     fn serve(&mut self, listener: Listener, bound: BoundListener) {
-        info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), "serving");
+        let transport = listener.tls.as_ref().map(|tls| tls.protocol.label());
+        info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), transport, "serving");
+        let bound = bound.with_certificates(self.certificates.clone());
         let stop = CancellationToken::new();
         let running = bound.serve(&self.resources, self.connections.clone(), stop.clone());
         self.listeners.insert(listener.without_xdp(), ActiveListener { stop, running });

@@ -19,6 +19,7 @@ pub(crate) use labels::label_set;
 pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::metrics::Scrape;
+use signpost_core::settings::Protocol;
 use signpost_core::wire::batch::DatagramDrop;
 use signpost_xdp::XdpMetrics;
 
@@ -59,10 +60,11 @@ pub struct UdpCounters {
     own: Arc<TransportCounters>,
 }
 
-/// Counters of all TCP connections, shared by their tasks.
+/// Counters of all TCP and QUIC connections, shared by their tasks.
 #[derive(Default)]
 pub struct TcpCounters {
-    shared: TransportCounters,
+    /// Counters of each protocol. Encrypted protocols have none, and no metrics, until a listener uses them.
+    protocols: [OnceLock<Box<TransportCounters>>; Protocol::LABELS.len()],
     open: AtomicU64,
     closed: Counters<CloseReason>,
     accept_errors: AtomicU64,
@@ -86,7 +88,7 @@ const MAX_ZONE_LABELS: usize = 16;
 const NO_ZONE_LABEL: &str = "none";
 const OTHER_ZONES_LABEL: &str = "other";
 
-/// Counters of one transport (UDP or TCP). The alignment is two cache lines, because the hardware prefetches
+/// Counters of one transport. The alignment is two cache lines, because the hardware prefetches
 /// lines in pairs. No two workers then share a pair.
 #[derive(Default)]
 #[repr(align(128))]
@@ -214,18 +216,33 @@ impl Drop for UdpCounters {
 }
 
 impl TcpCounters {
-    /// Counts an answer sent over TCP. `zone` is the DNS zone's index from `Metrics::zone_label`.
-    pub fn count_answer(&self, outcome: AnswerOutcome, zone: u8) {
-        self.shared.count_answers(outcome, zone, 1);
+    fn of(&self, protocol: Protocol) -> &TransportCounters {
+        self.protocols[protocol.index()].get_or_init(Box::default)
     }
 
-    /// Records the time from receiving to sending for `answers` TCP answers that each took `time`.
-    pub fn record_duration(&self, answers: u64, time: Duration) {
-        self.shared.durations.add(answers, time);
+    /// Makes the metrics of a protocol appear before its first answer.
+    pub fn add_protocol(&self, protocol: Protocol) {
+        self.of(protocol);
+    }
+
+    /// Returns the label and the counters of TCP, and of each other protocol in use.
+    fn in_use(&self) -> impl Iterator<Item = (&'static str, &TransportCounters)> {
+        self.add_protocol(Protocol::Plain);
+        Protocol::LABELS.iter().zip(&self.protocols).filter_map(|(label, counters)| Some((*label, &**counters.get()?)))
+    }
+
+    /// Counts an answer. `zone` is the DNS zone's index from `Metrics::zone_label`.
+    pub fn count_answer(&self, protocol: Protocol, outcome: AnswerOutcome, zone: u8) {
+        self.of(protocol).count_answers(outcome, zone, 1);
+    }
+
+    /// Records the time from receiving to sending for `answers` answers that each took `time`.
+    pub fn record_duration(&self, protocol: Protocol, answers: u64, time: Duration) {
+        self.of(protocol).durations.add(answers, time);
     }
 
     pub fn count_drop(&self, reason: DropReason) {
-        self.shared.dropped.increment(reason);
+        self.of(Protocol::Plain).dropped.increment(reason);
     }
 
     pub fn connection_opened(&self) {
@@ -334,8 +351,9 @@ impl Metrics {
             udp.add(&totals.ended);
             totals.workers.iter().for_each(|worker| udp.add(worker));
         }
-        self.write_answers(Transport::Udp.label(), &udp, &mut scrape);
-        self.write_answers(Transport::Tcp.label(), &self.tcp.shared, &mut scrape);
+        let transports = self.tcp.in_use().chain([(Transport::Udp.label(), &udp)]);
+        let transports: Vec<_> = transports.map(|(label, counters)| ([("transport", label)], counters)).collect();
+        transports.iter().for_each(|([(_, label)], counters)| self.write_answers(label, counters, &mut scrape));
         self.write_transports(&udp, &mut scrape);
         lock(&self.xdp).iter().filter_map(Weak::upgrade).for_each(|interface| interface.write(&mut scrape));
         lock(&self.sources).iter().for_each(|source| source(&mut scrape));
@@ -346,7 +364,7 @@ impl Metrics {
         let mut histograms = vec![encoding::histogram(
             "signpost_answer_duration_seconds",
             "Time from receiving a query to sending its answer. Over UDP, one batch in 64 is measured.",
-            &[(&[("transport", "tcp")], &self.tcp.shared.durations), (&[("transport", "udp")], &udp.durations)],
+            &transports.iter().map(|(labels, counters)| (&labels[..], &counters.durations)).collect::<Vec<_>>(),
         )];
         if let Some(clusters) = self.clusters.get() {
             let help = "Time from the start of processing a change in a cluster until all answers reflect it.";
@@ -400,9 +418,9 @@ impl Metrics {
         scrape.counter("signpost_udp_send_errors_total", help, &[], udp.send_errors.load(Relaxed));
         let help = "Failed calls to receive datagrams.";
         scrape.counter("signpost_udp_receive_errors_total", help, &[], udp.receive_errors.load(Relaxed));
-        let help = "Open TCP connections.";
+        let help = "Open TCP connections, including those of TLS and HTTPS, and QUIC connections.";
         scrape.gauge("signpost_tcp_connections", help, &[], self.tcp.open_connections());
-        let help = "Closed TCP connections by cause.";
+        let help = "Closed TCP and QUIC connections by cause.";
         self.tcp.closed.write(scrape, "signpost_tcp_connections_closed_total", "cause", help);
         let help = "Failed calls to accept TCP connections.";
         scrape.counter("signpost_tcp_accept_errors_total", help, &[], self.tcp.accept_errors.load(Relaxed));

@@ -12,7 +12,7 @@ use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
 use hickory_proto::op::Message;
-use signpost_core::answer::{AnswerOutcome, Transport};
+use signpost_core::answer::AnswerOutcome;
 use signpost_core::random::Random;
 use signpost_core::settings::QueryLogConfig;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// Answered query in the queue.
 struct LoggedQuery {
     source: SocketAddr,
-    transport: Transport,
+    /// Label of the transport, as in the metrics.
+    transport: &'static str,
     outcome: AnswerOutcome,
     /// Length of the whole answer in octets.
     length: usize,
@@ -175,7 +176,7 @@ impl Sampler {
 
     /// Queues a query with its answer for the log. It never waits: if the queue is full, the sample is
     /// dropped and counted.
-    pub fn record(&self, source: SocketAddr, transport: Transport, outcome: AnswerOutcome, answer: &[u8]) {
+    pub fn record(&self, source: SocketAddr, transport: &'static str, outcome: AnswerOutcome, answer: &[u8]) {
         let Some(queue) = self.log.queue.get() else { return };
         let mut octets = [0; MAX_SAMPLE_OCTETS];
         let length = answer.len().min(MAX_SAMPLE_OCTETS);
@@ -199,7 +200,7 @@ impl LoggedQuery {
         info!(
             target: "signpost::query",
             client = %self.source,
-            transport = self.transport.label(),
+            transport = self.transport,
             view = self.outcome.view.label(),
             %name,
             r#type = %rtype,
@@ -251,7 +252,7 @@ mod tests {
         };
         let sampler = log.sampler(1);
         for _ in 0..count {
-            sampler.record(([192, 0, 2, 1], 53).into(), Transport::Udp, outcome, &[0; 12]);
+            sampler.record(([192, 0, 2, 1], 53).into(), "udp", outcome, &[0; 12]);
         }
     }
 

@@ -20,12 +20,13 @@ use std::sync::Arc;
 
 use signpost_core::control::Control;
 use signpost_core::model::{ClusterId, FederatedKey, FederatedService, Moment, View, ViewRule};
-use signpost_core::settings::Config;
+use signpost_core::settings::{Config, Listener};
 use signpost_core::table::TableReader;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use self::explain::LocationLookup;
 use crate::config::SharedConfig;
+use crate::metrics::LabelSet;
 use crate::source::status::SourceStatus;
 
 /// Capacity of the queue of read requests to the driver, the task that owns the server's state.
@@ -113,7 +114,14 @@ impl ReportSources {
     }
 }
 
-/// Describes which answers a listener gives (its view): `external`, `internal to CLUSTER` or `by source address`.
+/// Returns the address of a listener, with a scheme if its transport is encrypted: `tls://0.0.0.0:853`.
+pub fn describe_address(listener: &Listener) -> String {
+    let scheme = listener.tls.as_ref().map(|tls| format!("{}://", tls.protocol.label()));
+    format!("{}{}", scheme.unwrap_or_default(), listener.address)
+}
+
+/// Describes which answers a listener gives (its view): `external`, `internal to CLUSTER`, `by source address` or
+/// `by certificate`.
 pub fn describe_view(rule: ViewRule, config: &Config) -> String {
     match rule {
         ViewRule::Fixed(View::External) => "external".to_owned(),
@@ -122,6 +130,7 @@ pub fn describe_view(rule: ViewRule, config: &Config) -> String {
             format!("internal to {}", config.clusters.get(id.index()).map_or("", |cluster| cluster.name.as_str()))
         }
         ViewRule::BySource => "by source address".to_owned(),
+        ViewRule::ByCertificate => "by certificate".to_owned(),
     }
 }
 

@@ -14,6 +14,7 @@ use signpost_core::table::{IngressAddresses, is_exported_to};
 use signpost_core::zonefile::{self, ZoneData};
 
 use crate::daemon::{self, LoadedConfig, Offline};
+use crate::net::Certificates;
 use crate::report::explain::CandidateOrigin;
 use crate::report::notes;
 use crate::source;
@@ -74,6 +75,9 @@ impl CheckReport {
     fn check(&mut self, config: &Arc<Config>) {
         let zones = self.load_zones(config);
         self.warnings.extend(config.listener_warnings());
+        let certificates =
+            Certificates::load(&config.listeners).inspect_err(|error| self.add(false, error)).unwrap_or_default();
+        self.warnings.extend(certificates.warnings());
         self.warnings.extend(config.location_warnings().iter().map(ToString::to_string));
         let (geo_map, location_files) = daemon::read_location_files(config);
         location_files.errors.iter().for_each(|error| self.add(error.is_warning(), error));
@@ -82,7 +86,8 @@ impl CheckReport {
         if zones.len() < config.zones.len() {
             return;
         }
-        let loaded = LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files };
+        let loaded =
+            LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files, certificates };
         let offline = Offline::new(loaded, contents);
         let (control, inspector) = (&offline.control, offline.inspector());
         for (service, note) in control.notes().select(Category::is_omission) {

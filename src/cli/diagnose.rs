@@ -1,6 +1,7 @@
 //! `signpost diagnose`: checks the environment of an instance. Each finding about a problem suggests a fix.
 
 pub mod dnssec;
+mod encrypted;
 mod lookup;
 mod provider;
 mod stub;
@@ -30,6 +31,7 @@ use crate::atomic_file::{self, FileReplacement};
 use crate::config::config_option;
 use crate::daemon::LoadedConfig;
 use crate::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
+use crate::report::describe_address;
 use crate::report::directives::ClusterDirectives;
 use crate::report::status::{HealthSummary, ServerStatus, SyncState};
 use crate::source::dispatch;
@@ -113,7 +115,7 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         printer.print("zone file", &Finding::warned(warning.to_string()));
     }
-    for warning in config.listener_warnings() {
+    for warning in config.listener_warnings().into_iter().chain(loaded.certificates.warnings()) {
         printer.print("listener", &Finding::warned(warning));
     }
     for (interface, finding) in xdp::check_interfaces(&config.listeners) {
@@ -290,10 +292,15 @@ fn check_server(status: &ServerStatus) -> Vec<Finding> {
     findings
 }
 
-/// Queries each listener for each zone, over UDP and TCP.
+/// Queries each listener for each zone, over UDP and TCP. Encrypted listeners are only contacted.
 fn check_listeners(config: &Config, printer: &mut FindingPrinter) {
     for listener in &config.listeners {
         let address = local_address(listener.address);
+        if listener.tls.is_some() {
+            let finding = encrypted::check_listener(address, listener.protocol());
+            printer.print(&format!("listener {}", describe_address(listener)), &finding);
+            continue;
+        }
         let internal = matches!(listener.policy.view, ViewRule::Fixed(View::Internal(_)));
         for zone in &config.zones {
             // Zones of the schema mcs refuse clients outside of all clusters, such as this process.

@@ -18,7 +18,7 @@ zones: [{name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a
 clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
 clusterSecrets: {kubeconfig: a}
 publish: {kubeconfig: a}
-listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}}]
+listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}
 ";
 

@@ -1,16 +1,12 @@
 //! Reload of DNSSEC keys without a signal, because Kubernetes replaces the files of a mounted Secret silently.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use signpost_core::settings::{Config, DnssecConfig, ZoneConfig};
 use tracing::{info, warn};
 
 use crate::config::KeyFile;
 use crate::metrics::{Metrics, ReloadResult};
-
-/// Time between two reads of the key files.
-pub const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reader of the key files. It remembers the errors of the last read, to log each only once.
 #[derive(Default)]

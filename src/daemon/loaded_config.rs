@@ -11,6 +11,7 @@ use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};
 use crate::config::{ConfigOrigin, zone_data};
+use crate::net::Certificates;
 use crate::source::access::digest_kubeconfigs;
 
 /// Configuration with the content of all files that it names.
@@ -21,6 +22,7 @@ pub struct LoadedConfig {
     /// Client locations. An unusable location file does not prevent the start.
     pub geo_map: GeoMap,
     pub location_files: LocationFilesReport,
+    pub certificates: Certificates,
 }
 
 impl LoadedConfig {
@@ -50,8 +52,9 @@ impl LoadedConfig {
         if let Some((zone, owner)) = owners.find(|(_, owner)| owner.labels().any(is_reserved_label)) {
             return Err(DaemonError::Zone(format!("the zone {zone} cannot be signed: {owner} has the octet 0 or 255")));
         }
+        let certificates = Certificates::load(&config.listeners).map_err(DaemonError::Certificate)?;
         let (geo_map, location_files) = read_location_files(&config);
-        Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files })
+        Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files, certificates })
     }
 
     pub(super) fn log_warnings(&self) {
@@ -62,7 +65,7 @@ impl LoadedConfig {
         if self.config.is_publishing {
             return;
         }
-        for warning in self.config.listener_warnings() {
+        for warning in self.config.listener_warnings().into_iter().chain(self.certificates.warnings()) {
             warn!("{warning}");
         }
         for warning in self.config.location_warnings() {

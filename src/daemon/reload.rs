@@ -102,7 +102,7 @@ impl Daemon {
             warn!("{warning}");
         }
         let zones = self.admin_state.config.load().zones.clone();
-        let loaded = LoadedConfig { config, zones, geo_map, location_files };
+        let loaded = LoadedConfig { config, zones, geo_map, location_files, certificates: self.certificates.clone() };
         self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new() }).await
     }
 
@@ -120,9 +120,12 @@ impl Daemon {
         let secrets = prepare_secrets(&loaded.config, Some(&self.config)).await?;
         // Ports of the current listeners become free when these stop. For all others, only binding shows
         // whether they are free.
-        let ports: Vec<u16> = self.listeners.keys().map(|listener| listener.address.port()).collect();
+        let is_in_use = |new: &Listener| {
+            let mut same_port = self.listeners.keys().filter(|old| old.address.port() == new.address.port());
+            same_port.any(|old| old.protocol().competes_with(new.protocol()))
+        };
         let mut bound = Vec::new();
-        for listener in loaded.config.listeners.iter().filter(|l| !ports.contains(&l.address.port())) {
+        for listener in loaded.config.listeners.iter().filter(|listener| !is_in_use(listener)) {
             let socket = net::bind(listener, &loaded.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
             bound.push((listener.clone(), socket));
         }
@@ -145,7 +148,7 @@ impl Daemon {
     fn keeps_listener(&self, config: &Config, listener: &Listener) -> bool {
         let name = |config: &Config| match listener.policy.view {
             ViewRule::Fixed(View::Internal(id)) => config.clusters.get(id.index()).map(|cluster| cluster.name.clone()),
-            ViewRule::Fixed(View::External) | ViewRule::BySource => None,
+            ViewRule::Fixed(View::External) | ViewRule::BySource | ViewRule::ByCertificate => None,
         };
         config.listeners.iter().any(|new| new.without_xdp() == listener.without_xdp())
             && name(config) == name(&self.config)
@@ -203,7 +206,8 @@ impl Daemon {
         loaded: LoadedConfig,
         sources: Vec<(ClusterId, PreparedSource)>,
     ) -> Result<(), DaemonError> {
-        let LoadedConfig { config, zones, geo_map, location_files } = loaded;
+        let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
+        self.certificates.replace(&certificates);
         let (mut driver, queue) = self.driver_task.stop().await?;
         // A geo map belongs to the clusters of one configuration, so the old watcher must not publish another one.
         self.location_watcher.stop().await;

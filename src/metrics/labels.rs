@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use signpost_core::answer::{DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::metrics::Scrape;
+use signpost_core::settings::Protocol;
 use signpost_core::wire::batch::DatagramDrop;
 
 /// Treatment of a response that exceeds the response rate limit.
@@ -16,7 +17,7 @@ pub enum LimitAction {
     Sent,
 }
 
-/// Reason why a TCP connection ended.
+/// Reason why a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
     /// Closed by the peer between two messages.
@@ -38,6 +39,10 @@ pub enum CloseReason {
     LongProxyHeader,
     /// PROXY header of a peer that is not a known proxy.
     UnknownProxy,
+    /// Failed handshake of an encrypted transport, for example because the client's certificate is missing or invalid.
+    Handshake,
+    /// Valid client certificate that does not name exactly one cluster.
+    UnknownCluster,
     /// Closed to make room for a new connection, because it had been idle the longest.
     Evicted,
     /// Closed immediately, because the client has the maximum number of connections.
@@ -150,6 +155,8 @@ label_set!(RcodeClass {
 });
 label_set!(ViewClass { External = "external", Internal = "internal" });
 label_set!(Transport { Udp = "udp", Tcp = "tcp" });
+// The connections of a plain listener use TCP.
+label_set!(Protocol { Plain = "tcp", Tls = "tls", Https = "https", Quic = "quic" });
 label_set!(DropReason { TooShort = "short", Response = "response", RateLimit = "rate_limit" });
 label_set!(LimitAction { Dropped = "dropped", Slipped = "slipped", Sent = "sent" });
 label_set!(DatagramDrop {
@@ -172,6 +179,8 @@ label_set!(CloseReason {
     ProxyHeader = "proxy_header",
     LongProxyHeader = "long_proxy_header",
     UnknownProxy = "unknown_proxy",
+    Handshake = "handshake",
+    UnknownCluster = "unknown_cluster",
     Evicted = "evicted",
     ClientLimit = "client_limit",
     Shutdown = "stop",

@@ -21,7 +21,7 @@ fn udp_and_tcp_counters_are_summed() {
     metrics.tcp().count_drop(DropReason::Response);
     b.count_datagram_drop(DatagramDrop::Oversized);
     b.count_send_error();
-    metrics.tcp().count_answer(outcome(RcodeClass::Refused, ViewClass::External, false), 0);
+    metrics.tcp().count_answer(Protocol::Plain, outcome(RcodeClass::Refused, ViewClass::External, false), 0);
     let text = metrics.text().unwrap();
     assert_line(&text, r#"signpost_queries_total{rcode="NOERROR",transport="udp",view="external",zone="none"} 2"#);
     assert_line(&text, r#"signpost_queries_total{rcode="NXDOMAIN",transport="udp",view="internal",zone="none"} 1"#);
@@ -46,7 +46,7 @@ fn zones_without_a_free_label_are_counted_as_other() {
         worker.count_answer(outcome(RcodeClass::NoError, ViewClass::External, false), zone);
     }
     worker.record_duration(3, Duration::from_micros(5));
-    metrics.tcp().record_duration(1, Duration::from_secs(9));
+    metrics.tcp().record_duration(Protocol::Plain, 1, Duration::from_secs(9));
     metrics.logged_queries.increment(QueryLogResult::Dropped);
     let text = metrics.text().unwrap();
     let line = |zone: &str, count| {

@@ -1,4 +1,4 @@
-//! Limits for open TCP connections over all listeners, and eviction of idle ones.
+//! Limits for the open connections of all listeners and transports, and eviction of idle ones.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -34,7 +34,7 @@ struct ConnectionState {
     /// Open connections by ID, each with the client whose per-client limit it counts against.
     open: HashMap<u64, (ClientKey, Arc<OpenConnection>)>,
     clients: HashMap<ClientKey, u32>,
-    /// Connections of proxies that wait for their PROXY header, oldest first.
+    /// Connections that wait for their PROXY header or their client's certificate, oldest first.
     pending: BTreeMap<u64, Arc<OpenConnection>>,
     /// Time of the last warning about a resolver that has reached its limit.
     last_warning: Option<Instant>,
@@ -93,7 +93,7 @@ impl Connections {
         Some(permit)
     }
 
-    /// Admits a connection from a proxy as pending: it stays outside the table until [`ConnectionPermit::set_client`]. The
+    /// Admits a connection as pending: it stays outside the table until [`ConnectionPermit::set_client`]. The
     /// client is still unknown and may be at its limit, so the connection must not yet evict others or shorten their
     /// time-outs.
     ///

@@ -12,7 +12,7 @@ use signpost_core::model::ListenerPolicy;
 use signpost_core::table::{PinnedTable, TableReader};
 use signpost_core::wire::batch::{BATCH, DatagramBatch};
 
-use crate::metrics::UdpCounters;
+use crate::metrics::{LabelSet, UdpCounters};
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};
 use crate::net::rate_limit::RateLimiter;
 use crate::net::{Updates, unix_time};
@@ -90,7 +90,7 @@ impl AnswerHandler {
                             && let Some(query) = batch.datagram(index)
                         {
                             cold_path();
-                            sampler.record(query.source, Transport::Udp, outcome, &query.buffer[..length]);
+                            sampler.record(query.source, Transport::Udp.label(), outcome, &query.buffer[..length]);
                         }
                         batch.reply(index, length);
                     }

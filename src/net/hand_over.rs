@@ -14,6 +14,7 @@ use rustix::net::{
     SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
 };
 use serde::{Deserialize, Serialize};
+use signpost_core::settings::Protocol;
 
 /// Maximum size in bytes of a message between the old and the new process. Most have about a hundred bytes.
 const MAX_MESSAGE_SIZE: usize = 1024;
@@ -24,11 +25,23 @@ const MAX_MESSAGE_SIZE: usize = 1024;
 pub enum SocketRole {
     Udp,
     Tcp,
+    /// UDP socket of a listener for DNS over QUIC.
+    Quic,
     Admin,
     /// Descriptor that keeps an XDP program attached. It is sent with the address of one DNS listener that uses it.
     XdpLink,
     /// Connection over which the next process receives the state of this one. Its address has no meaning.
     State,
+}
+
+impl SocketRole {
+    /// Returns the role of the socket on which a listener accepts connections.
+    pub fn for_connections(protocol: Protocol) -> SocketRole {
+        match protocol {
+            Protocol::Plain | Protocol::Tls | Protocol::Https => SocketRole::Tcp,
+            Protocol::Quic => SocketRole::Quic,
+        }
+    }
 }
 
 /// Message between the old and the new process during an upgrade. A `Socket` message carries the file descriptor.

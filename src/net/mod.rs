@@ -1,10 +1,11 @@
-//! Listeners: UDP worker threads and TCP connections.
+//! Listeners: UDP worker threads, TCP connections and the encrypted transports.
 //!
 //! [`bind`] opens a listener's sockets, [`BoundListener::serve`] starts its threads and tasks, and
 //! [`RunningListener`] waits for their end. The crate `signpost_xdp` can take the UDP queries before they reach the sockets.
 
 pub mod connections;
 pub mod datagram;
+mod encrypted;
 pub mod hand_over;
 pub mod proxy_protocol;
 pub mod rate_limit;
@@ -24,15 +25,16 @@ use std::time::Duration;
 use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
 use signpost_core::answer::Transport;
-use signpost_core::settings::{Limits, Listener};
+use signpost_core::settings::{Limits, Listener, Protocol};
 use signpost_core::table::TableReader;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::encrypted::{CertificateError, Certificates};
 pub use self::updates::Updates;
-use crate::metrics::Metrics;
+use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::datagram::AnswerHandler;
 use crate::net::hand_over::{InheritedSockets, SocketRole};
@@ -73,9 +75,12 @@ impl Resources {
 /// Sockets of a listener that does not answer queries yet.
 pub struct BoundListener {
     listener: Listener,
+    /// Sockets of the UDP workers. An encrypted listener has none.
     udp: Vec<udp::Socket>,
-    tcp: std::net::TcpListener,
+    /// Socket that accepts connections: a listening TCP socket, or the UDP socket of QUIC.
+    acceptor: Socket,
     timing: StreamTiming,
+    certificates: Certificates,
 }
 
 /// Listener that answers queries.
@@ -84,8 +89,8 @@ pub struct RunningListener {
     tasks: JoinSet<TaskExit>,
     /// Sockets of the UDP workers.
     udp: Vec<Arc<udp::Socket>>,
-    /// Listening TCP socket.
-    tcp: Option<std::net::TcpListener>,
+    /// Socket that accepts connections, with its role.
+    acceptor: Option<(SocketRole, Socket)>,
     /// True if another process has the same sockets, so that they must not be shut down.
     handed_over: Arc<AtomicBool>,
 }
@@ -140,7 +145,7 @@ impl BindError {
     }
 }
 
-/// Opens the UDP and TCP sockets of a listener. `key` is its path in the configuration, for error messages.
+/// Opens the sockets of a listener. `key` is its path in the configuration, for error messages.
 pub fn bind(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
     let mut attempts = if listener.address.port() == 0 { MAX_PORT_ATTEMPTS } else { 1 };
     loop {
@@ -160,24 +165,36 @@ pub fn bind_or_adopt(
     inherited: &mut InheritedSockets,
 ) -> Result<BoundListener, BindError> {
     let address = listener.address;
-    let (udp, tcp) = (inherited.remove(SocketRole::Udp, address), inherited.remove(SocketRole::Tcp, address).pop());
-    let Some(tcp) = tcp.filter(|_| !udp.is_empty()) else { return bind(listener, limits, key) };
-    let failed = |source| BindError { address, transport: Transport::Udp, key: key.to_owned(), source };
-    let udp = udp::adopt(udp, address, limits.udp_workers, limits.udp_receive_buffer).map_err(failed)?;
-    let timing = StreamTiming::new(listener.policy.view, limits);
-    Ok(BoundListener { listener: listener.clone(), udp, tcp: tcp.into(), timing })
+    let Some(acceptor) = inherited.remove(SocketRole::for_connections(listener.protocol()), address).pop() else {
+        return bind(listener, limits, key);
+    };
+    let mut udp = Vec::new();
+    if listener.protocol() == Protocol::Plain {
+        let failed = |source| BindError { address, transport: Transport::Udp, key: key.to_owned(), source };
+        let sockets = inherited.remove(SocketRole::Udp, address);
+        udp = udp::adopt(sockets, address, limits.udp_workers, limits.udp_receive_buffer).map_err(failed)?;
+    }
+    Ok(BoundListener::new(listener.clone(), limits, udp, acceptor.into()))
 }
 
 fn bind_once(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
     let failed = |address, transport| move |source| BindError { address, transport, key: key.to_owned(), source };
-    let (address, udp) = udp::bind(listener.address, limits.udp_workers, limits.udp_receive_buffer)
-        .map_err(failed(listener.address, Transport::Udp))?;
-    let tcp = bind_tcp(address).map_err(failed(address, Transport::Tcp))?;
-    let timing = StreamTiming::new(listener.policy.view, limits);
-    Ok(BoundListener { listener: Listener { address, ..listener.clone() }, udp, tcp, timing })
+    let (address, udp) = match listener.protocol() {
+        Protocol::Plain => udp::bind(listener.address, limits.udp_workers, limits.udp_receive_buffer)
+            .map_err(failed(listener.address, Transport::Udp))?,
+        Protocol::Tls | Protocol::Https | Protocol::Quic => (listener.address, Vec::new()),
+    };
+    let acceptor = match listener.protocol() {
+        Protocol::Plain | Protocol::Tls | Protocol::Https => {
+            bind_tcp(address).map_err(failed(address, Transport::Tcp))?
+        }
+        Protocol::Quic => bind_quic(address).map_err(failed(address, Transport::Udp))?,
+    };
+    let address = acceptor.local_addr().ok().and_then(|bound| bound.as_socket()).unwrap_or(address);
+    Ok(BoundListener::new(Listener { address, ..listener.clone() }, limits, udp, acceptor))
 }
 
-fn bind_tcp(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     // Otherwise, a restart would fail until the last process's connections leave TIME-WAIT. Linux still
     // refuses a second listening TCP socket.
@@ -188,13 +205,32 @@ fn bind_tcp(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
-    Ok(socket.into())
+    Ok(socket)
+}
+
+fn bind_quic(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&address.into())?;
+    Ok(socket)
 }
 
 impl BoundListener {
+    fn new(listener: Listener, limits: &Limits, udp: Vec<udp::Socket>, acceptor: Socket) -> BoundListener {
+        let timing = StreamTiming::new(listener.policy.view, limits);
+        BoundListener { listener, udp, acceptor, timing, certificates: Certificates::default() }
+    }
+
     /// Returns the address, with the chosen port if the configured one is 0.
     pub fn address(&self) -> SocketAddr {
         self.listener.address
+    }
+
+    /// Sets the certificates, which an encrypted listener needs.
+    pub fn with_certificates(self, certificates: Certificates) -> BoundListener {
+        BoundListener { certificates, ..self }
     }
 
     /// Replaces the TCP time-outs.
@@ -207,8 +243,8 @@ impl BoundListener {
     /// Answers queries until `stop`. It must be called within a tokio runtime. If a thread or task cannot be
     /// started, [`RunningListener::next_exit`] returns its [`TaskExit`] immediately.
     pub fn serve(self, resources: &Resources, connections: Connections, stop: CancellationToken) -> RunningListener {
-        let BoundListener { listener, udp, tcp, timing } = self;
-        let (address, workers) = (listener.address, udp.len());
+        let BoundListener { listener, udp, acceptor, timing, certificates } = self;
+        let (address, protocol, workers) = (listener.address, listener.protocol(), udp.len());
         let (mut tasks, mut sockets) = (JoinSet::new(), Vec::new());
         let handed_over = Arc::new(AtomicBool::new(false));
         for (number, socket) in udp.into_iter().enumerate() {
@@ -222,8 +258,11 @@ impl BoundListener {
         if let Some((updates, socket)) = resources.updates.as_ref().zip(sockets.first()) {
             updates.add_socket(address, socket);
         }
-        let tcp_to_hand_over = tcp.try_clone().ok();
+        let to_hand_over = acceptor.try_clone().ok().map(|socket| (SocketRole::for_connections(protocol), socket));
         let service = random_seed().map(|seed| tcp::TcpService {
+            protocol,
+            tls: listener.tls.clone(),
+            certificates,
             policy: listener.policy,
             proxies: Proxies::new(&listener.proxies),
             timing,
@@ -233,11 +272,15 @@ impl BoundListener {
             handed_over: handed_over.clone(),
             acme: resources.updates.as_ref().map(|updates| updates.acme.clone()),
         });
-        tasks.spawn(TaskExit::of(format!("tcp {address}"), async move {
-            tcp::serve(tokio::net::TcpListener::from_std(tcp)?, service?, stop).await;
+        resources.metrics.tcp().add_protocol(protocol);
+        tasks.spawn(TaskExit::of(format!("{} {address}", protocol.label()), async move {
+            if protocol == Protocol::Quic {
+                return encrypted::quic::serve(acceptor.into(), service?, stop).await;
+            }
+            tcp::serve(tokio::net::TcpListener::from_std(acceptor.into())?, service?, stop).await;
             Ok(())
         }));
-        RunningListener { address, tasks, udp: sockets, tcp: tcp_to_hand_over, handed_over }
+        RunningListener { address, tasks, udp: sockets, acceptor: to_hand_over, handed_over }
     }
 }
 
@@ -307,11 +350,11 @@ impl RunningListener {
         self.address
     }
 
-    /// Returns the sockets for a successor process, or `None` if the TCP socket is missing.
+    /// Returns the sockets for a successor process, or `None` if the one that accepts connections is missing.
     pub fn sockets(&self) -> Option<impl Iterator<Item = (SocketRole, SocketAddr, BorrowedFd<'_>)>> {
-        let tcp = self.tcp.as_ref()?;
+        let (role, acceptor) = self.acceptor.as_ref()?;
         let udp = self.udp.iter().map(|socket| (SocketRole::Udp, self.address, socket.as_fd()));
-        Some(udp.chain([(SocketRole::Tcp, self.address, tcp.as_fd())]))
+        Some(udp.chain([(*role, self.address, acceptor.as_fd())]))
     }
 
     /// Marks the sockets as handed over to another process. They remain open when this listener stops, and
@@ -332,7 +375,7 @@ impl RunningListener {
     /// Waits until all threads and tasks of a stopped listener have ended. Returns those that failed.
     pub async fn join(mut self) -> Vec<TaskExit> {
         // Closes the listening socket, so that no new connections arrive.
-        self.tcp = None;
+        self.acceptor = None;
         let mut failed = Vec::new();
         while let Some(ended) = self.next_exit().await {
             if ended.error.is_some() {

@@ -11,18 +11,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use signpost_core::model::{ListenerPolicy, View, ViewRule};
-use signpost_core::settings::Limits;
+use signpost_core::settings::{Limits, Protocol, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use self::connection::TcpConnection;
+pub(super) use self::connection::TcpConnection;
 use self::responders::PooledResponder;
 pub use self::responders::ResponderPool;
 use crate::acme::Acme;
 use crate::metrics::{CloseReason, Metrics};
-use crate::net::connections::{ClientKey, Connections};
+use crate::net::connections::{ClientKey, ConnectionPermit, Connections};
+use crate::net::encrypted::{Certificates, Identity};
 use crate::net::proxy_protocol::Proxies;
 
 /// Idle time after which a listener with an internal view closes a connection. It is longer than the default of
@@ -66,8 +68,12 @@ impl StreamTiming {
     }
 }
 
-/// Resources of one TCP listener.
+/// Resources for the connections of one listener. QUIC uses them too.
 pub struct TcpService {
+    pub protocol: Protocol,
+    /// Encryption; `None` for plain TCP.
+    pub tls: Option<Arc<TlsSettings>>,
+    pub certificates: Certificates,
     pub policy: ListenerPolicy,
     /// Proxies whose connections start with a PROXY header; `None`: none.
     pub proxies: Option<Proxies>,
@@ -82,8 +88,39 @@ pub struct TcpService {
 }
 
 impl TcpService {
-    fn is_handed_over(&self) -> bool {
+    pub(super) fn is_handed_over(&self) -> bool {
         self.handed_over.load(Ordering::Relaxed)
+    }
+
+    /// Returns the current certificates of an encrypted listener.
+    pub(super) fn identity(&self) -> Option<Arc<Identity>> {
+        self.certificates.identity(self.tls.as_ref()?)
+    }
+
+    pub(super) fn authenticates_clients(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
+    }
+
+    /// Admits a new connection, or counts it as refused. It is pending if a PROXY header or a certificate must first tell
+    /// who the client is.
+    pub(super) fn admit(&self, peer: IpAddr) -> Option<ConnectionPermit> {
+        if self.authenticates_clients() || self.proxies.as_ref().is_some_and(|proxies| proxies.contains(peer)) {
+            return Some(self.connections.admit_pending());
+        }
+        let permit = self.connections.admit(client_key(self, peer));
+        if permit.is_none() {
+            self.metrics.tcp().count_client_limit_close();
+        }
+        permit
+    }
+
+    /// Waits until a dynamic update is stored or rejected, and returns the response.
+    pub(super) async fn answer_update(&self, message: &[u8]) -> Result<Vec<u8>, CloseReason> {
+        let (acme, (reply, later)) = (self.acme.as_ref().ok_or(CloseReason::NotAQuery)?, oneshot::channel());
+        match acme.receive(message, |response| drop(reply.send(response))) {
+            Some(response) => Ok(response),
+            None => later.await.map_err(|_| CloseReason::Shutdown),
+        }
     }
 }
 
@@ -157,9 +194,9 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 }
 
 /// Logs the panic of a connection's task. Other connections are not affected.
-fn report_panic(ended: Result<(), tokio::task::JoinError>) {
+pub(super) fn report_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(error = error.to_string(), "TCP connection task panicked, please report this");
+        tracing::error!(error = error.to_string(), "connection task panicked, please report this");
     }
 }
 
@@ -180,32 +217,41 @@ fn open_connection(
     peer: SocketAddr,
     stop: &CancellationToken,
 ) {
-    let is_proxy = service.proxies.as_ref().is_some_and(|proxies| proxies.contains(peer.ip()));
-    let permit = if is_proxy {
-        Some(service.connections.admit_pending())
-    } else {
-        service.connections.admit(client_key(service, peer.ip()))
-    };
-    let Some(permit) = permit else {
-        service.metrics.tcp().count_client_limit_close();
-        return;
-    };
+    let Some(permit) = service.admit(peer.ip()) else { return };
     // Answers are written in batches, so waiting for more data (Nagle) would only delay them. The connection
     // works without this option.
     let _ = stream.set_nodelay(true);
-    let (service, stop) = (Arc::clone(service), stop.clone());
-    let close_counter = CloseCounter { service: Arc::clone(&service), closing: CloseReason::ConnectionLost };
-    close_counter.service.metrics.tcp().connection_opened();
-    tasks.spawn(async move {
-        let mut close_counter = close_counter;
-        close_counter.closing = TcpConnection::new(stream, peer, permit, service, stop).run().await;
-    });
+    let (counter, service, stop) = (CloseCounter::open(service), Arc::clone(service), stop.clone());
+    // The tasks are separate, because a task has the size of its largest state, and TLS needs much more memory.
+    if service.tls.is_none() {
+        tasks.spawn(async move {
+            let reason = TcpConnection::new(stream, peer, permit, service, stop).run().await;
+            counter.close(reason);
+        });
+    } else {
+        tasks.spawn(async move {
+            let (Ok(reason) | Err(reason)) =
+                TcpConnection::new(stream, peer, permit, service, stop).run_encrypted().await;
+            counter.close(reason);
+        });
+    }
 }
 
 /// Guard that counts the end of a connection, even if its task panics or is aborted.
-struct CloseCounter {
+pub(super) struct CloseCounter {
     service: Arc<TcpService>,
     closing: CloseReason,
+}
+
+impl CloseCounter {
+    pub fn open(service: &Arc<TcpService>) -> CloseCounter {
+        service.metrics.tcp().connection_opened();
+        CloseCounter { service: Arc::clone(service), closing: CloseReason::ConnectionLost }
+    }
+
+    pub fn close(mut self, reason: CloseReason) {
+        self.closing = reason;
+    }
 }
 
 impl Drop for CloseCounter {

@@ -362,7 +362,7 @@ fn a_port_in_use_is_an_error() {
     let sentence =
         |transport| format!("another process listens on {address}/{transport}; stop it or change listeners[0]");
     assert_bind_error(address, &sentence("udp"));
-    let BoundListener { udp, tcp, .. } = holder;
+    let BoundListener { udp, acceptor: tcp, .. } = holder;
     drop(udp);
     assert_bind_error(address, &sentence("tcp"));
     drop(tcp);

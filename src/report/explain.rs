@@ -218,7 +218,9 @@ impl TableAnswer {
             View::External => location.as_ref().and_then(|location| location.matched.as_ref()?.region.clone()),
         };
         let view_reason = match (client.policy.view, view) {
-            (ViewRule::Fixed(_), View::Internal(_) | View::External) => "set by the listener".to_owned(),
+            (ViewRule::Fixed(_) | ViewRule::ByCertificate, View::Internal(_) | View::External) => {
+                "set by the listener".to_owned()
+            }
             (ViewRule::BySource, View::Internal(_)) => format!("{} is in its clientCidrs", client.address),
             (ViewRule::BySource, View::External) if request.subnet.is_some() => {
                 "the query has a client subnet".to_owned()

@@ -17,7 +17,7 @@ use signpost_kube::Expiry;
 
 pub use self::control_plane::ControlPlaneStatus;
 use super::directives::DirectiveStatus;
-use super::{Inspector, age, ago, columns, describe_view, notes, strings};
+use super::{Inspector, age, ago, columns, describe_address, describe_view, notes, strings};
 
 const ROUTE_KINDS: [ObjectKind; 4] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
@@ -59,8 +59,9 @@ pub struct ZoneStatus {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ListenerStatus {
+    /// Address, with a scheme if the transport is encrypted: `tls://0.0.0.0:853`.
     pub address: String,
-    /// `external`, `internal to CLUSTER` or `by source address`.
+    /// `external`, `internal to CLUSTER`, `by source address` or `by certificate`.
     pub view: String,
 }
 
@@ -157,7 +158,7 @@ impl ServerStatus {
         let zone =
             |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema(zone.schema).to_owned() };
         let listener = |listener: &Listener| ListenerStatus {
-            address: listener.address.to_string(),
+            address: describe_address(listener),
             view: describe_view(listener.policy.view, config),
         };
         let clusters = config.clusters_with_ids().zip(notes::claim_problems(state));

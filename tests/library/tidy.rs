@@ -18,11 +18,12 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("hickory_proto", &["acme", "cli/diagnose", "report/", "query_log.rs"]),
     ("libc::", &["net/", "atomic_file.rs"]),
     ("axum", &["admin.rs", "admin/"]),
-    ("h2::", &["daemon/prober/"]),
+    ("h2::", &["daemon/prober/", "net/encrypted/https.rs"]),
+    ("quinn::", &["net/encrypted/quic.rs"]),
     ("hyper::", &["daemon/prober/"]),
-    ("tokio_rustls", &["daemon/prober/"]),
+    ("tokio_rustls", &["daemon/prober/", "net/encrypted"]),
     ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "snapshot.rs"]),
-    ("base64::", &["acme/", "admin/page.rs", "config/", "setup/", "source/access.rs"]),
+    ("base64::", &["acme/", "admin/page.rs", "config/", "net/encrypted/https.rs", "setup/", "source/access.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 

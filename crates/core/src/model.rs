@@ -366,13 +366,16 @@ pub enum ViewRule {
     Fixed(View),
     /// Selects by the client's address: internal to the cluster whose client CIDRs contain it, otherwise external.
     BySource,
+    /// Selects the cluster that the client's certificate names. The transport replaces this rule by the fixed view of that
+    /// cluster. If it finds none, the view is external.
+    ByCertificate,
 }
 
 impl ViewRule {
     /// Reports whether the rule treats every client as inside a cluster. False for `BySource`, which admits external ones.
     pub fn is_internal(self) -> bool {
         match self {
-            ViewRule::Fixed(View::Internal(_)) => true,
+            ViewRule::Fixed(View::Internal(_)) | ViewRule::ByCertificate => true,
             ViewRule::Fixed(View::External) | ViewRule::BySource => false,
         }
     }

@@ -535,7 +535,7 @@ function directiveText({ cluster, service, action, phase, from, until, reason })
 /** Returns the clusters whose internal view a listener serves. */
 function clustersWithView() {
     const views = status.listeners.map(listener => listener.view);
-    const all = views.includes('by source address');
+    const all = views.includes('by source address') || views.includes('by certificate');
     return status.clusters.map(cluster => cluster.name).filter(name => all || views.includes(`internal to ${name}`));
 }
 

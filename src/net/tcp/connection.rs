@@ -1,24 +1,25 @@
-//! Task of one TCP connection.
+//! Task of one TCP connection, with or without TLS.
 //!
 //! The task reads, answers all complete messages, writes, and reads again. It does not read while answers are unsent,
 //! so a peer that does not read its answers blocks only itself.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use signpost_core::answer::{Client, DropReason, ResponseAction, Transport};
+use futures::FutureExt;
+use signpost_core::answer::{DropReason, ResponseAction};
 use signpost_core::wire::MAX_TCP_MESSAGE;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::responders::PooledResponder;
 use super::{FINAL_READ_TIMEOUT, TcpService, client_key};
 use crate::metrics::CloseReason;
 use crate::net::connections::{ClientKey, ConnectionPermit};
+use crate::net::encrypted::Session;
 use crate::net::proxy_protocol::Proxies;
 use crate::net::unix_time;
 
@@ -32,17 +33,18 @@ const SMALL_BUFFER: usize = 512;
 /// Maximum time for the peer to close the connection after this server's FIN: the longest usual round trip.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
-pub(super) struct TcpConnection {
-    stream: TcpStream,
+pub(in crate::net) struct TcpConnection<S> {
+    stream: S,
     permit: ConnectionPermit,
-    client: Client,
+    /// Result of the TLS handshake; `None` without encryption.
+    session: Option<Box<Session>>,
     service: Arc<TcpService>,
     stop: CancellationToken,
     /// Received octets, starting with a message's length. The buffer grows with the received data and not to
     /// the announced length.
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Address of the client for the query log.
+    /// Address of the client, which may be from a PROXY header.
     peer: SocketAddr,
     /// Number of answers in `output`.
     answered: u64,
@@ -70,19 +72,29 @@ enum WaitResult {
     Stop,
 }
 
-impl TcpConnection {
+impl TcpConnection<TcpStream> {
+    /// Reads the PROXY header, which is not encrypted, and then serves TLS or HTTPS until the connection ends.
+    pub async fn run_encrypted(mut self) -> Result<CloseReason, CloseReason> {
+        let opened = Instant::now();
+        if let Some(proxies) = self.service.proxies.clone() {
+            self.read_proxy_header(&proxies, ReadPhase::FirstMessage { opened }).await?;
+        }
+        Session::new(self.service, self.peer, self.stop, opened).serve_tcp(self.stream, self.input, self.permit).await
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     pub fn new(
-        stream: TcpStream,
+        stream: S,
         peer: SocketAddr,
         permit: ConnectionPermit,
         service: Arc<TcpService>,
         stop: CancellationToken,
-    ) -> TcpConnection {
-        let keepalive = u16::try_from(service.timing.idle.as_millis() / 100).unwrap_or(u16::MAX);
+    ) -> TcpConnection<S> {
         TcpConnection {
             stream,
             permit,
-            client: Client { address: peer.ip(), policy: service.policy, transport: Transport::Tcp, keepalive },
+            session: None,
             service,
             stop,
             input: Vec::new(),
@@ -92,6 +104,10 @@ impl TcpConnection {
             answering_since: Instant::now(),
             stop_deadline: None,
         }
+    }
+
+    pub fn with_session(self, session: Session) -> TcpConnection<S> {
+        TcpConnection { session: Some(Box::new(session)), ..self }
     }
 
     /// Answers queries until the connection ends.
@@ -105,8 +121,9 @@ impl TcpConnection {
     /// Reads queries and writes their answers. Returns `Ok` if the remaining answers must still be sent before an
     /// orderly close, and `Err` if the connection is to be dropped.
     async fn exchange(&mut self) -> Result<CloseReason, CloseReason> {
-        let mut phase = ReadPhase::FirstMessage { opened: Instant::now() };
-        if let Some(proxies) = self.service.proxies.clone() {
+        let mut phase =
+            ReadPhase::FirstMessage { opened: self.session.as_ref().map_or_else(Instant::now, |tls| tls.opened) };
+        if let Some(proxies) = self.service.proxies.clone().filter(|_| self.session.is_none()) {
             self.read_proxy_header(&proxies, phase).await?;
         }
         let mut stopping = false;
@@ -150,14 +167,13 @@ impl TcpConnection {
             stopping |= self.receive(phase).await? == WaitResult::Stop;
         };
         self.input.drain(..header.length);
-        if proxies.contains(self.peer.ip()) {
+        if proxies.contains(self.peer.ip()) && !self.service.authenticates_clients() {
             let key = header.client.map_or(ClientKey::Proxy, |client| client_key(&self.service, client.ip()));
             if !self.permit.set_client(key) {
                 return Err(CloseReason::ClientLimit);
             }
         }
         if let Some(client) = header.client {
-            self.client.address = client.ip();
             self.peer = client;
         }
         Ok(())
@@ -173,34 +189,21 @@ impl TcpConnection {
     /// Stops at a dynamic update, and returns it. Returns an error at a message that is not a query, because its sender
     /// does not speak DNS.
     fn answer_complete_messages(&mut self) -> Result<Option<Vec<u8>>, DropReason> {
-        let (input, output, client) = (&self.input, &mut self.output, self.client);
-        let streams = self.service.metrics.tcp();
-        let peer = self.peer;
+        let (input, output) = (&self.input, &mut self.output);
+        let cluster = self.session.as_ref().and_then(|session| session.cluster.as_ref());
         let (mut read, mut answered) = (0, 0);
         self.answering_since = Instant::now();
         let result = self.service.responders.with_responder(|pooled| {
             pooled.responder.set_time(unix_time());
             while let Some(message) = first_message(&input[read..]) {
                 read += LENGTH_PREFIX + message.len();
-                pooled.buffer[..message.len()].copy_from_slice(message);
-                let PooledResponder { reader, responder, buffer, sampler } = &mut *pooled;
-                match reader.with(|table| responder.answer(table, client, &mut buffer[..], message.len())) {
-                    ResponseAction::Send { length, outcome } => {
-                        let (prefix, length) = (length.to_be_bytes(), usize::from(length));
-                        streams.count_answer(outcome, responder.zone_label(0));
+                match pooled.answer(&self.service, self.peer, cluster, message) {
+                    ResponseAction::Send { length, .. } => {
                         answered += 1;
-                        if let Some(sampler) = sampler.as_mut().filter(|sampler| sampler.is_enabled())
-                            && sampler.is_sampled()
-                        {
-                            sampler.record(peer, Transport::Tcp, outcome, &buffer[..length]);
-                        }
-                        output.extend_from_slice(&prefix);
-                        output.extend_from_slice(&buffer[..length]);
+                        output.extend_from_slice(&length.to_be_bytes());
+                        output.extend_from_slice(&pooled.buffer[..usize::from(length)]);
                     }
-                    ResponseAction::Drop(cause) => {
-                        streams.count_drop(cause);
-                        return Err(cause);
-                    }
+                    ResponseAction::Drop(cause) => return Err(cause),
                     ResponseAction::Update => return Ok(Some(message.to_vec())),
                 }
                 if output.len() >= MAX_UNSENT {
@@ -216,11 +219,7 @@ impl TcpConnection {
 
     /// Waits until a dynamic update is stored or rejected, and appends the response to `output`.
     async fn answer_update(&mut self, message: Vec<u8>) -> Result<(), CloseReason> {
-        let (acme, (reply, later)) = (self.service.acme.as_ref().ok_or(CloseReason::NotAQuery)?, oneshot::channel());
-        let response = match acme.receive(&message, |response| drop(reply.send(response))) {
-            Some(response) => response,
-            None => later.await.map_err(|_| CloseReason::Shutdown)?,
-        };
+        let response = self.service.answer_update(&message).await?;
         self.output.extend((response.len() as u16).to_be_bytes().into_iter().chain(response));
         Ok(())
     }
@@ -234,16 +233,21 @@ impl TcpConnection {
             self.stop.cancelled().await;
             sleep(timing.stop).await;
         };
+        // TLS keeps data in its own buffer until the flush.
+        let write = async {
+            self.stream.write_all(&self.output).await?;
+            self.stream.flush().await
+        };
         tokio::select! {
             biased;
             () = evicted => return Err(CloseReason::Evicted),
-            written = self.stream.write_all(&self.output) => written.map_err(|_| CloseReason::ConnectionLost)?,
+            written = write => written.map_err(|_| CloseReason::ConnectionLost)?,
             () = deadline => return Err(CloseReason::AnswersUnread),
             () = stopped => return Err(CloseReason::Shutdown),
         }
         let answered = std::mem::take(&mut self.answered);
         if answered > 0 {
-            self.service.metrics.tcp().record_duration(answered, self.answering_since.elapsed());
+            self.service.metrics.tcp().record_duration(self.service.protocol, answered, self.answering_since.elapsed());
         }
         self.output.clear();
         self.output.shrink_to(SMALL_BUFFER);
@@ -288,6 +292,10 @@ impl TcpConnection {
                 () = stopped => break,
                 read = self.stream.read_buf(&mut self.input) => return match read {
                     Ok(0) if self.input.is_empty() => Err(CloseReason::PeerClosed),
+                    // Many clients close the socket without ending the TLS session.
+                    Err(error) if self.input.is_empty() && error.kind() == ErrorKind::UnexpectedEof => {
+                        Err(CloseReason::PeerClosed)
+                    }
                     Ok(0) | Err(_) => Err(CloseReason::ConnectionLost),
                     Ok(_) => Ok(WaitResult::Read),
                 },
@@ -301,13 +309,11 @@ impl TcpConnection {
 
     /// Reads queries that arrived before the stop, up to one message of maximum length.
     async fn read_available(&mut self) {
-        let readable = timeout(FINAL_READ_TIMEOUT, self.stream.readable()).await;
-        while readable.is_ok() && self.input.len() < LENGTH_PREFIX + MAX_TCP_MESSAGE {
+        self.input.reserve(SMALL_BUFFER);
+        let mut read = timeout(FINAL_READ_TIMEOUT, self.stream.read_buf(&mut self.input)).await.ok();
+        while matches!(read, Some(Ok(1..))) && self.input.len() < LENGTH_PREFIX + MAX_TCP_MESSAGE {
             self.input.reserve(SMALL_BUFFER);
-            match self.stream.try_read_buf(&mut self.input) {
-                Ok(0) | Err(_) => break,
-                Ok(_) => {}
-            }
+            read = self.stream.read_buf(&mut self.input).now_or_never();
         }
     }
 
@@ -320,17 +326,17 @@ impl TcpConnection {
         }
         // Closing a connection with unread data resets it, which can destroy answers in transit. After a
         // FIN, the peer normally closes first.
-        if self.stream.shutdown().await.is_ok() {
-            let peer_close = async {
+        let close = async {
+            if self.stream.shutdown().await.is_ok() {
                 let mut rest = [0; SMALL_BUFFER];
                 while matches!(self.stream.read(&mut rest).await, Ok(1..)) {}
-            };
-            let (evicted, _) = self.permit.signals();
-            tokio::select! {
-                biased;
-                () = evicted => {}
-                _ = timeout(CLOSE_TIMEOUT, peer_close) => {}
             }
+        };
+        let (evicted, _) = self.permit.signals();
+        tokio::select! {
+            biased;
+            _ = timeout(CLOSE_TIMEOUT, close) => {}
+            () = evicted => {}
         }
         closing
     }

@@ -1,11 +1,17 @@
-//! Responders that the TCP connections of a listener share.
+//! Responders that the connections of a listener share.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use signpost_core::answer::Responder;
+use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::model::{Label, View, ViewRule};
+use signpost_core::settings::Protocol;
 use signpost_core::table::TableReader;
 use signpost_core::wire::MAX_TCP_MESSAGE;
 
+use super::TcpService;
+use crate::metrics::LabelSet;
+use crate::net::encrypted::records;
 use crate::query_log::{QueryLog, Sampler};
 
 /// Pool of responders, which answer queries, with their buffers. It has only as many responders as threads
@@ -21,11 +27,50 @@ struct PoolState {
     free: Vec<PooledResponder>,
 }
 
-pub(super) struct PooledResponder {
+pub(in crate::net) struct PooledResponder {
     pub reader: TableReader,
     pub responder: Responder,
     pub buffer: Box<[u8; MAX_TCP_MESSAGE]>,
     pub sampler: Option<Sampler>,
+}
+
+impl PooledResponder {
+    /// Answers one message into `buffer`, and counts and logs it. `cluster` is the cluster that the client's certificate
+    /// names.
+    pub fn answer(
+        &mut self,
+        service: &TcpService,
+        peer: SocketAddr,
+        cluster: Option<&Label>,
+        message: &[u8],
+    ) -> ResponseAction {
+        let PooledResponder { reader, responder, buffer, sampler } = self;
+        let keepalive = u16::try_from(service.timing.idle.as_millis() / 100).unwrap_or(u16::MAX);
+        let mut client = Client { address: peer.ip(), policy: service.policy, transport: Transport::Tcp, keepalive };
+        buffer[..message.len()].copy_from_slice(message);
+        let mut action = reader.with(|table| {
+            if let Some((id, _)) = cluster.and_then(|own| table.clusters_with_view().find(|(_, name)| *name == own)) {
+                client.policy.view = ViewRule::Fixed(View::Internal(id));
+            }
+            responder.answer(table, client, &mut buffer[..], message.len())
+        });
+        match &mut action {
+            ResponseAction::Send { length, outcome } => {
+                service.metrics.tcp().count_answer(service.protocol, *outcome, responder.zone_label(0));
+                if let Some(sampler) = sampler.as_mut().filter(|sampler| sampler.is_enabled())
+                    && sampler.is_sampled()
+                {
+                    sampler.record(peer, service.protocol.label(), *outcome, &buffer[..usize::from(*length)]);
+                }
+                if service.protocol != Protocol::Plain {
+                    *length = records::pad(message, &mut buffer[..], usize::from(*length)) as u16;
+                }
+            }
+            ResponseAction::Drop(cause) => service.metrics.tcp().count_drop(*cause),
+            ResponseAction::Update => {}
+        }
+        action
+    }
 }
 
 impl ResponderPool {
@@ -34,7 +79,7 @@ impl ResponderPool {
         ResponderPool { state: Mutex::new(PoolState { reader, seed, query_log, free: Vec::new() }) }
     }
 
-    pub(super) fn with_responder<T>(&self, work: impl FnOnce(&mut PooledResponder) -> T) -> T {
+    pub(in crate::net) fn with_responder<T>(&self, work: impl FnOnce(&mut PooledResponder) -> T) -> T {
         let mut pooled = self.take_responder();
         let result = work(&mut pooled);
         self.lock().free.push(pooled);

@@ -35,7 +35,7 @@ impl Leak {
         let is_internal_only = in_pod && view != ViewRule::BySource;
         let is_reachable = if address.is_unspecified() { !is_internal_only } else { !is_special_purpose(address) };
         let leak = match view {
-            ViewRule::Fixed(View::External) => return None,
+            ViewRule::Fixed(View::External) | ViewRule::ByCertificate => return None,
             ViewRule::Fixed(View::Internal(_)) => Leak::EveryClient,
             ViewRule::BySource => Leak::SourceAddress,
         };

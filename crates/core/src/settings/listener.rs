@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use super::values::{is_not, partial_cidr, socket_address};
-use super::{ClusterNames, ExposedListener, Key, Leak, MAX_CIDRS};
+use super::{ClusterNames, ExposedListener, Key, Leak, MAX_CIDRS, Protocol, TlsSettings};
 use crate::model::{ListenerPolicy, View, ViewRule, are_labels};
 use crate::names::Name;
 
@@ -20,7 +20,7 @@ const MAX_ADDRESSES: usize = 512;
 /// Maximum number of listening addresses with XDP on one interface. The XDP program compares each frame with all of them.
 const MAX_XDP_ADDRESSES: usize = 8;
 
-/// Address on which queries are answered over UDP and TCP.
+/// Address on which queries are answered: over UDP and TCP, or over one encrypted transport.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Listener {
     pub address: SocketAddr,
@@ -29,6 +29,8 @@ pub struct Listener {
     pub proxies: Arc<[IpNet]>,
     /// Use of XDP in addition to the sockets; `None`: off.
     pub xdp: Option<XdpSettings>,
+    /// Encryption; `None`: plain UDP and TCP.
+    pub tls: Option<Arc<TlsSettings>>,
 }
 
 /// Settings for receiving a listener's UDP queries directly from the driver of a network interface.
@@ -43,9 +45,13 @@ pub struct XdpSettings {
 }
 
 impl Listener {
-    /// Returns a listener without proxies and XDP.
+    /// Returns a plain listener without proxies and XDP.
     pub fn new(address: SocketAddr, policy: impl Into<ListenerPolicy>) -> Listener {
-        Listener { address, policy: policy.into(), proxies: Arc::default(), xdp: None }
+        Listener { address, policy: policy.into(), proxies: Arc::default(), xdp: None, tls: None }
+    }
+
+    pub fn protocol(&self) -> Protocol {
+        self.tls.as_ref().map_or(Protocol::Plain, |tls| tls.protocol)
     }
 
     /// Returns a copy without the XDP settings, which leaves those that affect the listener's UDP and TCP sockets.
@@ -108,19 +114,22 @@ impl Listeners {
         );
         let proxy = |text: &str| partial_cidr(text, ", so anyone could forge a source address: list only the proxies");
         let proxies: Arc<[IpNet]> = at.key("proxyProtocol").values(MAX_CIDRS, "CIDRs", proxy).into();
-        let is_protected = at.key("protected").flag().unwrap_or(false);
+        let tls = TlsSettings::read(at, view, !proxies.is_empty()).map(Arc::new);
+        let has_client_ca = tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        let is_protected = at.key("protected").flag().unwrap_or(false) || has_client_ca;
         let xdp = XdpSettings::read(&at.key("xdp"));
         for at in addresses.iter().take(MAX_ADDRESSES - self.all.len()) {
             let Some(address) = at.parse(socket_address) else { continue };
-            self.check_overlap(address, false, at);
+            let policy = ListenerPolicy { view, client_subnet };
+            let listener = Listener { address, policy, proxies: proxies.clone(), xdp: xdp.clone(), tls: tls.clone() };
+            self.check_overlap(address, listener.protocol(), false, at);
             if xdp.is_some() && address.ip().is_unspecified() {
                 let reason = "the XDP program cannot tell which addresses belong to this host";
                 at.report(format!("`xdp` needs a single address instead of {address}: {reason}"));
             }
             let leak = Leak::find(address.ip(), view, in_pod).filter(|_| !is_protected);
             self.exposed.extend(leak.map(|leak| ExposedListener { key: at.path.clone(), address, leak }));
-            let policy = ListenerPolicy { view, client_subnet };
-            self.all.push(Listener { address, policy, proxies: proxies.clone(), xdp: xdp.clone() });
+            self.all.push(listener);
             self.keys.push(at.path.clone());
         }
         if let Some(xdp) = &xdp {
@@ -149,13 +158,15 @@ impl Listeners {
 
     /// Reports a configuration error at `at` if `address` conflicts with the address of an earlier listener.
     /// `is_dual_stack` is true if `address` is `[::]` and also accepts IPv4.
-    fn check_overlap(&self, address: SocketAddr, is_dual_stack: bool, at: &Key<'_>) {
+    fn check_overlap(&self, address: SocketAddr, protocol: Protocol, is_dual_stack: bool, at: &Key<'_>) {
         let overlaps = |other: SocketAddr| {
             let is_wildcard = address.ip().is_unspecified() || other.ip().is_unspecified();
             let shares_family = address.is_ipv4() == other.is_ipv4() || is_dual_stack;
             address.port() == other.port() && (address.ip() == other.ip() || (is_wildcard && shares_family))
         };
-        if let Some((other, key)) = self.all.iter().zip(&self.keys).find(|(other, _)| overlaps(other.address)) {
+        let mut competitors =
+            self.all.iter().zip(&self.keys).filter(|(other, _)| protocol.competes_with(other.protocol()));
+        if let Some((other, key)) = competitors.find(|(other, _)| overlaps(other.address)) {
             at.report(format!("{address} overlaps {} of {key}", other.address));
         }
     }
@@ -168,16 +179,20 @@ impl Listeners {
         }
         let address = at.key("address").parse(socket_address).unwrap_or((Ipv4Addr::LOCALHOST, port).into());
         // DNS listeners set `IPV6_V6ONLY`. The admin interface does not, so `[::]` usually covers both families.
-        self.check_overlap(address, address.is_ipv6() && address.ip().is_unspecified(), &at.key("address"));
+        let is_dual_stack = address.is_ipv6() && address.ip().is_unspecified();
+        self.check_overlap(address, Protocol::Plain, is_dual_stack, &at.key("address"));
         (Some(address), at.key("hosts").values(64, "host names", admin_host))
     }
 }
 
 fn read_view(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<ViewRule> {
-    let external = Some(ViewRule::Fixed(View::External));
-    let Some(view) =
-        at.word(&[("external", external), ("bySource", Some(ViewRule::BySource)), ("{internal: CLUSTER}", None)])?
-    else {
+    let choices = [
+        ("external", Some(ViewRule::Fixed(View::External))),
+        ("bySource", Some(ViewRule::BySource)),
+        ("byCertificate", Some(ViewRule::ByCertificate)),
+        ("{internal: CLUSTER}", None),
+    ];
+    let Some(view) = at.word(&choices)? else {
         return at.required("internal").parse(|name| clusters.find(name)).map(|id| ViewRule::Fixed(View::Internal(id)));
     };
     at.report_if(

@@ -79,7 +79,7 @@ impl Config {
             // Clients in the range of a cluster get its internal view. All others are distant.
             ViewRule::BySource => true,
             ViewRule::Fixed(View::External) => self.clusters.iter().all(|cluster| cluster.client_cidrs.is_empty()),
-            ViewRule::Fixed(View::Internal(_)) => false,
+            ViewRule::Fixed(View::Internal(_)) | ViewRule::ByCertificate => false,
         };
         // Zones of the schema mcs refuse clients outside of the clusters.
         let has_zone = self.zones.iter().any(|zone| zone.schema == Schema::Federation);

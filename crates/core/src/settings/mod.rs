@@ -18,6 +18,7 @@ mod publish;
 mod registered;
 mod scope;
 mod source;
+mod tls;
 pub mod values;
 mod zone;
 
@@ -44,6 +45,7 @@ pub use self::publish::{ProviderRouting, PublishConfig};
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
+pub use self::tls::{Protocol, TlsSettings};
 use self::values::{cidr, default_label, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
@@ -299,6 +301,7 @@ impl Config {
         let in_pod = sources.any(|source| *source == ClusterSource::InCluster);
         let listeners = Listeners::read(&at.key("listeners"), &names, in_pod);
         let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
+        let state = at.key("state");
         let config = Config {
             path: at.document.path.to_owned(),
             name_servers: NameServer::read_all(&at.key("nameServers"), &zones),
@@ -314,10 +317,7 @@ impl Config {
             resolvers: at.key("resolvers").values(MAX_RESOLVERS, "resolvers", socket_address),
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
             health,
-            state_directory: at
-                .key("state")
-                .key("directory")
-                .checked_path(PathKind::OptionalDirectory, "the state directory"),
+            state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
             query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
             cookie_secrets: read_cookie_secrets(&at.key("cookies")),
             rate_limit: RateLimitConfig::read(&at.key("rateLimit")),
@@ -346,6 +346,12 @@ impl Config {
                         .zip(&self.clusters)
                         .filter(|(_, cluster)| !cluster.client_cidrs.is_empty())
                         .map(|(id, _)| View::Internal(ClusterId(id))),
+                ),
+                // Registered clusters have no internal view, so that their number cannot exceed the limit of views.
+                ViewRule::ByCertificate => views.extend(
+                    self.clusters_with_ids()
+                        .filter(|(_, cluster)| !cluster.is_registered())
+                        .map(|(id, _)| View::Internal(id)),
                 ),
             }
         }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::dnssec::Signatures;
 use crate::location::{LookupProgress, Proximity};
-use crate::model::{ClusterId, CookieSecrets, View, ViewRule, is_label};
+use crate::model::{ClusterId, CookieSecrets, Label, View, ViewRule, is_label};
 use crate::names::names_equal;
 use crate::wire::Question;
 
@@ -288,7 +288,14 @@ impl PinnedTable<'_> {
             ViewRule::Fixed(view) => view,
             ViewRule::BySource if has_subnet => View::External,
             ViewRule::BySource => self.table.clients.cluster_of(*client).map_or(View::External, View::Internal),
+            ViewRule::ByCertificate => View::External,
         }
+    }
+
+    /// Returns the clusters that have an internal view. Their IDs are only valid for this table.
+    pub fn clusters_with_view(&self) -> impl Iterator<Item = (ClusterId, &Label)> {
+        let clusters = (0..).map(ClusterId).zip(&self.table.cluster_states).zip(&self.table.internal_views);
+        clusters.filter(|(_, view)| **view != EXTERNAL).map(|((id, cluster_state), _)| (id, &cluster_state.name))
     }
 
     /// Returns the client's view with its proximity to each cluster. `address` is only called if the client's location

@@ -1,0 +1,236 @@
+//! Certificates and keys of the encrypted listeners, and their replacement when the files change.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use jiff::Timestamp;
+use signpost_core::metrics::Scrape;
+use signpost_core::settings::{Listener, Protocol, TlsSettings};
+use signpost_kube::Expiry;
+use tokio_rustls::rustls::crypto::ring::{Ticketer, default_provider};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
+use tracing::{info, warn};
+
+/// Maximum size of a file in bytes, which is also that of a Kubernetes Secret.
+const MAX_FILE_SIZE: u64 = 1 << 20;
+
+/// Certificates of all encrypted listeners. Clones share them. Only the main loop of the server changes them.
+#[derive(Clone, Default)]
+pub struct Certificates(Arc<ArcSwap<HashMap<Arc<TlsSettings>, Entry>>>);
+
+/// Error for a file that is missing, unreadable or invalid. It does not contain the file's content.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {problem}", file.display())]
+pub struct CertificateError {
+    file: PathBuf,
+    problem: String,
+}
+
+#[derive(Clone)]
+struct Entry {
+    identity: Arc<Identity>,
+    /// Result of the last read. If `is_rejected`, `identity` is from an earlier one.
+    files: Result<Files, CertificateError>,
+    is_rejected: bool,
+}
+
+/// Content of the files that a [`TlsSettings`] names.
+#[derive(Clone, PartialEq, Eq)]
+struct Files {
+    certificate: Vec<u8>,
+    key: Vec<u8>,
+    client_ca: Option<Vec<u8>>,
+}
+
+/// TLS configuration from one version of the files. It has its own key for session tickets, so no session is resumed after
+/// the files have changed.
+pub(in crate::net) struct Identity {
+    pub server: Arc<ServerConfig>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    certificate: CertificateDer<'static>,
+    authorities: Vec<CertificateDer<'static>>,
+}
+
+impl Certificates {
+    /// Reads the files of all encrypted listeners.
+    pub fn load(listeners: &[Listener]) -> Result<Certificates, CertificateError> {
+        let mut entries = HashMap::new();
+        for settings in listeners.iter().filter_map(|listener| listener.tls.as_ref()) {
+            let files = Files::read(settings)?;
+            let identity = Arc::new(Identity::new(settings, &files)?);
+            entries.insert(settings.clone(), Entry { identity, files: Ok(files), is_rejected: false });
+        }
+        Ok(Certificates(Arc::new(ArcSwap::from_pointee(entries))))
+    }
+
+    /// Switches to the certificates of a new configuration.
+    pub fn replace(&self, new: &Certificates) {
+        self.0.store(new.0.load_full());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.load().is_empty()
+    }
+
+    pub(in crate::net) fn identity(&self, settings: &TlsSettings) -> Option<Arc<Identity>> {
+        self.0.load().get(settings).map(|entry| entry.identity.clone())
+    }
+
+    /// Reads all files again, and uses those that have changed and are valid. This blocks the thread.
+    ///
+    /// The content is compared, because Kubernetes replaces a symbolic link above the files.
+    pub fn refresh(&self) {
+        for (settings, old) in self.0.load_full().iter() {
+            let files = Files::read(settings);
+            // If a second read differs, the files are being replaced, and the key may not match the certificate yet.
+            if files == old.files || files != Files::read(settings) {
+                continue;
+            }
+            let identity = files.clone().and_then(|files| Identity::new(settings, &files));
+            match &identity {
+                Ok(_) => info!(file = %settings.certificate.display(), "certificates reloaded"),
+                Err(error) => warn!(error = error.to_string(), "certificates not reloaded, keeping the previous ones"),
+            }
+            let is_rejected = identity.is_err();
+            let identity = identity.map_or_else(|_| old.identity.clone(), Arc::new);
+            let mut entries = HashMap::clone(&self.0.load());
+            entries.insert(settings.clone(), Entry { identity, files, is_rejected });
+            self.0.store(Arc::new(entries));
+        }
+    }
+
+    /// Returns the end of each certificate in use, by the name of its file.
+    fn expiries(&self) -> BTreeMap<String, Expiry> {
+        let (mut all, now) = (BTreeMap::new(), Timestamp::now());
+        for (settings, Entry { identity, .. }) in self.0.load().iter() {
+            let own = Expiry::of_certificate("certificate", &identity.certificate, now);
+            // During a rotation, the file has the old and the new authority.
+            let authorities =
+                identity.authorities.iter().filter_map(|der| Expiry::of_certificate("authority", der, now));
+            let authority = settings.client_ca.as_ref().zip(authorities.max_by_key(|expiry| expiry.at));
+            let found = own.map(|own| (&settings.certificate, own)).into_iter().chain(authority);
+            all.extend(found.map(|(file, expiry)| (file.display().to_string(), expiry)));
+        }
+        all
+    }
+
+    /// Returns a sentence for each certificate that has expired or expires soon.
+    pub fn warnings(&self) -> Vec<String> {
+        let near = self.expiries().into_iter().filter(|(_, expiry)| expiry.is_near);
+        near.map(|(file, end)| format!("{file}: the {} is only valid until {}; replace it", end.credential, end.at))
+            .collect()
+    }
+
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
+        for (file, expiry) in self.expiries() {
+            let labels = &[("file", file.as_str())];
+            let help =
+                "Time at which a certificate of a listener or its client authority expires, in seconds since 1970.";
+            scrape.gauge("signpost_certificate_expiry_timestamp_seconds", help, labels, expiry.at.as_second());
+            let help = "1 if a certificate of a listener or its client authority should be replaced now.";
+            scrape.gauge("signpost_certificate_expiring", help, labels, expiry.is_near);
+        }
+        let is_rejected = self.0.load().values().any(|entry| entry.is_rejected);
+        let help = "1 if a listener uses previous certificates, because the current files are invalid.";
+        scrape.gauge("signpost_certificate_files_rejected", help, &[], is_rejected);
+    }
+}
+
+impl CertificateError {
+    fn new(file: &Path, problem: impl Display) -> CertificateError {
+        CertificateError { file: file.to_owned(), problem: problem.to_string() }
+    }
+}
+
+impl Files {
+    fn read(settings: &TlsSettings) -> Result<Files, CertificateError> {
+        let read = |file: &Path| {
+            read_file(file).map_err(|error| CertificateError::new(file, format!("cannot be read: {error}")))
+        };
+        Ok(Files {
+            certificate: read(&settings.certificate)?,
+            key: read(&settings.key)?,
+            client_ca: settings.client_ca.as_deref().map(read).transpose()?,
+        })
+    }
+}
+
+fn read_file(file: &Path) -> io::Result<Vec<u8>> {
+    // Opening a named pipe would block until it has a writer.
+    if !fs::metadata(file).map(|found| found.is_file() && found.len() <= MAX_FILE_SIZE)? {
+        return Err(io::Error::other(format!("expected a regular file of at most {MAX_FILE_SIZE} bytes")));
+    }
+    let mut content = Vec::new();
+    File::open(file)?.take(MAX_FILE_SIZE).read_to_end(&mut content)?;
+    Ok(content)
+}
+
+impl Identity {
+    fn new(settings: &TlsSettings, files: &Files) -> Result<Identity, CertificateError> {
+        let provider = Arc::new(default_provider());
+        let chain = parse_certificates(&settings.certificate, &files.certificate)?;
+        let certificate = chain[0].clone();
+        ParsedCertificate::try_from(&certificate)
+            .map_err(|error| CertificateError::new(&settings.certificate, error))?;
+        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| {
+            CertificateError::new(&settings.key, "expected a private key in PEM format, without a password")
+        })?;
+        let (mut verifier, mut authorities) = (WebPkiClientVerifier::no_client_auth(), Vec::new());
+        if let Some((file, text)) = settings.client_ca.as_ref().zip(files.client_ca.as_ref()) {
+            authorities = parse_certificates(file, text)?;
+            let mut roots = RootCertStore::empty();
+            let added = authorities.iter().try_for_each(|authority| roots.add(authority.clone()));
+            added.map_err(|error| CertificateError::new(file, error))?;
+            // Without hints, strangers do not learn the names of the authorities.
+            let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+            verifier =
+                builder.clear_root_hint_subjects().build().map_err(|error| CertificateError::new(file, error))?;
+        }
+        let unusable_key = |error| match error {
+            Error::InconsistentKeys(_) => {
+                let certificate = settings.certificate.display();
+                CertificateError::new(
+                    &settings.key,
+                    format!("is not the key of the first certificate in {certificate}"),
+                )
+            }
+            error => CertificateError::new(&settings.key, error),
+        };
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain, key)
+            .map_err(unusable_key)?;
+        // Unlike the entries of a session cache, a ticket serves all the connections that CoreDNS opens at once.
+        server.ticketer = Ticketer::new().map_err(unusable_key)?;
+        // rustls also accepts clients without ALPN, such as CoreDNS and unbound, except over QUIC.
+        server.alpn_protocols = vec![match settings.protocol {
+            Protocol::Plain | Protocol::Tls => b"dot".to_vec(),
+            Protocol::Https => b"h2".to_vec(),
+            Protocol::Quic => b"doq".to_vec(),
+        }];
+        Ok(Identity { server: Arc::new(server), verifier, certificate, authorities })
+    }
+
+    /// Returns the client's own certificate if its chain is valid now.
+    pub fn verify_client<'c, 'd>(&self, chain: &'c [CertificateDer<'d>]) -> Option<&'c CertificateDer<'d>> {
+        let (own, intermediates) = chain.split_first()?;
+        self.verifier.verify_client_cert(own, intermediates, UnixTime::now()).is_ok().then_some(own)
+    }
+}
+
+/// Returns the certificates in the content of a file: at least one.
+fn parse_certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
+    let all = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>().ok();
+    all.filter(|all| !all.is_empty()).ok_or_else(|| CertificateError::new(file, "expected certificates in PEM format"))
+}

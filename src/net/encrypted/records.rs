@@ -1,0 +1,105 @@
+//! Details of encoded messages that only the encrypted transports need: padding, EDNS options and the lowest TTL.
+
+use std::iter;
+use std::ops::Range;
+
+use signpost_core::wire::{HEADER_LENGTH, rtype};
+
+/// Code of the EDNS option Padding (RFC 7830).
+const PADDING: u16 = 12;
+/// Length of an EDNS option's code and length fields.
+const OPTION_HEADER_LENGTH: usize = 4;
+/// Padded responses have a multiple of this length (RFC 8467 section 4.1).
+const BLOCK: usize = 468;
+
+struct Record {
+    rtype: u16,
+    ttl: u32,
+    /// Position of the RDATA in the message.
+    data: Range<usize>,
+}
+
+/// Pads the response in `buffer[..length]` if the query is padded and the buffer has room. Returns the new length.
+pub fn pad(query: &[u8], buffer: &mut [u8], length: usize) -> usize {
+    let padded = (length + OPTION_HEADER_LENGTH).next_multiple_of(BLOCK);
+    if padded > buffer.len() || !has_option(query, PADDING) {
+        return length;
+    }
+    let Some(opt) = records(&buffer[..length]).last().filter(|last| last.rtype == rtype::OPT) else { return length };
+    buffer[length..padded].fill(0);
+    let zeros = padded - length - OPTION_HEADER_LENGTH;
+    for (at, value) in [(opt.data.start - 2, padded - opt.data.start), (length, PADDING.into()), (length + 2, zeros)] {
+        buffer[at..at + 2].copy_from_slice(&(value as u16).to_be_bytes());
+    }
+    padded
+}
+
+/// Reports whether a message has the EDNS option with this code.
+pub fn has_option(message: &[u8], code: u16) -> bool {
+    let Some(opt) = records(message).find(|record| record.rtype == rtype::OPT) else { return false };
+    let options = &message[opt.data];
+    let next = |at: &usize| Some(at + OPTION_HEADER_LENGTH + usize::from(read_u16(options, at + 2)?));
+    iter::successors(Some(0), next).any(|at| read_u16(options, at) == Some(code))
+}
+
+/// Returns the lowest TTL in a response, or 0 if it has no records.
+pub fn lowest_ttl(response: &[u8]) -> u32 {
+    records(response).filter(|record| record.rtype != rtype::OPT).map(|record| record.ttl).min().unwrap_or(0)
+}
+
+/// Returns the records of a message with one question, up to the first malformed one.
+fn records(message: &[u8]) -> impl Iterator<Item = Record> {
+    let read = move |start| {
+        let at = skip_name(message, start)?;
+        let data = at + 10..at + 10 + usize::from(read_u16(message, at + 8)?);
+        let ttl = u32::from_be_bytes(*message.get(at + 4..data.end)?.first_chunk()?);
+        Some(Record { rtype: read_u16(message, at)?, ttl, data })
+    };
+    let name_end = skip_name(message, HEADER_LENGTH).filter(|_| read_u16(message, 4) == Some(1));
+    iter::successors(name_end.and_then(|end| read(end + 4)), move |previous| read(previous.data.end))
+}
+
+/// Returns the position after the name that starts at `at`.
+fn skip_name(message: &[u8], mut at: usize) -> Option<usize> {
+    loop {
+        match *message.get(at)? {
+            0 => return Some(at + 1),
+            length @ 1..=63 => at += 1 + usize::from(length),
+            _ => return Some(at + 2),
+        }
+    }
+}
+
+fn read_u16(octets: &[u8], at: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*octets.get(at..)?.first_chunk()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Message with a question, an A record with the TTL 60, and an OPT record with the options NSID and Padding.
+    const PADDED: &[u8] = b"\0\0\0\0\0\x01\0\x01\0\0\0\x01\x01a\0\0\x01\0\x01\
+        \xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x01\x02\x03\x04\
+        \0\0\x29\x04\xd0\0\0\0\0\0\x09\0\x03\0\0\0\x0c\0\x01\0";
+
+    #[test]
+    fn only_responses_to_padded_queries_are_padded() {
+        let mut buffer = [PADDED, &[0xff; BLOCK]].concat();
+        assert_eq!(pad(&PADDED[..35], &mut buffer, PADDED.len()), PADDED.len());
+        assert_eq!(pad(PADDED, &mut buffer[..BLOCK - 1], PADDED.len()), PADDED.len());
+        assert_eq!(pad(PADDED, &mut buffer, PADDED.len()), BLOCK);
+        assert_eq!(records(&buffer[..BLOCK]).last().unwrap().data.end, BLOCK);
+        assert_eq!(lowest_ttl(&buffer[..BLOCK]), 60);
+    }
+
+    #[test]
+    fn incomplete_and_changed_messages_cause_no_panic() {
+        for at in 0..PADDED.len() {
+            assert!(!has_option(&PADDED[..at], PADDING));
+            for octet in 0..=u8::MAX {
+                has_option(&[&PADDED[..at], &[octet], &PADDED[at + 1..]].concat(), PADDING);
+            }
+        }
+    }
+}
