@@ -30,6 +30,7 @@ mod startup;
 mod status_page;
 mod successor;
 mod system_calls;
+mod transports;
 mod views;
 mod xdp;
 

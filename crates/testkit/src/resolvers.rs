@@ -62,6 +62,11 @@ impl DnsServer {
         panic!("the DNS server did not start in {ATTEMPTS} attempts; last error: {last}");
     }
 
+    /// Starts a server on an address that its configuration already contains.
+    pub fn start_on(config: &DnsServerConfig<'_>, address: SocketAddr) -> DnsServer {
+        DnsServer::try_start(config, address, None).unwrap_or_else(|e| panic!("{e}"))
+    }
+
     /// Starts a server on port 53 of an address in the namespace.
     pub fn start_in(namespace: &NetworkNamespace, config: &DnsServerConfig<'_>, address: &str) -> DnsServer {
         let address: IpAddr = address.parse().expect("a valid address");
