@@ -413,6 +413,12 @@ fn values_end_up_in_the_deployed_objects() {
     let given = config("stub", &["--set", "config.zones[0].internalMode=all,config.listeners[0].view=external"]);
     assert_eq!(given["zones"][0]["internalMode"], "all");
     assert_eq!(given["listeners"], json!([{"view": "external"}]));
+    // Encrypted listeners have the view of the first listener, unless a certificate selects it.
+    let listeners = config("stub", &["--set", "tls.transports={https}"])["listeners"].take();
+    assert_eq!((&listeners[1]["view"], &listeners[1]["transport"]), (&listeners[0]["view"], &json!("https")));
+    let listeners =
+        config("public", &["--set", "tls.transports={tls,quic},tls.byCertificate=true"])["listeners"].take();
+    assert_eq!([0, 1, 2].map(|n| &listeners[n]["view"]), ["external", "byCertificate", "byCertificate"]);
     // A changed file or configuration replaces the Pods. An annotation of the Service does not.
     let template = |more: &[&str]| -> Value {
         let all = documents(&try_chart("stub", more).unwrap_or_else(|output| panic!("{more:?}: {output}")));

@@ -46,6 +46,16 @@ kubeconfigsSecret: signpost-kubeconfigs
 # Secret with the files of `signpost keys`. If a zone has the key `dnssec`, it is mounted in /etc/signpost-keys.
 keysSecret: signpost-keys
 
+# Encrypted listeners in addition to config.listeners (docs/transports.md).
+tls:
+  # Any of tls and quic (port 853 of the Service), and https (port 443).
+  transports: []
+  # Secret with tls.crt and tls.key. It is mounted in /etc/signpost-tls. A change needs no new Pods.
+  secret: signpost-tls
+  # true: clients need a certificate from the authority in the Secret's ca.crt, and it selects their cluster.
+  # false: the view is that of the first listener.
+  byCertificate: false
+
 image:
   repository: signpost
   # Default: "", which means the chart's appVersion. `latest` is refused.

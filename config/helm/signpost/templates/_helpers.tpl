@@ -66,6 +66,19 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- end -}}
   {{- $_ := set $config "listeners" (list (dict "addresses" (list "0.0.0.0:8053") "view" $view)) -}}
 {{- end -}}
+{{- range .Values.tls.transports -}}
+  {{- if not $config.listeners -}}
+    {{- fail "tls.transports: this release has no listeners" -}}
+  {{- end -}}
+  {{- $files := dict "certificate" "/etc/signpost-tls/tls.crt" "key" "/etc/signpost-tls/tls.key" -}}
+  {{- $view := (first $config.listeners).view | default "external" -}}
+  {{- if $.Values.tls.byCertificate -}}
+    {{- $view = "byCertificate" -}}
+    {{- $_ := set $files "clientCa" "/etc/signpost-tls/ca.crt" -}}
+  {{- end -}}
+  {{- $addresses := list (ternary "0.0.0.0:8443" "0.0.0.0:8853" (eq . "https")) -}}
+  {{- $_ := set $config "listeners" (append $config.listeners (dict "addresses" $addresses "transport" . "view" $view "tls" $files)) -}}
+{{- end -}}
 {{- if not (hasKey $config "admin") -}}
   {{- $name := include "signpost.name" . -}}
   {{- $full := printf "%s.%s" $name .Release.Namespace -}}

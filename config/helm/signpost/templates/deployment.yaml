@@ -120,6 +120,11 @@ spec:
             - name: admin
               containerPort: 8055
               protocol: TCP
+            {{- range .Values.tls.transports }}
+            - name: dns-{{ . }}
+              containerPort: {{ ternary 8443 8853 (eq . "https") }}
+              protocol: {{ ternary "UDP" "TCP" (eq . "quic") }}
+            {{- end }}
           readinessProbe:
             httpGet:
               path: /readyz
@@ -153,6 +158,11 @@ spec:
             {{- end }}
             - name: state
               mountPath: /var/lib/signpost
+            {{- if .Values.tls.transports }}
+            - name: tls
+              mountPath: /etc/signpost-tls
+              readOnly: true
+            {{- end }}
       volumes:
         - name: config
           secret:
@@ -173,3 +183,9 @@ spec:
         - name: state
           emptyDir:
             sizeLimit: {{ .Values.stateSize }}
+        {{- if .Values.tls.transports }}
+        - name: tls
+          secret:
+            secretName: {{ .Values.tls.secret }}
+            defaultMode: 288 # 0440
+        {{- end }}

@@ -19,6 +19,10 @@ spec:
     - ports:
         - port: dns-udp
           protocol: UDP
+        {{- range .Values.tls.transports }}
+        - port: dns-{{ . }}
+          protocol: {{ ternary "UDP" "TCP" (eq . "quic") }}
+        {{- end }}
         - port: dns-tcp
           protocol: TCP
     {{- end }}

@@ -36,6 +36,12 @@ spec:
       port: 53
       targetPort: dns-udp
       protocol: UDP
+    {{- range .Values.tls.transports }}
+    - name: dns-{{ . }}
+      port: {{ ternary 443 853 (eq . "https") }}
+      targetPort: dns-{{ . }}
+      protocol: {{ ternary "UDP" "TCP" (eq . "quic") }}
+    {{- end }}
     - name: dns-tcp
       port: 53
       targetPort: dns-tcp
