@@ -33,6 +33,20 @@ groups:
         annotations:
           summary: "The {{ $labels.credential }} of {{ $labels.instance }} for {{ $labels.cluster }} expires at {{ $value | humanizeTimestamp }}."
           runbook: docs/operations.md#signpostcredentialexpiring
+      - alert: SignpostCertificateExpiring
+        expr: signpost_certificate_expiry_timestamp_seconds and signpost_certificate_expiring == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.file }} of {{ $labels.instance }} expires at {{ $value | humanizeTimestamp }}."
+          runbook: docs/operations.md#signpostcertificateexpiring
+      - alert: SignpostCertificateRejected
+        expr: signpost_certificate_files_rejected == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses previous certificates, because the current files are invalid."
+          runbook: docs/operations.md#signpostcertificaterejected
       - alert: SignpostClusterMissing
         expr: signpost_cluster_synced == 0
         for: 5m

@@ -16,6 +16,12 @@ tests:
         values: '86400x30'
       - series: 'signpost_credential_expiring{instance="a",cluster="berlin",credential="token"}'
         values: '0x9 1x20'
+      - series: 'signpost_certificate_expiry_timestamp_seconds{instance="a",file="tls.crt"}'
+        values: '86400x30'
+      - series: 'signpost_certificate_expiring{instance="a",file="tls.crt"}'
+        values: '0x9 1x20'
+      - series: 'signpost_certificate_files_rejected{instance="a"}'
+        values: '0x9 1x20'
       - series: 'signpost_cluster_synced{instance="a",cluster="tokyo"}'
         values: '0x30'
       - series: 'signpost_cluster_from_snapshot{instance="a",cluster="berlin"}'
@@ -50,6 +56,21 @@ tests:
             exp_annotations:
               summary: The token of a for berlin expires at 1970-01-02 00:00:00 +0000 UTC.
               runbook: docs/operations.md#signpostcredentialexpiring
+      - {eval_time: 9m, alertname: SignpostCertificateExpiring, exp_alerts: []}
+      - eval_time: 15m
+        alertname: SignpostCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, file: tls.crt}
+            exp_annotations:
+              summary: tls.crt of a expires at 1970-01-02 00:00:00 +0000 UTC.
+              runbook: docs/operations.md#signpostcertificateexpiring
+      - eval_time: 15m
+        alertname: SignpostCertificateRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a uses previous certificates, because the current files are invalid.
+              runbook: docs/operations.md#signpostcertificaterejected
       - {eval_time: 9m, alertname: SignpostServerFailures, exp_alerts: []}
       - eval_time: 25m
         alertname: SignpostServerFailures
