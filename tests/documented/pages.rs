@@ -5,6 +5,7 @@
 mod first_steps;
 mod hosts;
 mod migration;
+mod transports;
 mod xdp;
 
 use std::net::SocketAddr;
@@ -75,6 +76,7 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/cluster-dns.md", CLUSTER_DNS),
     ("docs/clients.md", CLIENTS),
     ("docs/proxies.md", PROXIES),
+    ("docs/transports.md", transports::STEPS),
     ("docs/hosts.md", hosts::STEPS),
     ("docs/migration.md", migration::STEPS),
     ("docs/load.md", LOAD),
