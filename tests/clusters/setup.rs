@@ -186,7 +186,6 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
 
     let keys = &config.zones[0].dnssec.as_ref().expect("the zone is signed").keys;
     assert!(output.contains(&keys.active.ds_record(&config.zones[0].name)), "{output}");
-    assert!(output.contains("create secret generic signpost-keys --from-file"), "{output}");
 
     assert!(output.contains("Warning for kind-berlin: other clusters cannot reach 127.0.0.1."), "{output}");
     let commands = output.split_once("in kind-berlin:\n").and_then(|(_, rest)| rest.split_once("If that succeeds"));

@@ -115,21 +115,6 @@ const ENTRIES: &[Entry] = &[
         file: "tests/clusters/setup.rs",
         evidence: PUBLISHING,
     },
-    Entry {
-        command: "signpost keys generate --zone fed.example.com --directory keys",
-        file: "tests/daemon/dnssec.rs",
-        evidence: &["generate --zone {ZONE} --directory keys"],
-    },
-    Entry {
-        command: "signpost keys rollover --zone fed.example.com --directory keys",
-        file: "tests/daemon/dnssec.rs",
-        evidence: &["keys rollover --zone {ZONE} --directory"],
-    },
-    Entry {
-        command: "kubectl -n signpost create secret generic signpost-keys --from-file keys --dry-run=client -o yaml | kubectl apply -f -",
-        file: "tests/clusters/setup.rs",
-        evidence: &["create secret generic signpost-keys --from-file"],
-    },
     Entry { command: "signpost publish --dry-run", file: "tests/clusters/setup.rs", evidence: PUBLISHING },
     Entry {
         command: "external-dns --source=crd --namespace=signpost --label-filter=signpost.dev/published=true --policy=sync --events \\\n  --txt-owner-id=signpost '--txt-prefix=_own-%{record_type}.' --txt-wildcard-replacement=_wildcard \\\n  --domain-filter=example.com --provider=aws",

@@ -78,6 +78,8 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/proxies.md", PROXIES),
     ("docs/transports.md", transports::STEPS),
     ("docs/hosts.md", hosts::STEPS),
+    ("docs/certificates.md", CERTIFICATES),
+    ("docs/dnssec.md", DNSSEC),
     ("docs/migration.md", migration::STEPS),
     ("docs/load.md", LOAD),
     ("docs/probes.md", PROBES),
@@ -107,6 +109,17 @@ const SETUP: &[Step] = &[
         w.check_successor()?;
         w.check_answer("192.0.2.1:53", CART, &INGRESS[..1])
     }),
+];
+
+const CERTIFICATES: &[Step] = &[Step::example("acme:", |w, example| {
+    let example = example.replace("example.com", "my-federation.my-domain.com");
+    w.write_config_with("acme.yaml", &format!("{}\n  cluster: berlin\n", example.trim_end()))
+})];
+
+const DNSSEC: &[Step] = &[
+    Step::example("zones:", |w, example| w.write_config_with("dnssec.yaml", example)),
+    Step::command("signpost keys rollover --zone fed.example.com --directory keys")
+        .check_output(|_, output| contains(output, "Stage 1 of 3")),
 ];
 
 const DEPLOYMENT: &[Step] = &[
