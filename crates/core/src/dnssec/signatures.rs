@@ -11,8 +11,8 @@ use super::cache::{MAX_KEY, SignatureCache};
 use super::{CanonicalRrset, Signature, SigningKey};
 use crate::metrics::Scrape;
 
-/// Buckets of the caches by [`NameClass`]. They hold 327,680 and 40,960 signatures, in 88 and 11 MB.
-const BUCKETS: [usize; 2] = [1 << 16, 1 << 13];
+/// Capacities of the caches by [`NameClass`]. They need up to 68 and 9 MB.
+const CAPACITIES: [usize; 2] = [1 << 18, 1 << 15];
 /// Seconds by which the inception precedes the last full hour, for validators whose clocks are late.
 const BACKDATING: u32 = 3_600;
 const DAY: u32 = 86_400;
@@ -77,7 +77,7 @@ impl Signatures {
     /// Creates empty caches. `seed` must be random, so that clients cannot choose names for one bucket.
     pub fn new(seed: u64) -> Signatures {
         Signatures {
-            caches: BUCKETS.map(SignatureCache::new),
+            caches: CAPACITIES.map(SignatureCache::new),
             hasher: FixedState::with_seed(seed),
             usage: Box::default(),
         }
