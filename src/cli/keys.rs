@@ -135,7 +135,11 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
         }
         Some(KeysCommand::Rollover { zone, algorithm, resolver, force }) => {
             let (mut file, keys) = KeyFile::read(directory, zone)?;
-            let algorithm = algorithm.map_or(keys.active.algorithm, Algorithm::from);
+            let newest = keys.other.as_ref().filter(|_| file.next.is_some()).unwrap_or(&keys.active).algorithm;
+            let algorithm = algorithm.map_or(newest, Algorithm::from);
+            if keys.other.is_some() && algorithm != newest {
+                return Err(format!("a rollover to the algorithm {} has begun: complete it first", newest as u8));
+            }
             match file.wait_until {
                 _ if *force || keys.other.is_none() => begin_next_stage(&mut file, algorithm)?,
                 Some(end) if Timestamp::now() < end => return Err(format!("too early: wait until {end}")),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::dnssec::is_reserved_label;
+use signpost_core::dnssec::check_zone_data;
 use signpost_core::settings::Config;
 use signpost_core::table::GeoMap;
 use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
@@ -47,11 +47,8 @@ impl LoadedConfig {
         if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
             return Err(DaemonError::Zone(problem.to_string()));
         }
-        let signed = config.zones.iter().zip(&zones).filter(|(zone, _)| zone.dnssec.is_some());
-        let mut owners = signed.flat_map(|(zone, data)| data.sets.keys().map(move |owner| (&zone.name, owner)));
-        if let Some((zone, owner)) = owners.find(|(_, owner)| owner.labels().any(is_reserved_label)) {
-            return Err(DaemonError::Zone(format!("the zone {zone} cannot be signed: {owner} has the octet 0 or 255")));
-        }
+        let mut signed = config.zones.iter().zip(&zones).filter(|(zone, _)| zone.dnssec.is_some());
+        signed.try_for_each(|(_, data)| check_zone_data(data)).map_err(DaemonError::Zone)?;
         let certificates = Certificates::load(&config.listeners).map_err(DaemonError::Certificate)?;
         let (geo_map, location_files) = read_location_files(&config);
         Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files, certificates })

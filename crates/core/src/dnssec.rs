@@ -16,8 +16,9 @@ pub use self::keys::{Algorithm, SigningKey, ZoneKeys};
 pub(crate) use self::rrset::{CanonicalRrset, RRSIG_HEADER};
 pub use self::signatures::Signatures;
 pub(crate) use self::signatures::{NameClass, SignatureRequest, SigningError};
-pub use self::span::is_reserved_label;
+use self::span::is_reserved_label;
 pub(crate) use self::span::{Span, push_next_child, push_next_sibling};
+use crate::zonefile::ZoneData;
 
 /// Length of a signature in octets, which is the same for both algorithms.
 pub const SIGNATURE_LENGTH: usize = 64;
@@ -28,4 +29,18 @@ pub(crate) struct Signature {
     /// Unix time in seconds.
     pub inception: u32,
     pub octets: [u8; SIGNATURE_LENGTH],
+}
+
+/// Checks that all records of a zone file can be signed. The error names the first one that cannot.
+pub fn check_zone_data(zone: &ZoneData) -> Result<(), String> {
+    /// Obsolete types whose data has names that must be signed in lower case (RFC 4034 section 6.2), but is not parsed.
+    const OBSOLETE_TYPES: [u16; 9] = [3, 4, 7, 8, 9, 14, 26, 30, 38];
+    zone.sets.iter().try_for_each(|(owner, sets)| {
+        let problem = match sets.iter().find(|set| OBSOLETE_TYPES.contains(&set.rtype)) {
+            Some(set) => format!("a record of the obsolete type {}", set.rtype),
+            None if owner.labels().any(is_reserved_label) => "the octet 0 or 255".to_owned(),
+            None => return Ok(()),
+        };
+        Err(format!("the zone {} cannot be signed: {owner} has {problem}", zone.apex))
+    })
 }

@@ -182,7 +182,7 @@ pub enum ZoneFileFault {
     BadTtl { found: String },
     #[error("the record has no TTL; put \"$TTL 1h\" at the top of the file, or a TTL before the type")]
     NoTtl,
-    #[error("{rtype} belongs to signed zones, which are not served from zone files; remove it")]
+    #[error("{rtype} belongs to signed zones; remove it, and let Signpost sign the zone with the key `dnssec`")]
     SignedZone { rtype: String },
     #[error("{rtype} is not a type for zone data; remove it")]
     NoData { rtype: String },

@@ -11,8 +11,8 @@ use self::existence::classify;
 pub(super) use self::existence::{closest_encloser, collect_types};
 use super::RcodeClass;
 use crate::dnssec::{
-    CanonicalRrset, RRSIG_HEADER, SIGNATURE_LENGTH, SignatureRequest, SigningError, Span, ZoneKeys, push_next_child,
-    push_next_sibling,
+    CanonicalRrset, NameClass, RRSIG_HEADER, SIGNATURE_LENGTH, SignatureRequest, SigningError, Span, ZoneKeys,
+    push_next_child, push_next_sibling,
 };
 use crate::names::copy_short;
 use crate::table::{ClientContext, PinnedTable, Zone};
@@ -68,16 +68,31 @@ pub(super) struct Signer<'a, 't, 'm> {
 impl Signer<'_, '_, '_> {
     /// Signs the RRset that starts at the offset `start` of the message.
     pub fn sign_rrset(&mut self, section: MessageSection, owner: Owner<'_>, start: usize) -> Result<(), SigningError> {
-        let (zone, records) = (self.zone, &self.writer.message()[start..]);
-        let ttl = self.buffers.rrset.read(owner.name, zone.name().as_wire(), records, zone.policy.ttl);
-        self.write_signatures(section, owner.offset, ttl)
+        let ttl = self.read_rrset(owner.name, start);
+        self.write_signatures(section, owner.offset, ttl, None)
+    }
+
+    /// Reads the RRset at the offset `start` into `buffers.rrset`, and returns its TTL.
+    #[inline]
+    fn read_rrset(&mut self, owner: &[u8], start: usize) -> u32 {
+        self.buffers.rrset.read(
+            owner,
+            self.zone.name().as_wire(),
+            &self.writer.message()[start..],
+            self.zone.policy.ttl,
+        )
     }
 
     /// Signs the SOA record of a negative answer, which has this TTL. `name` is the queried name.
     pub fn sign_soa(&mut self, name: Owner<'_>, ttl: u32) -> Result<(), SigningError> {
         let apex = self.zone.name().as_wire();
         self.buffers.rrset.read(apex, apex, &self.zone.soa().uncompressed, ttl);
-        self.write_signatures(MessageSection::Authority, name.offset + name.name.len() - apex.len(), ttl)
+        self.write_signatures(
+            MessageSection::Authority,
+            name.offset + name.name.len() - apex.len(),
+            ttl,
+            Some(NameClass::Stored),
+        )
     }
 
     /// Writes the NSEC record that lists `buffers.types` for an existing name. Below a zone cut, this zone has no names.
@@ -114,7 +129,13 @@ impl Signer<'_, '_, '_> {
                 let offset = self.writer.position();
                 let start = self.write_nsec(MessageSection::Authority, &owner, encloser.offset, ttl)?;
                 owner.extend_from_slice(encloser.name);
-                self.sign_rrset(MessageSection::Authority, Owner { name: &owner, offset }, start)
+                self.read_rrset(&owner, start);
+                self.write_signatures(
+                    MessageSection::Authority,
+                    offset,
+                    ttl,
+                    (label != b"*").then_some(NameClass::Invented),
+                )
             });
             self.buffers.owner = owner;
             result?;
@@ -144,17 +165,21 @@ impl Signer<'_, '_, '_> {
         Ok(start)
     }
 
-    /// Writes the RRSIG records for `buffers.rrset`, whose owner is at the offset `owner`.
-    fn write_signatures(&mut self, section: MessageSection, owner: usize, ttl: u32) -> Result<(), SigningError> {
+    /// Writes the RRSIG records for `buffers.rrset`, whose owner is at the offset `owner`. Without `class`, it is looked up.
+    fn write_signatures(
+        &mut self,
+        section: MessageSection,
+        owner: usize,
+        ttl: u32,
+        class: Option<NameClass>,
+    ) -> Result<(), SigningError> {
         let Signer { table, zone, client_context, .. } = *self;
         let (rrset, signer) = (&mut self.buffers.rrset, zone.name().as_wire());
         let length = RRSIG_HEADER + signer.len() + SIGNATURE_LENGTH;
         for key in self.keys.signers(rrset.rtype()) {
             let record = self.writer.reserve_records(section, RR_HEADER + length, 1).ok_or(SigningError::NoSpace)?;
-            let signature = table
-                .signatures()
-                .0
-                .get(rrset, key, &self.request, |name| classify(table, zone, client_context, name))?;
+            let classify = |name: &[u8]| class.unwrap_or_else(|| classify(table, zone, client_context, name));
+            let signature = table.signatures().0.get(rrset, key, &self.request, classify)?;
             let (head, rest) = record.split_at_mut(RR_HEADER + RRSIG_HEADER);
             head[..RR_HEADER].copy_from_slice(&rr_header(pointer_to(owner), rtype::RRSIG, ttl, length as u16));
             head[RR_HEADER..].copy_from_slice(&rrset.rrsig_header(key, signature.inception));

@@ -9,6 +9,7 @@ use super::{Algorithm, SIGNATURE_LENGTH, SigningKey, ZoneKeys};
 use crate::answer::{AnswerOutcome, RcodeClass, Transport};
 use crate::model::View;
 use crate::settings::DnssecConfig;
+use crate::table::Challenges;
 use crate::test_support::small_federation::parse_query;
 use crate::test_support::{TestServer, ZONE_FILE, cluster, config, key, load_balancer};
 
@@ -22,8 +23,9 @@ fn signed_server() -> (TestServer, Arc<AtomicU32>) {
     let sign = move |_: &[u8]| Some([counter.fetch_add(1, Relaxed) as u8; SIGNATURE_LENGTH]);
     let keys = ZoneKeys { active: SigningKey::new(Algorithm::Ed25519, &[1; 32], Box::new(sign)), other: None, ttl: 60 };
     config.zones[0].dnssec = Some(DnssecConfig { directory: "keys".into(), keys: Arc::new(keys) });
+    config.zones[0].accepts_updates = true;
     config.limits.signatures_per_second = 100;
-    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let mut server = TestServer::new(config, &format!("{ZONE_FILE}*.app CNAME example.net.\n")).synced();
     let backend = |cluster| {
         let addresses = Vec::from_iter((1..=20).map(|number| format!("104.16.{cluster}.{number}")));
         load_balancer(cluster, "10.0.0.1", &Vec::from_iter(addresses.iter().map(String::as_str)))
@@ -80,4 +82,49 @@ fn a_cut_answer_has_few_different_sets_with_all_addresses() {
     }
     assert_eq!(first_addresses.len(), 40);
     assert!(count.load(Relaxed) <= 100, "{count:?} signatures");
+}
+
+/// Returns the types in the first NSEC record of a response that are below 256.
+fn listed_types(response: &[u8]) -> Vec<u16> {
+    let bitmap = response.windows(7).position(|octets| octets == b"\x03com\0\0\x06").expect("an NSEC record") + 7;
+    (0..48).filter(|rtype| response[bitmap + usize::from(rtype / 8)] & 0x80 >> (rtype % 8) != 0).collect()
+}
+
+#[test]
+fn only_the_nsec_record_of_an_alias_lists_cname() {
+    let (mut server, _) = signed_server();
+    let challenge = crate::names::Name::parse("_acme-challenge.x.app.example.com").unwrap();
+    let mut challenges = Challenges::default();
+    challenges.insert(&challenge, b"token".to_vec());
+    server.publisher.challenge_publisher().publish(challenges);
+    assert_eq!(listed_types(&ask(&mut server, START, "_acme-challenge.x.app SOA", Transport::Udp).0), [16, 46, 47]);
+    assert_eq!(listed_types(&ask(&mut server, START + 1, "x.app NSEC", Transport::Udp).0), [5, 46, 47]);
+}
+
+#[test]
+fn no_random_name_gets_the_budget_of_stored_names() {
+    for pattern in ["R", "R.ns", "R.web.ns", "_R._tcp.web.ns", "R.a.web.ns", "R.R.web.ns", "R.app", "R.R.app"] {
+        let (mut server, _) = signed_server();
+        for number in 0..200 {
+            ask(&mut server, START, &(pattern.replace('R', &format!("r{number}")) + " A"), Transport::Tcp);
+        }
+        for question in ["web.ns A", "a.web.ns A", "web.ns SRV"] {
+            let outcome = ask(&mut server, START, question, Transport::Udp).1;
+            assert!(outcome.rcode == RcodeClass::NoError && !outcome.truncated, "{question} after {pattern}");
+        }
+    }
+}
+
+#[test]
+fn records_that_cannot_be_signed_are_refused() {
+    let check = |records: &str| {
+        let (text, apex) = (format!("{ZONE_FILE}{records}\n"), crate::names::Name::parse("example.com").unwrap());
+        super::check_zone_data(&crate::zonefile::parse(&text, &apex, "test.zone".as_ref()).unwrap())
+    };
+    assert_eq!(check("a MX 1 Mail"), Ok(()));
+    assert!(
+        check("a MB \\# 3 014100")
+            .is_err_and(|error| error.ends_with("a.example.com. has a record of the obsolete type 7"))
+    );
+    assert!(check("a\\255 A 192.0.2.1").is_err_and(|error| error.ends_with("has the octet 0 or 255")));
 }

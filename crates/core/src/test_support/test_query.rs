@@ -15,7 +15,7 @@ use crate::wire::{class, rtype};
 pub const TCP: Transport = Transport::Tcp;
 
 /// Record types by the names that tests use.
-const TYPES: [(&str, u16); 22] = [
+const TYPES: [(&str, u16); 23] = [
     ("A", 1),
     ("NS", 2),
     ("CNAME", 5),
@@ -27,6 +27,7 @@ const TYPES: [(&str, u16); 22] = [
     ("DNAME", 39),
     ("OPT", 41),
     ("DS", 43),
+    ("NSEC", 47),
     ("HTTPS", 65),
     ("NXNAME", 128),
     ("TKEY", 249),

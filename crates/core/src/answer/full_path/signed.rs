@@ -22,6 +22,8 @@ enum Proof<'a> {
     Rrset { labels: usize, is_generated: bool },
     /// NSEC record with the types of the name, and with this TTL.
     Types(u32),
+    /// NSEC record of a name with a CNAME record.
+    AliasTypes,
     /// NSEC records that cover the name and the wildcard.
     NoName,
     /// DS records of the zone cut with this number of labels, or the proof that it has none.
@@ -39,7 +41,14 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
     ) -> ControlFlow<RcodeClass, usize> {
         let ZoneSearch { zone, query, qtype, .. } = search;
         let rrset = |is_generated| Proof::Rrset { labels: query.label_count(), is_generated };
+        let is_alias = match &result {
+            SearchResult::Static { rrset, .. } => rrset.rtype() == rtype::CNAME,
+            SearchResult::Service { rrset, .. } => rrset.is_alias(),
+            other => matches!(other, SearchResult::ChallengeAlias { .. }),
+        };
         let proof = match result {
+            // An NSEC record can exist beside a CNAME record (RFC 4035 section 2.5).
+            _ if is_alias && qtype == rtype::NSEC => Proof::AliasTypes,
             SearchResult::Service { .. } => rrset(true),
             SearchResult::Static { .. }
             | SearchResult::Explanation { .. }
@@ -58,7 +67,7 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
         let start = self.writer.position();
         let flow = match proof {
             // The NSEC record is the answer.
-            Proof::Types(_) if qtype == rtype::NSEC => ControlFlow::Break(RcodeClass::NoError),
+            Proof::Types(_) | Proof::AliasTypes if qtype == rtype::NSEC => ControlFlow::Break(RcodeClass::NoError),
             _ => self.write_result(result, zone, query, qtype, owner),
         };
         let written = match flow {
@@ -108,6 +117,11 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
                     is_zone_cut,
                     ttl,
                 )
+            }
+            Proof::AliasTypes => {
+                buffers.types.clear();
+                buffers.types.push(rtype::CNAME);
+                self.signer(zone).list_types(Answer, name, false, zone.nxdomain_ttl())
             }
             Proof::NoName => {
                 let labels = closest_encloser(search, self.scratch, &mut tie_breaker);

@@ -35,7 +35,10 @@ pub fn collect_types(
             SearchResult::Service { .. } | SearchResult::Explanation { .. } => true,
             _ => false,
         };
-        rtype != qtype && (index <= certain || rtype == rtype::TXT && has_challenge() || is_found())
+        // A wildcard or another of several equal clusters can have an alias, but this answer has none.
+        rtype != qtype
+            && rtype != rtype::CNAME
+            && (index <= certain || rtype == rtype::TXT && has_challenge() || is_found())
     });
 }
 
@@ -57,25 +60,31 @@ pub fn closest_encloser(
     (zone.label_count() + 1..query.label_count()).take_while(exists).last().unwrap_or(zone.label_count())
 }
 
-/// Returns the priority of an owner name that needs a new signature.
+/// Returns the priority of a name that exists or matches a wildcard, or of the owner that denies a wildcard.
 #[cold]
 pub fn classify(table: &PinnedTable<'_>, zone: &Zone, client_context: ClientContext<'_>, owner: &[u8]) -> NameClass {
     // Each encloser has one denial of its wildcard, so that record is as frequent as the encloser.
     let name = owner.strip_prefix(b"\x02)\xFF").unwrap_or(owner);
-    let relative = &name[..name.len().saturating_sub(zone.apex().as_wire().len())];
-    let is_service = |relative: &[u8]| table.service(table.hash_name(zone, relative), zone, relative).is_some();
-    // The names of ports, clusters, pods and challenges have up to two more labels than their service or host.
-    let mut rest = relative;
-    let is_below_service = NameLabels::new(name).take(2).any(|label| {
-        let is_attribute = !zone.has_hosts() || label.starts_with(b"_");
-        rest = if is_attribute { rest.get(1 + label.len()..).unwrap_or_default() } else { &[] };
-        // A wildcard of the zone file can match any name below a service.
-        !label.contains(&0xFF) && zone.wildcard_types.is_empty() && !rest.is_empty() && is_service(rest)
+    let relative = |name: &[u8]| name.len().saturating_sub(zone.apex().as_wire().len());
+    let is_service = |name: &[u8]| {
+        let relative = &name[..relative(name)];
+        !relative.is_empty() && table.service(table.hash_name(zone, relative), zone, relative).is_some()
+    };
+    // The names of ports, clusters and pods have up to two more labels than their service. Only a wildcard of the zone file
+    // can make other names exist there. The wildcards of host names have no such limit.
+    let ancestors = NameLabels::new(name).take(2).scan(name, |rest, label| {
+        *rest = &rest[1 + label.len()..];
+        Some(*rest)
     });
+    let has_wildcard = |parent: &[u8]| zone.node(&[b"\x01*", parent].concat()).is_some();
+    let is_below_service = !zone.has_hosts() && ancestors.take_while(|parent| !has_wildcard(parent)).any(is_service);
+    let is_challenge = zone.accepts_updates && table.challenges().get(name).is_some();
+    let relative = &name[..relative(name)];
     let has_names_below = || table.has_namespace(zone, if zone.has_hosts() { name } else { relative }, client_context);
     match relative.is_empty()
         || zone.node(name).is_some()
-        || is_service(relative)
+        || is_service(name)
+        || is_challenge
         || is_below_service
         || has_names_below()
     {
