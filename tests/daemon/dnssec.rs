@@ -193,8 +193,8 @@ fn check_with_tools(validators: &Validators) {
         names.join(" ")
     );
     let output = validators.sandbox.shell(&script).unwrap();
-    let has_error = output.lines().any(|line| line.trim().starts_with("E:") || line.contains("[!"));
-    assert!(!has_error && output.contains("[.] RRSIG"), "{output}");
+    let has_error = output.lines().any(|line| line.contains(" E:") || line.contains("[!"));
+    assert!(!has_error && output.contains("NXDOMAIN"), "{output}");
 }
 
 #[test]

@@ -84,9 +84,9 @@ fn a_cut_answer_has_few_different_sets_with_all_addresses() {
     assert!(count.load(Relaxed) <= 100, "{count:?} signatures");
 }
 
-/// Returns the types in the first NSEC record of a response that are below 256.
+/// Returns the types below 48 in the last NSEC record of a response.
 fn listed_types(response: &[u8]) -> Vec<u16> {
-    let bitmap = response.windows(7).position(|octets| octets == b"\x03com\0\0\x06").expect("an NSEC record") + 7;
+    let bitmap = response.windows(7).rposition(|octets| octets == b"\x03com\0\0\x06").expect("an NSEC record") + 7;
     (0..48).filter(|rtype| response[bitmap + usize::from(rtype / 8)] & 0x80 >> (rtype % 8) != 0).collect()
 }
 
