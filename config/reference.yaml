@@ -440,6 +440,15 @@ location:
       # Region by continent: AF, AN, AS, EU, NA, OC or SA. Default: none.
       continents:
         EU: eu-west-1
+  # Order of the clusters by measured round-trip times (docs/locations.md).
+  latency:
+    # File with lines of CIDR, cluster and milliseconds. Its networks take precedence over all locations. It is read
+    # again when it changes. Default: null.
+    file: null
+    # A cluster counts as equally near as a faster one if it is slower by at most this time. 0 to 1000. Default: 5.
+    toleranceMilliseconds: 5
+    # The same as a percentage of the faster one's time. The larger tolerance applies. 0 to 100. Default: 10.
+    tolerancePercent: 10
 
 # Data on disk that Signpost uses after a restart.
 state:

@@ -1,6 +1,6 @@
 //! Files with client locations. They are read at the start, with each configuration, and when they change.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use signpost_core::location::{
-    DatabaseError, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, cloud_region_coordinates, find_in_database,
-    parse_place_file, read_database, sample_records,
+    DatabaseError, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips, cloud_region_coordinates,
+    find_in_database, parse_latency_file, parse_place_file, read_database, sample_records,
 };
 use signpost_core::model::Region;
 use signpost_core::model::count_of;
@@ -105,9 +105,15 @@ fn place_files(config: &Config) -> impl Iterator<Item = &Path> {
     })
 }
 
-/// Returns the files that map client addresses to locations: first the text files with CIDRs, then the GeoIP databases.
+/// Returns the files that map client addresses to locations: place files, the latency file, and GeoIP databases.
 fn files(config: &Config) -> Vec<&Path> {
-    place_files(config).chain(config.location.databases.iter().map(|database| database.file.as_path())).collect()
+    let databases = config.location.databases.iter().map(|database| database.file.as_path());
+    place_files(config).chain(config.location.latency.file.as_deref()).chain(databases).collect()
+}
+
+fn parse_latencies(config: &Config, text: &str) -> (BTreeMap<IpNet, RoundTrips>, Vec<PlaceFileError>) {
+    let ids: HashMap<&str, _> = config.clusters_with_ids().map(|(id, cluster)| (cluster.name.as_str(), id)).collect();
+    parse_latency_file(text, |name| ids.get(name).copied())
 }
 
 /// Reads all location files. An unusable file does not affect the others.
@@ -115,26 +121,34 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
     let stamps = files(config).into_iter().map(FileStamp::read).collect();
     let mut errors = Vec::new();
     let (mut unusable, mut rejected_lines) = (Vec::new(), 0);
-    let mut places = GeoLayer::new();
-    for path in place_files(config) {
-        match read_text(path) {
-            Ok(text) => {
-                let (layer, lines) = parse_place_file(&text, |region| is_known(config, region));
-                places.extend(layer);
+    let mut read_lines = |path: &Path, parse: &mut dyn FnMut(&str) -> Vec<PlaceFileError>| {
+        let (parsed, path) = (read_text(path).map(|text| parse(&text)), || path.to_owned());
+        unusable.push(parsed.is_err());
+        match parsed {
+            Ok(lines) => {
                 rejected_lines += lines.len();
                 let more = lines.len().saturating_sub(MAX_REPORTED_LINES);
                 let reported = lines.into_iter().take(MAX_REPORTED_LINES);
-                errors.extend(reported.map(|line| LocationFileError::Line { path: path.to_owned(), line }));
-                if more > 0 {
-                    errors.push(LocationFileError::MoreLines { path: path.to_owned(), more });
-                }
-                unusable.push(false);
+                errors.extend(reported.map(|line| LocationFileError::Line { path: path(), line }));
+                errors.extend((more > 0).then(|| LocationFileError::MoreLines { path: path(), more }));
             }
-            Err(error) => {
-                errors.push(LocationFileError::Unreadable { path: path.to_owned(), error });
-                unusable.push(true);
-            }
+            Err(error) => errors.push(LocationFileError::Unreadable { path: path(), error }),
         }
+    };
+    let (mut places, mut measured) = (GeoLayer::new(), BTreeMap::new());
+    for path in place_files(config) {
+        read_lines(path, &mut |text| {
+            let (layer, lines) = parse_place_file(text, |region| is_known(config, region));
+            places.extend(layer);
+            lines
+        });
+    }
+    if let Some(path) = &config.location.latency.file {
+        read_lines(path, &mut |text| {
+            let (networks, lines) = parse_latencies(config, text);
+            measured = networks;
+            lines
+        });
     }
     let mut databases = Vec::new();
     for database in &config.location.databases {
@@ -156,7 +170,7 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
             Err(error) => errors.push(error),
         }
     }
-    let geo_map = GeoMap::new(config, places, databases);
+    let geo_map = GeoMap::with_round_trips(config, measured, places, databases);
     let orderings = geo_map.client_orderings();
     if orderings.omitted_prefixes() > 0 {
         errors.push(LocationFileError::TooManyOrderings(orderings.omitted_prefixes()));
@@ -197,6 +211,9 @@ struct LocationCache {
 /// reads the files, because the compiled map does not contain the sources.
 fn find_location(config: &Config, address: IpAddr) -> Option<LocationMatch> {
     let address = address.to_canonical();
+    if let Some(measured) = find_round_trips(config, address) {
+        return Some(measured);
+    }
     let clients =
         || cluster_clients(config).map(|(prefix, place, name)| (prefix, place, format!("clientCidrs of {name}")));
     let (prefix, GeoLocation { region, coordinates, .. }, source) = longest_match(configured_places(config), address)
@@ -209,7 +226,18 @@ fn find_location(config: &Config, address: IpAddr) -> Option<LocationMatch> {
         source,
         latitude: coordinates.map(|coordinates| coordinates.latitude()),
         longitude: coordinates.map(|coordinates| coordinates.longitude()),
+        milliseconds: BTreeMap::new(),
     })
+}
+
+/// Returns the most specific network of the latency file that contains `address`.
+fn find_round_trips(config: &Config, address: IpAddr) -> Option<LocationMatch> {
+    let path = config.location.latency.file.as_ref()?;
+    let networks = parse_latencies(config, &read_text(path).ok()?).0.into_iter();
+    let (prefix, times) = networks.filter(|(net, _)| net.contains(&address)).max_by_key(|(net, _)| net.prefix_len())?;
+    let named = |(id, time): (_, Duration)| (config.cluster(id).name.to_string(), time.as_micros() as f64 / 1e3);
+    let (source, milliseconds) = (path.display().to_string(), times.into_iter().map(named).collect());
+    Some(LocationMatch { prefix, region: None, source, latitude: None, longitude: None, milliseconds })
 }
 
 /// Address prefix, its geographic location, and a description of the file or setting that states it.

@@ -8,6 +8,7 @@ mod candidates;
 mod details;
 mod text;
 
+use std::collections::BTreeMap;
 use std::iter::successors;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -95,6 +96,9 @@ pub struct LocationMatch {
     pub latitude: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longitude: Option<f64>,
+    /// Measured round-trip times by cluster name. If there are any, they decide the order instead of a location.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub milliseconds: BTreeMap<String, f64>,
 }
 
 /// Finds the location of an address. It may read files, so it must not run on an async thread.
@@ -227,7 +231,9 @@ impl TableAnswer {
             }
             (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
         };
-        let origin = ClientOrigin { region, is_equidistant: is_equidistant && view == View::External };
+        let matched = location.as_ref().and_then(|location| location.matched.as_ref());
+        let milliseconds = matched.map(|matched| matched.milliseconds.clone()).unwrap_or_default();
+        let origin = ClientOrigin { region, milliseconds, is_equidistant: is_equidistant && view == View::External };
         let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
         let basics =
             Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use rustix::process::Signal;
 use signpost_core::location::mmdb_writer as mmdb;
 use signpost_testkit::dig::sorted_addresses;
-use signpost_testkit::wait_for;
+use signpost_testkit::{check_equal, wait_for};
 
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
 use super::startup::run;
@@ -43,6 +43,37 @@ fn wait_for_answer(server: &DemoServer, subnet: &str, expected: &[IpAddr]) {
         let seen = server.external().with(&format!("+subnet={subnet}")).address_set(SERVICE, "A")?;
         if seen == expected { Ok(()) } else { Err(format!("{seen:?}, not {expected:?}")) }
     });
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn measured_times_take_precedence_over_locations_and_are_reloaded() {
+    let demo = demo();
+    let file = demo.path().join("config/times");
+    let write = |text: &str| fs::write(&file, text).expect("the test directory is writable");
+    write("192.0.2.0/23 cluster-1 90\n192.0.2.0/23 cluster-3 12.5\n");
+    demo.edit_config("databases:", "latency: {file: times}, databases:");
+    let server = DemoServer::start(demo, &[]);
+    let first = |subnet: &str| {
+        Ok::<_, String>(server.external().with(&format!("+subnet={subnet}")).addresses(SERVICE, "A")?[0].to_string())
+    };
+    assert_eq!(first(IOWA), Ok(EXTERNAL[2].to_owned()));
+    wait_for_answer(&server, BELGIUM, &sorted_addresses(&EXTERNAL[2..]));
+    let output = run(server.demo.path(), &[], &["explain", "--config", "config/demo.yaml", "--subnet", IOWA, SERVICE]);
+    let explained = String::from_utf8(output.stdout).expect("text");
+    let rows = Vec::from_iter(explained.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")));
+    for expected in
+        ["location measured (client subnet 192.0.2.0 is in 192.0.2.0/23", "1 cluster-3 12.5 ms", "3 cluster-2 - "]
+    {
+        assert!(rows.iter().any(|row| row.starts_with(expected)), "{expected}: {explained}");
+    }
+
+    // The first two clusters are within the tolerance, so they share the first band.
+    write(&format!("{BELGIUM} cluster-1 100\n{BELGIUM} cluster-2 110\n{BELGIUM} cluster-3 111\n{BELGIUM} gone 1\n"));
+    wait_for_answer(&server, BELGIUM, &american_clusters());
+    wait_for("the slower cluster comes first", DEADLINE, || check_equal(first(BELGIUM)?.as_str(), EXTERNAL[1]));
+    wait_for_answer(&server, IOWA, &american_clusters());
+    server.find_log_line(&["times:4", "no cluster has the name", "the line is ignored"]).expect("one log line");
 }
 
 #[test]

@@ -368,6 +368,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
 
     let region = |name: &str| Region(name.into());
     let expected = LocationConfig {
+        latency: Default::default(),
         regions: [(region("lab"), Coordinates::new(1.5, -2.0).unwrap())].into(),
         distances: [((region("lab"), region("r1")), 7)].into(),
         places: vec![

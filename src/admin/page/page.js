@@ -968,7 +968,7 @@ function explanationNodes(explanation, summary) {
             const cells = [
                 el('strong', {}, candidate.cluster),
                 candidate.band === null ? 'none' : String(candidate.band),
-                candidate.distanceKm === null ? null : `${count(candidate.distanceKm)} km`,
+                distanceText(candidate),
                 String(candidate.weight),
                 candidate.overloaded ? [shed, ' ', badge('overloaded')] : shed,
                 candidate.ready ? 'yes' : badge('notReady', 'no'),
@@ -1036,9 +1036,14 @@ function regionText({ region, latitude, longitude }) {
     return Number.isFinite(latitude) ? `${latitude}, ${longitude}` : 'known';
 }
 
+function distanceText({ roundTripMilliseconds, distanceKm }) {
+    if (roundTripMilliseconds !== undefined) return `${roundTripMilliseconds} ms`;
+    return distanceKm === null ? null : `${count(distanceKm)} km`;
+}
+
 function locationText({ address, addressSource, matched, scope }) {
     const text = matched
-        ? `${regionText(matched)} (${addressSource} ${address} is in ${matched.prefix}, from ${matched.source})`
+        ? `${matched.milliseconds ? 'measured' : regionText(matched)} (${addressSource} ${address} is in ${matched.prefix}, from ${matched.source})`
         : `unknown (${addressSource} ${address})`;
     return `${text}${scope === null ? '' : `, scope /${scope}`}`;
 }

@@ -1,5 +1,6 @@
 //! Reasons for the band of each candidate of a service, or for its omission.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use hickory_proto::op::Message;
@@ -25,6 +26,9 @@ pub struct ExplainedCandidate {
     pub tier: String,
     /// Distance from the client's region in kilometres. `None`: one of the regions is unknown.
     pub distance_km: Option<u32>,
+    /// Measured round-trip time from the client's network in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_milliseconds: Option<f64>,
     pub ready: bool,
     pub weight: u16,
     /// Percentage of answers in which less preferred clusters come before this one, because of its load or a gradual drain.
@@ -80,6 +84,8 @@ impl From<&HostOrigin> for CandidateOrigin {
 /// Place of the client, from which distances are measured.
 pub(super) struct ClientOrigin {
     pub region: Option<String>,
+    /// Measured round-trip times by cluster name.
+    pub milliseconds: BTreeMap<String, f64>,
     /// True if all clusters are equally near to the client.
     pub is_equidistant: bool,
 }
@@ -128,7 +134,10 @@ fn explain_candidate(
 ) -> ExplainedCandidate {
     let cluster = config.clusters.iter().find(|cluster| cluster.name.as_str() == candidate.name);
     let region = cluster.and_then(|cluster| cluster.region.as_ref()).map(|region| &*region.0);
+    let round_trip_milliseconds = origin.milliseconds.get(&candidate.name).copied();
     let tier = match tier_name(candidate.tier) {
+        None if round_trip_milliseconds.is_some() => "measured",
+        None if !origin.milliseconds.is_empty() => "not measured",
         None if origin.is_equidistant => "equal distance",
         None if origin.region.is_some() && origin.region.as_deref() == region => "same region",
         None => "another region",
@@ -178,6 +187,7 @@ fn explain_candidate(
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         tier: tier.to_owned(),
         distance_km: origin.region.as_deref().zip(region).and_then(|(from, to)| distance_km(config, from, to)),
+        round_trip_milliseconds,
         ready,
         weight: match (candidate.weight, &candidate.view) {
             // An included drained candidate counts with weight 1. Show the configured 0 instead.

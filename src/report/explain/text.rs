@@ -48,7 +48,8 @@ impl fmt::Display for ClientLocation {
                 match (&matched.region, matched.latitude.zip(matched.longitude)) {
                     (Some(region), _) => write!(f, "{region}")?,
                     (None, Some((north, east))) => write!(f, "{north}, {east}")?,
-                    (None, None) => write!(f, "known")?,
+                    (None, None) if matched.milliseconds.is_empty() => write!(f, "known")?,
+                    (None, None) => write!(f, "measured")?,
                 }
                 write!(f, " ({address_source} {address} is in {}, from {})", matched.prefix, matched.source)?;
             }
@@ -80,7 +81,10 @@ impl fmt::Display for ExplainedService {
             rows.push([
                 candidate.band.map_or_else(dash, |band| band.to_string()),
                 candidate.cluster.clone(),
-                candidate.distance_km.map_or_else(dash, |km| format!("{km} km")),
+                match candidate.round_trip_milliseconds {
+                    Some(milliseconds) => format!("{milliseconds} ms"),
+                    None => candidate.distance_km.map_or_else(dash, |km| format!("{km} km")),
+                },
                 candidate.weight.to_string(),
                 format!("{} %", candidate.shed_percent),
                 if candidate.ready { "yes" } else { "no" }.to_owned(),

@@ -22,7 +22,7 @@ pub const SAME_REGION: u8 = 2;
 pub const OTHER_REGION: u8 = 3;
 /// Highest tier for clusters at a known distance. All more distant clusters share it. Clusters at an unknown
 /// distance are in the next tier.
-const MAX_DISTANCE_TIER: u8 = 62;
+pub const MAX_DISTANCE_TIER: u8 = 62;
 
 /// Location of a client or cluster, as far as known.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -31,6 +31,13 @@ pub struct GeoLocation {
     pub availability_zones: Vec<AvailabilityZone>,
     /// Coordinates that take precedence over those of the region.
     pub coordinates: Option<Coordinates>,
+}
+
+/// Knowledge from which the order of the clusters for a client network follows.
+pub enum ClientPosition {
+    Located(GeoLocation),
+    /// Tier of each cluster, from measured round-trip times.
+    Measured(Box<[u8]>),
 }
 
 /// Location of a cluster.
@@ -128,13 +135,17 @@ impl ClientOrderings {
     pub fn build(
         sites: &[ClusterSite<'_>],
         region_distances: &RegionDistances<'_>,
-        locations: impl IntoIterator<Item = (IpNet, GeoLocation)>,
+        locations: impl IntoIterator<Item = (IpNet, ClientPosition)>,
     ) -> ClientOrderings {
         let mut interner = OrderingInterner::new(sites.len());
         let mut numbered = Vec::new();
         let mut omitted_prefixes = 0;
-        for (net, location) in locations {
-            match interner.ordering(&location, sites, region_distances) {
+        for (net, position) in locations {
+            let ordering = match position {
+                ClientPosition::Located(location) => interner.ordering(&location, sites, region_distances),
+                ClientPosition::Measured(tiers) => interner.number(&tiers),
+            };
+            match ordering {
                 Some(ordering) => numbered.push((net, ordering)),
                 None => omitted_prefixes += 1,
             }
@@ -228,15 +239,19 @@ impl OrderingInterner {
         if let Some(known) = self.locations.get(&key) {
             return *known;
         }
-        let order = ranks(&tiers(location, sites, region_distances));
+        let number = self.number(&tiers(location, sites, region_distances));
+        self.locations.insert(key, number);
+        number
+    }
+
+    /// Returns the number of the order that these tiers give; `None` if no number is left.
+    fn number(&mut self, tiers: &[u8]) -> Option<u16> {
         let orderings = &mut self.orderings;
-        let number = *self.numbers.entry(order).or_insert_with_key(|order| {
+        *self.numbers.entry(ranks(tiers)).or_insert_with_key(|order| {
             let number = u16::try_from(orderings.len()).ok().filter(|number| *number <= PrefixMap::MAX_VALUE)?;
             orderings.push(order.clone());
             Some(number)
-        });
-        self.locations.insert(key, number);
-        number
+        })
     }
 }
 

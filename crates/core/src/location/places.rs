@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::GeoLocation;
 use crate::model::{AvailabilityZone, Region};
 
-/// Error in one line of a place file, which contains client locations.
+/// Error in one line of a file with the locations or the round-trip times of client networks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceLineError {
     #[error("expected a CIDR, a region and an optional availability zone, found {0} words")]
@@ -21,6 +21,14 @@ pub enum PlaceLineError {
     Overlap { cidr: IpNet, line: usize },
     #[error("the region {0:?} is unknown: add its coordinates to location.regions")]
     UnknownRegion(String),
+    #[error("expected a CIDR, a cluster and milliseconds, found {0} words")]
+    LatencyWords(usize),
+    #[error("no cluster has the name {0:?}")]
+    UnknownCluster(String),
+    #[error("{0:?} is not a number of milliseconds from 0 to 60000")]
+    Milliseconds(String),
+    #[error("{cidr} already has a time for {cluster}")]
+    RepeatedTime { cidr: IpNet, cluster: String },
 }
 
 /// Invalid line in a file of client locations, with its error. The line is ignored.
@@ -42,11 +50,9 @@ pub fn parse_place_file(
     let mut faults = Vec::new();
     let mut seen: HashMap<IpNet, (usize, usize)> = HashMap::new();
     let mut regions: HashMap<&str, (Region, bool)> = HashMap::new();
-    for (line, text) in (1..).zip(text.lines()) {
-        let words: Vec<&str> = text.split('#').next().unwrap_or_default().split_whitespace().collect();
+    for (line, words) in lines_of_words(text) {
         let mut fault = |fault| faults.push(PlaceFileError { line, fault });
         let (cidr, region, zone) = match words[..] {
-            [] => continue,
             [cidr, region] => (cidr, region, None),
             [cidr, region, zone] => (cidr, region, Some(zone)),
             _ => {
@@ -84,14 +90,20 @@ pub fn parse_place_file(
     (places, faults)
 }
 
-fn parse_cidr(text: &str) -> Result<IpNet, PlaceLineError> {
+/// Returns the number and the words of each line that has more than a comment.
+pub(super) fn lines_of_words(text: &str) -> impl Iterator<Item = (usize, Vec<&str>)> {
+    let words = text.lines().map(|line| Vec::from_iter(line.split('#').next().unwrap_or_default().split_whitespace()));
+    (1..).zip(words).filter(|(_, words)| !words.is_empty())
+}
+
+pub(super) fn parse_cidr(text: &str) -> Result<IpNet, PlaceLineError> {
     let cidr: IpNet = text.parse().map_err(|_| PlaceLineError::Cidr(shortened(text)))?;
     let network = cidr.trunc();
     if cidr == network { Ok(cidr) } else { Err(PlaceLineError::HostBits { cidr, network }) }
 }
 
 /// Shortens a word from a file of client locations to 80 characters, to quote it in an error message.
-fn shortened(text: &str) -> String {
+pub(super) fn shortened(text: &str) -> String {
     text.chars().take(80).collect()
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ipnet::IpNet;
 
 use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
 use super::{ClusterConfig, Key, PathKind};
-use crate::location::{self, Coordinates};
+use crate::location::{self, Coordinates, Tolerance};
 use crate::model::{AvailabilityZone, Region};
 
 const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
@@ -25,6 +26,7 @@ pub struct LocationConfig {
     /// MaxMind databases that give the location of a client, searched in this order. They apply to clients that neither
     /// `location.places` nor a cluster's `clientCidrs` contain.
     pub databases: Vec<Database>,
+    pub latency: LatencyConfig,
     /// True if the file says `places: []`, by which the operator states that client locations are left out on purpose.
     pub without_places: bool,
 }
@@ -42,6 +44,7 @@ impl LocationConfig {
         LocationConfig {
             places: places.iter().filter_map(|at| PlaceList::read(at, &known, &mut cidrs)).collect(),
             databases: databases.iter().map(|at| Database::read(at, &known)).collect(),
+            latency: LatencyConfig::read(&at.key("latency")),
             without_places: at.key("places").is_empty_list(),
             regions,
             distances,
@@ -51,6 +54,26 @@ impl LocationConfig {
     /// Returns the configured coordinates of a region, else the built-in ones.
     pub fn coordinates(&self, region: &Region) -> Option<Coordinates> {
         self.regions.get(region).copied().or_else(|| location::cloud_region_coordinates(&region.0))
+    }
+}
+
+/// Use of measured round-trip times.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct LatencyConfig {
+    /// File with lines of CIDR, cluster and milliseconds; reread when it changes.
+    pub file: Option<PathBuf>,
+    pub tolerance: Tolerance,
+}
+
+impl LatencyConfig {
+    fn read(at: &Key<'_>) -> LatencyConfig {
+        let default = Tolerance::default();
+        let absolute = at.key("toleranceMilliseconds").number(0..=1_000, "ms").map(Duration::from_millis);
+        let percent = at.key("tolerancePercent").number(0..=100, "%").unwrap_or(default.percent);
+        LatencyConfig {
+            file: at.key("file").checked_path(PathKind::ReadableFile, "the latency file"),
+            tolerance: Tolerance { absolute: absolute.unwrap_or(default.absolute), percent },
+        }
     }
 }
 

@@ -45,7 +45,8 @@ impl Config {
             return Vec::new();
         }
         let mut warnings = Vec::new();
-        if regions.len() > 1 && !has_client_locations && !self.location.without_places && self.has_distant_clients() {
+        let needs_no_locations = self.location.without_places || self.location.latency.file.is_some();
+        if regions.len() > 1 && !has_client_locations && !needs_no_locations && self.has_distant_clients() {
             warnings.push(LocationWarning::NoClientLocations);
         }
         if !without_region.is_empty() {

@@ -38,7 +38,7 @@ pub use self::exposed_listener::{ExposedListener, Leak};
 pub use self::health::{HealthConfig, MajorityConfig, QuorumConfig};
 pub use self::ingress::{IngressRanges, Visibility};
 pub use self::listener::{DEFAULT_ADMIN_PORT, DEFAULT_LISTENER, Listener, Listeners, XdpSettings};
-pub use self::location::{Database, LocationConfig, PlaceList};
+pub use self::location::{Database, LatencyConfig, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::name_servers::NameServer;
 pub use self::publish::{ProviderRouting, PublishConfig};

@@ -1,5 +1,6 @@
 //! Client locations as the table uses them: an external client's address gives the proximity of each cluster.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -7,8 +8,8 @@ use ipnet::IpNet;
 
 use super::{Retired, TableReader};
 use crate::location::{
-    ClientOrderings, ClusterSite, GeoLocation, LookupProgress, OrderingId, Proximity, RegionDistances, Tier,
-    UNKNOWN_LOCATION, merge_layers, tiers,
+    ClientOrderings, ClientPosition, ClusterSite, GeoLocation, LookupProgress, OrderingId, Proximity, RegionDistances,
+    RoundTrips, Tier, UNKNOWN_LOCATION, merge_layers, tiers,
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
@@ -33,10 +34,23 @@ impl GeoMap {
     /// If prefixes overlap, the order of precedence is: `location.places` (inline or in files), the clusters' client CIDRs,
     /// and then the databases in their configured order.
     pub fn new(config: &Config, places: GeoLayer, databases: Vec<GeoLayer>) -> GeoMap {
+        GeoMap::with_round_trips(config, BTreeMap::new(), places, databases)
+    }
+
+    /// Builds the map like [`GeoMap::new`]. The networks in `measured` take precedence over all locations.
+    pub fn with_round_trips(
+        config: &Config,
+        measured: BTreeMap<IpNet, RoundTrips>,
+        places: GeoLayer,
+        databases: Vec<GeoLayer>,
+    ) -> GeoMap {
+        let tiers = |times: RoundTrips| config.location.latency.tolerance.tiers(&times, config.clusters.len());
+        let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(tiers(times)))).collect();
+        let located = |layer: GeoLayer| layer.into_iter().map(|(net, at)| (net, ClientPosition::Located(at))).collect();
         let mut operator = places;
         operator.extend(inline_places(config));
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
-        let layers = [operator, clusters].into_iter().chain(databases);
+        let layers = [measured].into_iter().chain([operator, clusters].into_iter().chain(databases).map(located));
         let orderings =
             ClientOrderings::build(&cluster_sites(&config.clusters), &region_distances(config), merge_layers(layers));
         let proximity = |&tier: &u8| Proximity { tier: Tier::new(tier), reaches_pods: false };
