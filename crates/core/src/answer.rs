@@ -252,9 +252,6 @@ impl Responder {
         {
             return action;
         }
-        if self.slots[index].stage == ReadStage::SignedFastPath {
-            return self.answer_in_signed_zone(index, table, buffer);
-        }
         self.answer_full_path(index, table, entry, buffer)
     }
 

@@ -31,7 +31,7 @@ const MAX_ALIASES: usize = 8;
 const CHALLENGE_TTL: u32 = 1;
 
 impl Responder {
-    /// Answers any query that the fast path cannot. `entry` is the service's table entry, if already looked up.
+    /// Answers any query that the fast path for unsigned zones cannot. `entry` is the service's table entry, if already looked up.
     // Kept out of line, so that the fast path needs fewer registers and a smaller stack frame.
     #[inline(never)]
     pub(super) fn answer_full_path(
@@ -41,6 +41,9 @@ impl Responder {
         entry: Option<ServiceEntry<'_>>,
         buffer: &mut [u8],
     ) -> ResponseAction {
+        if self.slots[index].stage == ReadStage::SignedFastPath {
+            return self.answer_in_signed_zone(index, table, buffer);
+        }
         let Responder { slots, query, request, scratch, random, signing, now } = self;
         let slot = &mut slots[index];
         // The fast path writes nothing to the buffer unless it answers.

@@ -58,7 +58,7 @@ pub(super) fn write_soa(soa: &NegativeSoa, target: &mut [u8], zone: [u8; 2], ttl
     /// Offset of the TTL, after owner, type and class.
     const TTL: usize = 6;
     copy_short(&soa.octets, target);
-    for at in soa.pointers {
+    for at in soa.pointers.map(usize::from) {
         target[at..at + 2].copy_from_slice(&zone);
     }
     target[TTL..TTL + 4].copy_from_slice(&ttl.to_be_bytes());

@@ -9,7 +9,7 @@ use crate::wire::rtype;
 pub struct NegativeSoa {
     pub(crate) octets: Box<[u8]>,
     /// Offsets in `octets` of the compression pointers of the owner name, MNAME and RNAME; 0 for a name without one.
-    pub(crate) pointers: [usize; 3],
+    pub(crate) pointers: [u16; 3],
     /// Record without compression, as it is signed. Its owner is a placeholder, and its TTL the highest of negative answers.
     pub(crate) uncompressed: Box<[u8]>,
 }
@@ -36,7 +36,7 @@ impl NegativeSoa {
         append_record(&mut octets, rtype::SOA, 0, &compressed);
         let (mut uncompressed, minimum) = (vec![0; 2], rdata.last_chunk().expect("SOA data ends with MINIMUM"));
         append_record(&mut uncompressed, rtype::SOA, u32::from_be_bytes(*minimum), rdata);
-        NegativeSoa { octets: octets.into(), pointers, uncompressed: uncompressed.into() }
+        NegativeSoa { octets: octets.into(), pointers: pointers.map(|at| at as u16), uncompressed: uncompressed.into() }
     }
 
     #[inline]
