@@ -141,13 +141,13 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
         }
         Err(error) => printer.print("server", &Finding::warned(format!("not running: {error}"))),
     }
+    let resolver = config.resolvers.first().copied().or_else(system_resolver);
     if let Some(publish) = &config.publish {
-        return provider::check(config, publish, printer);
+        return provider::check(config, publish, resolver, printer);
     }
     for warning in warnings {
         printer.print("location", &Finding::warned(warning));
     }
-    let resolver = config.resolvers.first().copied().or_else(system_resolver);
     for (zone, data) in config.zones.iter().zip(zones.iter()).filter(|(zone, _)| zone.schema != Schema::Mcs) {
         let subject = format!("zone {}", zone.name);
         check_name_servers(data).iter().for_each(|finding| printer.print(&subject, finding));

@@ -11,7 +11,7 @@ use signpost_core::settings::{Config, PublishConfig};
 use signpost_kube::{Collection, Timing};
 
 use super::lookup::{ask, find_name_servers};
-use super::{FindingPrinter, runtime, system_resolver};
+use super::{FindingPrinter, runtime};
 use crate::diagnose::{Finding, describe_failure};
 use crate::publish::{CLIENT_NAME, Content, DNS_ENDPOINTS, StoredObject, WILDCARD_REPLACEMENT, describe_error};
 use crate::source::access;
@@ -21,7 +21,12 @@ const MAX_NAMES: usize = 200;
 /// Maximum number of different names that are reported for one zone.
 const MAX_DIFFERENCES: usize = 10;
 
-pub(super) fn check(config: &Config, publish: &PublishConfig, printer: &mut FindingPrinter) {
+pub(super) fn check(
+    config: &Config,
+    publish: &PublishConfig,
+    resolver: Option<SocketAddr>,
+    printer: &mut FindingPrinter,
+) {
     let objects = match runtime().and_then(|runtime| runtime.block_on(read_objects(publish))) {
         Ok(objects) => objects,
         Err(error) => return printer.print("publish", &Finding::failed(error)),
@@ -32,7 +37,8 @@ pub(super) fn check(config: &Config, publish: &PublishConfig, printer: &mut Find
         let is_own = |name: &str| HostName::parse(name).is_ok_and(|host| config.zone_of(&host) == Some(zone));
         let objects = Vec::from_iter(objects.iter().filter(|(name, _)| is_own(name)));
         let mut print = |finding| printer.print(&format!("zone {}", zone.name), &finding);
-        if let Some(Err(error)) = (!objects.is_empty()).then(|| check_zone(config, &zone.name, &objects, &mut print)) {
+        if let Some(Err(error)) = (!objects.is_empty()).then(|| check_zone(resolver, &zone.name, &objects, &mut print))
+        {
             print(Finding::failed(format!("the provider's name servers cannot be asked: {error}")));
         }
     }
@@ -60,12 +66,12 @@ async fn read_objects(publish: &PublishConfig) -> Result<BTreeMap<String, Conten
 
 /// Compares a sample of the objects with the answers of the provider's name servers, which are asked in turn.
 fn check_zone(
-    config: &Config,
+    resolver: Option<SocketAddr>,
     zone: &Name,
     objects: &[(&String, &Content)],
     print: &mut impl FnMut(Finding),
 ) -> Result<(), String> {
-    let resolver = config.resolvers.first().copied().or_else(system_resolver).ok_or("the system has no resolver")?;
+    let resolver = resolver.ok_or("the system has no resolver")?;
     // The provider's zone may contain this one, but the servers of a top-level domain are not those of a provider.
     let names = successors(Some(zone.clone()), Name::parent).filter(|name| name == zone || name.label_count() > 1);
     let servers =
