@@ -47,7 +47,7 @@ enum KeysCommand {
     /// Take the next step of a rollover, which replaces the key of a zone.
     ///
     /// The three stages publish the new key, sign with it, and remove the old key. Run the command again until it reports the
-    /// last stage. Before each stage, it checks the name servers and waits for the caches of resolvers.
+    /// last stage. It begins stage 2 or 3 only if the name servers have the current keys, and cached records have expired.
     Rollover {
         /// Name of the zone.
         #[arg(long, value_parser = Name::parse)]

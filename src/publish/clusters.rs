@@ -16,8 +16,8 @@ pub struct Knowledge {
     pub pauses: Vec<String>,
     /// Clusters without data. Names that have their addresses must not change.
     pub unsynced: Vec<Label>,
-    /// Time after which all clusters were heard from; `None` if the data of one is incomplete. A name that has been absent
-    /// since before this time is in no cluster.
+    /// Time up to which the data of all clusters is known to be complete; `None` if the data of one is incomplete. A name that
+    /// disappeared before this time is therefore in no cluster.
     pub complete_until: Option<Moment>,
 }
 

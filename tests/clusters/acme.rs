@@ -125,7 +125,7 @@ fn instances_share_only_updates_that_are_signed_and_stored() {
     federation.nsupdate(1, "", &format!("delete {name} TXT tcp")).expect("an accepted update");
     federation.wait_for_values(&first, &name, &["udp"]);
 
-    // Whoever may write the ConfigMaps can damage an update, but cannot make a new one.
+    // Write access to the ConfigMaps is not enough to add a value, because each instance verifies the signature.
     let cluster = &federation.clusters[1];
     let now = jiff::Timestamp::now().as_millisecond();
     let patch = format!(r#"{{"data": {{"{now}.x": "bm90IGFuIHVwZGF0ZQ==", "1000.expired": ""}}}}"#);

@@ -64,7 +64,7 @@ pub enum Mix {
     Case,
     /// A, AAAA and HTTPS records of host names. This mix needs a server with the data of [`browsers`].
     Browser(Gateways),
-    /// The same queries for names that do not exist. Each name is new.
+    /// Queries like those of [`Browser`](Mix::Browser), but each for a new name that does not exist.
     MissingHost,
 }
 
