@@ -368,9 +368,9 @@ health:
   #     Each instance writes its results to its own cluster, and reads those of all other instances from
   #     theirs.
   quorum: majority
-  # Only for majority: cluster in which this instance runs and votes. The kubeconfig of this cluster needs the
-  # permissions of signpost-voter in config/rbac/rbac.yaml. Default: null, which means the cluster with
-  # `inCluster: true`. If there is none, this instance does not vote and only counts the votes of others.
+  # Cluster in which this instance runs, and from which it measures round-trip times. With majority, it also votes
+  # for this cluster, whose kubeconfig needs the permissions of signpost-voter in config/rbac/rbac.yaml. Default: null,
+  # which means the cluster with `inCluster: true`. If there is none, this instance only uses the results of others.
   cluster: null
   # Only for majority: namespace of the objects with the votes, the same in all clusters. Default: signpost.
   namespace: signpost
@@ -445,6 +445,12 @@ location:
     # File with lines of CIDR, cluster and milliseconds. Its networks take precedence over all locations. It is read
     # again when it changes. Default: null.
     file: null
+    # true: if probes are on, clients inside a cluster get the other clusters in the order of the probes' round-trip
+    # times. Default: true.
+    betweenClusters: true
+    # true: fewer than 1 in 1,000 responses are truncated, to measure the round-trip time to busy resolvers over TCP.
+    # Each cluster needs an instance that answers the Internet, and health needs the quorum majority. Default: false.
+    resolvers: false
     # A cluster counts as equally near as a faster one if it is slower by at most this time. 0 to 1000. Default: 5.
     toleranceMilliseconds: 5
     # The same as a percentage of the faster one's time. The larger tolerance applies. 0 to 100. Default: 10.

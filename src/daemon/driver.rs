@@ -6,11 +6,11 @@ mod status;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use signpost_core::control::{
-    Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, ProbeUpdate, RestoredCluster,
+    Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, RestoredCluster,
 };
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
@@ -20,7 +20,7 @@ use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use signpost_core::zonefile::ZoneData;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -58,6 +58,8 @@ pub struct Driver {
     health_tasks: HealthTasks,
     resolver: BalancerNameResolver,
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Task that applies the latest order of the resolvers.
+    last_ranking: Option<JoinHandle<()>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
     /// Writes of this instance's health votes that are postponed during an upgrade; `None`: they are performed at once.
@@ -98,6 +100,7 @@ impl Driver {
             health_tasks: HealthTasks::default(),
             resolver: hostname_resolver(&config),
             lookups: FuturesUnordered::new(),
+            last_ranking: None,
             requests,
             status: Arc::default(),
             held_reports: None,
@@ -139,7 +142,7 @@ impl Driver {
                 biased;
                 () = stop.cancelled() => break,
                 // The first three have limited rates. They come before the updates, so that busy clusters do not delay them.
-                result = self.health_tasks.next_result() => self.apply_probe_results(result),
+                results = self.health_tasks.next_results(UPDATES_PER_BATCH) => self.handle(results),
                 _ = contact_checks.tick(), if has_watches => self.report_contacts(),
                 () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
                 Some(message) = updates.recv() => {
@@ -274,12 +277,6 @@ impl Driver {
         count
     }
 
-    fn apply_probe_results(&mut self, first: ProbeUpdate) {
-        let queued = std::iter::from_fn(|| self.health_tasks.try_next_result());
-        let results = std::iter::once(first).chain(queued).take(UPDATES_PER_BATCH).collect();
-        self.handle(Event::ProbeResults(results));
-    }
-
     fn report_contacts(&mut self) {
         for (cluster, _) in self.control.config().clone().clusters_with_ids() {
             self.handle(Event::Contact(cluster, self.source(cluster).last_contact()));
@@ -400,6 +397,14 @@ impl Driver {
             Action::Resolve(lookup) => {
                 let result = (self.resolver)(lookup.hostname.clone());
                 self.lookups.push(Box::pin(async move { Event::BalancerNameResolved(lookup, result.await) }));
+            }
+            Action::OrderResolvers(publisher, ranking) => {
+                // An older ranking must not finish after a newer one. A panic has already been logged.
+                let previous = OptionFuture::from(self.last_ranking.take());
+                self.last_ranking = Some(tokio::spawn(async move {
+                    previous.await;
+                    let _ = spawn_blocking(move || publisher.order_resolvers(&ranking).map(drop_when_unused)).await;
+                }));
             }
             Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
             Action::ReportSynced => self.publish_clusters(),

@@ -18,6 +18,7 @@ use signpost_core::model::count_of;
 use signpost_core::settings::{Config, Database, PlaceList};
 use signpost_core::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
+use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -364,7 +365,7 @@ pub struct LocationFilesWatcher {
 
 impl LocationFilesWatcher {
     /// Creates a watcher for the location files. `report` is the result of the last read, whose geo map must already be
-    /// published. While the watcher runs, no other code may publish a geo map or replace the record table.
+    /// published. While the watcher runs, no other code may publish locations or replace the record table.
     pub fn new(
         config: Arc<Config>,
         report: LocationFilesReport,
@@ -414,7 +415,8 @@ impl LocationFilesWatcher {
             return;
         }
         self.unusable = report.unusable;
-        drop_when_unused(self.geo_map_publisher.publish(geo_map));
+        // This rebuilds the map if resolvers have measured orders.
+        block_in_place(|| self.geo_map_publisher.publish(geo_map).map(drop_when_unused));
         self.metrics.set_location(report.sample);
         self.metrics.location_reloads.increment(ReloadResult::Applied);
         info!(prefixes = report.sample.prefixes, orderings = report.sample.orderings, "location files reloaded");

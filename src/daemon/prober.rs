@@ -1,4 +1,4 @@
-//! Periodic probes of external addresses. The prober reports each change of a vote.
+//! Periodic probes of external addresses. The prober reports each change of a vote, and some round-trip times.
 
 mod attempt;
 mod limits;
@@ -17,7 +17,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use signpost_core::control::{ProbeUpdate, ProberCommand};
 use signpost_core::health::{
-    AddressFamily, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval, may_be_probed,
+    AddressFamily, Connection, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval,
+    may_be_probed,
 };
 use signpost_core::metrics::Scrape;
 use signpost_core::model::Moment;
@@ -26,12 +27,20 @@ use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use tokio::sync::mpsc;
 
 use super::{open_files, wait_until};
+use crate::mailbox::Mailbox;
 use crate::metrics::Counters;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;
 /// Maximum number of due probes that the prober starts or postpones in a row before it processes finished ones.
 const MAX_ATTEMPTS: usize = 64;
+/// Time for which the round-trip times of probes are collected before they are reported.
+const ROUND: Duration = Duration::from_secs(5);
+/// Maximum number of addresses of one cluster whose round-trip times are reported in one round.
+const MAX_TIMED_ADDRESSES: usize = 16;
+
+/// Shortest round-trip times of some addresses in the latest round.
+pub type ProbeTimes = Mailbox<Vec<(IpAddr, Duration)>>;
 
 /// Counters of the health probes that this process has run, for metrics.
 #[derive(Default)]
@@ -118,6 +127,10 @@ pub struct Prober {
     schedule: BTreeSet<(Instant, Probe)>,
     running: FuturesUnordered<RunningProbe>,
     limits: ProbeLimits,
+    /// Shortest round-trip times in the current round, by cluster and address.
+    round: HashMap<Requester, HashMap<IpAddr, Duration>>,
+    round_end: Instant,
+    times: Arc<ProbeTimes>,
 }
 
 impl Prober {
@@ -141,7 +154,15 @@ impl Prober {
             schedule: BTreeSet::new(),
             running: FuturesUnordered::new(),
             limits: ProbeLimits::new(max_running),
+            round: HashMap::new(),
+            round_end: Instant::now() + ROUND,
+            times: Arc::default(),
         }
+    }
+
+    /// Returns the mailbox in which the prober reports round-trip times.
+    pub fn times(&self) -> Arc<ProbeTimes> {
+        self.times.clone()
     }
 
     /// Probes until one of the channels is closed.
@@ -277,11 +298,26 @@ impl Prober {
         }
     }
 
+    /// Adds the time of a handshake to the current round, and reports the round if it is over.
+    fn record_time(&mut self, cluster: Requester, address: IpAddr, time: Duration, now: Instant) {
+        let times = self.round.entry(cluster).or_default();
+        if times.len() < MAX_TIMED_ADDRESSES || times.contains_key(&address) {
+            times.entry(address).and_modify(|shortest| *shortest = time.min(*shortest)).or_insert(time);
+        }
+        if now >= self.round_end {
+            self.round_end = now + ROUND;
+            self.times.update(|times| *times = self.round.drain().flat_map(|(_, times)| times).collect());
+        }
+    }
+
     /// Records the result of a probe and schedules the next one. Returns an update if the result differs from the previous
     /// one, or if this instance's vote on the target's health changed.
     fn finish_probe(&mut self, finished: FinishedProbe) -> Option<ProbeUpdate> {
         let FinishedProbe { probe, requester, outcome: (connection, result), start, duration } = finished;
         self.limits.finish(&probe, &requester);
+        if let Connection::Established(time) = connection {
+            self.record_time(requester, probe.address, time, start);
+        }
         match result {
             Ok(()) => {
                 self.counters.succeeded.fetch_add(1, Relaxed);

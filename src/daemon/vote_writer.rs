@@ -4,6 +4,8 @@
 //! ConfigMaps are written when votes change, after a short pause since the last write. The Lease is written every five
 //! seconds. It is written after the ConfigMaps, because it contains their generations. Failed writes are
 //! repeated. Until they succeed, the other instances cannot read the votes, so this instance abstains.
+//!
+//! The Lease also carries the round-trip times that were measured from this cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,6 +17,7 @@ use signpost_core::control::VoteUpdate;
 use signpost_core::health::{HEARTBEAT_TIMEOUT, OwnReport};
 use signpost_core::index::{ObjectKind, VOTE_LABEL};
 use signpost_core::model::Label;
+use signpost_core::model::latency::LatencyReport;
 use signpost_core::model::votes::{ReportContent, VoteReport};
 use signpost_core::settings;
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
@@ -65,14 +68,16 @@ pub struct WriteCounters {
 
 /// Writes votes and heartbeats until the channel of updates is closed.
 pub async fn write_reports(config: ReporterConfig, updates: mpsc::UnboundedReceiver<VoteUpdate>) {
-    let mut writer =
-        ReportWriter { report: OwnReport::default(), heartbeat: 0, logged_error: None, full_logged: false, config };
+    let (report, latency) = Default::default();
+    let mut writer = ReportWriter { report, latency, heartbeat: 0, logged_error: None, full_logged: false, config };
     writer.run(updates).await;
 }
 
 struct ReportWriter {
     config: ReporterConfig,
     report: OwnReport,
+    /// Round-trip times for the next heartbeat.
+    latency: LatencyReport,
     heartbeat: u64,
     /// Reason of the last logged error.
     logged_error: Option<ErrorReason>,
@@ -91,6 +96,12 @@ impl ReportWriter {
             tokio::select! {
                 update = updates.recv() => match update {
                     Some(update) => {
+                        // A report on resolvers gets a heartbeat of its own, because the next one has other content.
+                        let is_urgent = matches!(&update, VoteUpdate::Latency(report)
+                            if !report.resolvers.is_empty() || !report.samples.is_empty());
+                        if is_urgent && failures == 0 {
+                            next_heartbeat = Instant::now();
+                        }
                         self.apply(update);
                         continue;
                     }
@@ -126,7 +137,16 @@ impl ReportWriter {
     }
 
     fn apply(&mut self, update: VoteUpdate) {
-        let VoteUpdate::Vote(endpoint, up) = update else { return self.report.rewrite_all() };
+        let (endpoint, up) = match update {
+            VoteUpdate::Vote(endpoint, up) => (endpoint, up),
+            VoteUpdate::Republish => return self.report.rewrite_all(),
+            VoteUpdate::Latency(mut report) => {
+                // A slow write must not lose samples, because their networks would seem unable to use TCP.
+                report.samples.append(&mut self.latency.samples);
+                report.samples.truncate(LatencyReport::MAX_SAMPLES);
+                return self.latency = report;
+            }
+        };
         if !self.report.set_vote(endpoint, up) && !std::mem::replace(&mut self.full_logged, true) {
             tracing::warn!(
                 cluster = %self.config.cluster.name,
@@ -164,6 +184,8 @@ impl ReportWriter {
         }
         self.heartbeat += 1;
         self.put(api, ObjectKind::Lease, &self.config.replica, self.lease()).await?;
+        self.latency =
+            LatencyReport { clusters: std::mem::take(&mut self.latency.clusters), ..LatencyReport::default() };
         self.config.writes.leases.fetch_add(1, Relaxed);
         Ok(())
     }
@@ -192,6 +214,7 @@ impl ReportWriter {
                 "signpost.dev/incarnation": report::format_hex(self.config.incarnation),
                 "signpost.dev/beat": report::format_hex(self.heartbeat),
                 "signpost.dev/generations": generations.join(","),
+                "signpost.dev/latency": report::write_latency(&self.latency),
             }},
             "spec": {
                 "holderIdentity": self.config.replica,

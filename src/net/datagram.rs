@@ -47,7 +47,10 @@ impl AnswerHandler {
     }
 
     /// Expects PROXY headers in the datagrams of these peers.
-    pub fn with_proxies(self, proxies: Option<Proxies>) -> AnswerHandler {
+    pub fn with_proxies(mut self, proxies: Option<Proxies>) -> AnswerHandler {
+        if let Some(limiter) = self.limiter.as_mut().filter(|_| proxies.is_some()) {
+            limiter.sample_budget = None;
+        }
         AnswerHandler { proxies: proxies.map(DatagramProxies::new), ..self }
     }
 

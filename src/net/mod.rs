@@ -25,6 +25,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
 use signpost_core::answer::Transport;
+use signpost_core::model::latency::ClientNetwork;
 use signpost_core::settings::{Limits, Listener, Protocol};
 use signpost_core::table::TableReader;
 use socket2::{Domain, Socket, Type};
@@ -293,7 +294,7 @@ impl TaskExit {
 
 /// Returns the /24 (IPv4) or /56 (IPv6) network of an address. Its addresses usually have one owner, so they share limits.
 pub fn network_of(address: IpAddr) -> IpNet {
-    IpNet::new_assert(address, if address.is_ipv4() { 24 } else { 56 }).trunc()
+    ClientNetwork::of(&address).into()
 }
 
 /// Returns a random number from the operating system. Each thread that answers queries needs one.

@@ -15,16 +15,17 @@
 
 use std::hash::BuildHasher;
 use std::hint::cold_path;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use ipnet::IpNet;
 use signpost_core::answer::{
     AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass,
 };
+use signpost_core::latency::{RESPONSES_PER_OBSERVATION, SampleBudget};
+use signpost_core::model::latency::ClientNetwork;
 use signpost_core::random::Random;
 use signpost_core::table::{LimitExemption, PinnedTable, ResponseLimit, ResponseRate};
 
@@ -36,7 +37,7 @@ const LINES: usize = 16_384;
 /// Number of buckets in a cache line. A bucket can only be in the line that its key selects.
 const BUCKETS_PER_LINE: usize = 8;
 /// Sampling rate: while no network is near the limit, only one in this many responses is counted, on average.
-const SAMPLING: u32 = 8;
+const SAMPLING: u32 = RESPONSES_PER_OBSERVATION;
 /// Time in ticks (about 1 µs) for which every response is counted, instead of a sample, after a client network came near
 /// the rate limit.
 const BUSY_PERIOD: u32 = 2 * ResponseLimit::TICKS_PER_SECOND;
@@ -69,6 +70,11 @@ pub struct RateLimiter {
     busy_at: u32,
     /// Number of rate-limited responses to drop before the next one is sent in a short form ("slip").
     until_slip: u32,
+    /// Budget for truncations that measure the round-trip time to resolvers; `None` behind proxies, whose connections
+    /// say nothing about their clients.
+    pub(super) sample_budget: Option<SampleBudget>,
+    /// True if resolvers are measured during the current batch.
+    takes_samples: bool,
 }
 
 /// Token buckets that share one cache line.
@@ -123,6 +129,8 @@ impl RateLimiter {
             sampling: SAMPLING,
             busy_at: 0,
             until_slip: 0,
+            sample_budget: Some(SampleBudget::default()),
+            takes_samples: false,
         }
     }
 
@@ -133,6 +141,7 @@ impl RateLimiter {
         let fraction = (u64::from(now.subsec_nanos()) * 4_503_599) >> 32;
         self.now = (now.as_secs() as u32).wrapping_mul(ResponseLimit::TICKS_PER_SECOND).wrapping_add(fraction as u32);
         self.rate = table.response_limit().map(|limit| limit.rate).unwrap_or_default();
+        self.takes_samples = table.samples().is_some();
         self.horizon = self.rate.capacity + ResponseLimit::TICKS_PER_SECOND;
         if self.sampling == 1 && self.now.wrapping_sub(self.busy_at) > BUSY_PERIOD {
             self.sampling = SAMPLING;
@@ -158,7 +167,7 @@ impl RateLimiter {
         self.count(action, responder, index, table, buffer, counters)
     }
 
-    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty.
+    /// Handles a response that was chosen for counting, and chooses the next one.
     #[inline(never)]
     fn count(
         &mut self,
@@ -171,6 +180,50 @@ impl RateLimiter {
     ) -> ResponseAction {
         // On average, `SAMPLING` - 1 responses are skipped.
         self.until_counted = if self.sampling == 1 { 0 } else { self.random.below(2 * SAMPLING - 1) };
+        if self.takes_samples {
+            cold_path();
+            return self.observe_and_charge(action, responder, index, table, buffer, counters);
+        }
+        self.charge(action, responder, index, table, buffer, counters)
+    }
+
+    /// Passes a response to the measurement of resolvers, which may truncate it, and then applies the limit. The
+    /// measurement uses the limiter's random choice of responses, so that the others cost no instruction.
+    #[inline(never)]
+    fn observe_and_charge(
+        &mut self,
+        mut action: ResponseAction,
+        responder: &mut Responder,
+        index: usize,
+        table: &PinnedTable<'_>,
+        buffer: &mut [u8],
+        counters: &mut UdpCounters,
+    ) -> ResponseAction {
+        if let ResponseAction::Send { length, outcome } = &mut action
+            && let Some((samples, budget)) = table.samples().zip(self.sample_budget.as_mut())
+            && outcome.view == ViewClass::External
+            && matches!(outcome.rcode, RcodeClass::NoError | RcodeClass::NoData | RcodeClass::NxDomain)
+            && !responder.uses_client_subnet(index)
+            && self.random.below(SAMPLING) < self.sampling
+            && samples.observe(ClientNetwork::of(responder.client_address(index)), budget)
+        {
+            (*length, outcome.rcode) = responder.truncate(index, buffer, *length);
+            (outcome.truncated, outcome.fails_open) = (true, false);
+        }
+        self.charge(action, responder, index, table, buffer, counters)
+    }
+
+    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty.
+    #[inline(always)]
+    fn charge(
+        &mut self,
+        action: ResponseAction,
+        responder: &mut Responder,
+        index: usize,
+        table: &PinnedTable<'_>,
+        buffer: &mut [u8],
+        counters: &mut UdpCounters,
+    ) -> ResponseAction {
         let ResponseAction::Send { length, outcome } = action else { return action };
         if self.rate.interval == 0 || outcome.has_valid_cookie || outcome.view != ViewClass::External {
             return action;
@@ -226,7 +279,7 @@ impl RateLimiter {
         if self.take(class, interval, counters) && self.take(all, cost_of_octets.max(1), counters) {
             return action;
         }
-        counters.set_limited_network(network_number(responder.client_address(index)));
+        counters.set_limited_network(ClientNetwork::of(responder.client_address(index)).0);
         if limit.log_only {
             counters.count_limited(LimitAction::Sent);
             return ResponseAction::Send { length, outcome: AnswerOutcome { is_limited: true, ..outcome } };
@@ -288,30 +341,10 @@ fn used(full_at: u32, now: u32, horizon: u32) -> u32 {
     if until_full <= horizon { until_full } else { 0 }
 }
 
-/// Returns a numeric ID of the address's network: IPv4 /24, or IPv6 /56. The owner of one address of such a network usually
-/// controls all of them.
-#[inline(always)]
-fn network_number(address: &IpAddr) -> u64 {
-    match address {
-        // The highest bit separates the address families.
-        IpAddr::V4(address) => 1 << 63 | u64::from(address.to_bits() >> 8),
-        IpAddr::V6(address) => (address.to_bits() >> 72) as u64,
-    }
-}
-
-/// Converts a network's numeric ID, as reported by
-/// [`Metrics::limited_responses`](crate::metrics::Metrics::limited_responses), back into the network.
-pub fn network_with_number(number: u64) -> IpNet {
-    match number >> 63 {
-        1 => IpNet::new_assert(Ipv4Addr::from_bits((number << 8) as u32).into(), 24),
-        _ => IpNet::new_assert(Ipv6Addr::from_bits(u128::from(number) << 72).into(), 56),
-    }
-}
-
 /// Returns the hash of the address's network.
 #[inline(always)]
 fn hash_network(address: &IpAddr, seed: u64) -> u64 {
-    let network = network_number(address);
+    let ClientNetwork(network) = ClientNetwork::of(address);
     // Folded multiplication, as in foldhash: all bits of the network affect all bits of the hash.
     let product = u128::from(network ^ seed) * u128::from(seed.rotate_left(32) ^ 0x9E37_79B9_7F4A_7C15);
     product as u64 ^ (product >> 64) as u64

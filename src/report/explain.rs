@@ -6,6 +6,7 @@
 
 mod candidates;
 mod details;
+mod latency;
 mod text;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use signpost_core::table::TableReader;
 pub use self::candidates::{CandidateOrigin, ExplainedCandidate};
 use self::candidates::{ClientOrigin, ClusterNotes, explain_candidates};
 pub use self::details::ServiceDetails;
+use self::latency::MeasuredClient;
 pub use super::client::{ExplainError, ExplainRequest, random_seed};
 use super::client::{TableClient, TableQuery};
 use super::message::{rcode, record_text};
@@ -46,6 +48,9 @@ pub struct Explanation {
     pub view_reason: String,
     /// Location of the client. `None` in an internal view, where the client is at the location of its cluster.
     pub location: Option<ClientLocation>,
+    /// Origin of the round-trip times that Signpost has measured for this client, or the reason why they are not used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latency: Option<String>,
     /// Zone that contains the queried name. `None`: the name is in no zone of this server.
     pub zone: Option<String>,
     pub service: Option<ExplainedService>,
@@ -157,6 +162,8 @@ pub struct TableAnswer {
     message: Message,
     service: Option<ServiceExplanation>,
     origin: ClientOrigin,
+    /// Client whose round-trip times Signpost may have measured; `None` for a client subnet.
+    measured_client: Option<MeasuredClient>,
 }
 
 /// Appends the first zone with services to a name such as `cart.shop`. Returns `None` if the name ends with a dot, or is
@@ -234,10 +241,16 @@ impl TableAnswer {
         let matched = location.as_ref().and_then(|location| location.matched.as_ref());
         let milliseconds = matched.map(|matched| matched.milliseconds.clone()).unwrap_or_default();
         let origin = ClientOrigin { region, milliseconds, is_equidistant: is_equidistant && view == View::External };
+        let measured_client = match view {
+            View::Internal(id) => {
+                config.clusters.get(id.index()).map(|cluster| MeasuredClient::Cluster(cluster.name.clone()))
+            }
+            View::External => subnet.is_none().then_some(MeasuredClient::Resolver(client.address)),
+        };
         let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
         let basics =
             Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
-        Ok(TableAnswer { config, basics, message, service, origin })
+        Ok(TableAnswer { config, basics, message, service, origin, measured_client })
     }
 
     /// Builds the explanation of the answer. Without the server's `state`, it lacks notes, objects, loads and health.
@@ -285,6 +298,10 @@ impl TableAnswer {
                 .notes
                 .push("HTTPS records for port 443 are at the name itself (RFC 9460 section 9.1)".to_owned());
         }
+        let mut origin = self.origin.clone();
+        if let Some((source, times)) = state.and_then(|state| self.measured_client.as_ref()?.explain(state.control)) {
+            (explanation.latency, origin.milliseconds) = (Some(source), times);
+        }
         let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has)| *has);
         explanation.service = Some(ExplainedService {
             name: service.name.clone(),
@@ -295,7 +312,7 @@ impl TableAnswer {
             candidates: explain_candidates(
                 &self.config,
                 service,
-                &self.origin,
+                &origin,
                 &self.basics.question,
                 &self.message,
                 known.as_ref(),

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use signpost_core::model::latency::ClientNetwork;
 use tracing::warn;
 
 use super::age;
 use crate::metrics::Metrics;
-use crate::net::rate_limit::network_with_number;
 
 /// Time between two calls of [`LimitReports::check`].
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ impl LimitReports {
     pub fn check(&self, now: Instant) {
         let mut state = self.state();
         let (total, network) = self.metrics.limited_responses();
-        state.latest = network.map(|number| (now, network_with_number(number))).or(state.latest);
+        state.latest = network.map(|number| (now, ClientNetwork(number).into())).or(state.latest);
         let responses = total - state.warning.map_or(0, |(_, logged)| logged);
         let is_due = responses > 0 && state.warning.is_none_or(|(at, _)| now >= at + WARNING_INTERVAL);
         if let Some((_, network)) = state.latest.filter(|_| is_due) {

@@ -104,6 +104,12 @@ pub struct ClusterStatus {
     pub notes: Vec<String>,
     /// Signpost instances that vote on endpoint health for this cluster. `None`: the cluster does not vote.
     pub voter: Option<VoterReplicas>,
+    /// Round-trip times that were measured from this cluster, by the name of the other cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub round_trip_milliseconds: BTreeMap<String, f64>,
+    /// Number of networks of resolvers that were measured from this cluster. `None`: resolvers are not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured_resolvers: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,6 +229,9 @@ impl fmt::Display for ServerStatus {
         for cluster in &self.clusters {
             cluster.notes.iter().try_for_each(|note| writeln!(f, "note       {}: {note}", cluster.name))?;
         }
+        for (cluster, text) in self.clusters.iter().filter_map(|cluster| Some((&cluster.name, cluster.latency()?))) {
+            writeln!(f, "latency    {cluster}: {text}")?;
+        }
         writeln!(f)?;
         let head = ["CLUSTER", "STATE", "LAST CONTACT", "LOCATION", "SERVICES", "SLICES", "VOTERS", "ROUTES"];
         let mut rows = vec![head.map(str::to_owned)];
@@ -257,6 +266,8 @@ impl ClusterStatus {
         let is_shown = |expiry: &&Expiry| expiry.is_near || expiry.credential != "certificate_authority";
         let (expiring, lasting): (Vec<_>, Vec<_>) =
             state.source(id).expiries().iter().filter(is_shown).cloned().partition(|expiry| expiry.is_near);
+        let latency = state.control.latency();
+        let times = latency.between_clusters().from(id);
         ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, state.control.index().is_synced(id)) {
@@ -291,7 +302,16 @@ impl ClusterStatus {
                 ignored: voter.ignored.iter().sum::<usize>() as u64,
                 heartbeat_age_seconds: state.seconds_since(voter.last_heartbeat),
             }),
+            round_trip_milliseconds: times.map(|(to, time)| (state.cluster_name(to), time.milliseconds())).collect(),
+            measured_resolvers: config.location.latency.resolvers.then(|| latency.resolvers().count(id) as u64),
         }
+    }
+
+    /// Describes what was measured from this cluster, if anything.
+    fn latency(&self) -> Option<String> {
+        let times = self.round_trip_milliseconds.iter().map(|(to, time)| format!("{time} ms to {to}"));
+        let resolvers = self.measured_resolvers.map(|count| format!("{} of resolvers", count_of(count, "network")));
+        Some(times.chain(resolvers).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
     }
 
     fn row(&self) -> [String; 8] {

@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use signpost_core::model::latency::LatencyReport;
 use signpost_core::model::votes::{EndpointVote, ProbedEndpoint, ReportContent};
 use signpost_core::model::{Category, Label, Reason};
+use signpost_core::settings::MAX_CLUSTERS;
 
 use super::problem::Fault;
 
@@ -27,6 +29,8 @@ pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
 pub(super) const VERSION: u32 = 1;
 /// Maximum size in bytes of the JSON of a health vote report in one ConfigMap.
 pub const MAX_REPORT_SIZE: usize = 256 << 10;
+/// Maximum size in bytes of the JSON of the round-trip times in a heartbeat.
+const MAX_LATENCY_SIZE: usize = 128 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct ReportJson<'a> {
@@ -100,6 +104,24 @@ pub fn read(text: &str) -> Result<ReportContent, Reason> {
     })
 }
 
+pub fn write_latency(report: &LatencyReport) -> String {
+    serde_json::to_string(report).expect("a report contains only numbers and strings")
+}
+
+/// Parses the round-trip times in a heartbeat.
+pub fn read_latency(text: &str) -> Result<LatencyReport, Reason> {
+    let within = |count: usize, limit: usize, unit| match count <= limit {
+        true => Ok(()),
+        false => Err(Reason::Limit { limit: limit as u64, unit }),
+    };
+    within(text.len(), MAX_LATENCY_SIZE, "bytes")?;
+    let report: LatencyReport = serde_json::from_str(text).map_err(|error| Reason::syntax(&error.to_string()))?;
+    within(report.clusters.len(), MAX_CLUSTERS, "clusters")?;
+    within(report.resolvers.len(), LatencyReport::MAX_RESOLVERS, "resolvers")?;
+    within(report.samples.len(), LatencyReport::MAX_SAMPLES, "samples")?;
+    Ok(report)
+}
+
 /// Formats a number with 16 hexadecimal digits.
 pub fn format_hex(number: u64) -> String {
     format!("{number:016x}")
@@ -133,6 +155,22 @@ mod tests {
         assert_eq!(read(&write(&content)), Ok(content));
         let empty = ReportContent::default();
         assert_eq!(read(&write(&empty)), Ok(empty));
+    }
+
+    #[test]
+    fn round_trip_times_are_read_within_limits() {
+        let text = r#"{"clusters":{"b":[146.2,12]},"resolvers":[["192.0.2.0/24",23.5,610]],"samples":[["2001:db8::/56",1.0]]}"#;
+        assert_eq!(write_latency(&read_latency(text).unwrap()), text);
+        let many = |key, entry, count| format!(r#"{{"{key}":[{}]}}"#, vec![entry; count].join(","));
+        for (text, expected) in [
+            (many("resolvers", r#"["192.0.2.0/24",1,0]"#, 501), "limit of 500 resolvers"),
+            (many("samples", r#"["192.0.2.0/24",1]"#, 201), "limit of 200 samples"),
+            (many("samples", r#"["0.0.0.0/0",1]"#, 1), "0.0.0.0/0 is not a /24 or /56 network"),
+            (" ".repeat(MAX_LATENCY_SIZE + 1), "limit of 131072 bytes"),
+        ] {
+            let problem = read_latency(&text).unwrap_err().to_string();
+            assert!(problem.contains(expected), "{problem}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use signpost_core::location::Coordinates;
 use signpost_core::model::{AvailabilityZone, ClusterId, FederatedKey, Label, Region, View, ViewRule};
 use signpost_core::settings::{
     AnswerMode, BalancerNameMode, ClusterSecrets, ClusterSource, Config, Database, ExportRule, FamilyRule,
-    IngressRanges, Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig,
+    IngressRanges, LatencyConfig, Limits, LocationConfig, Namespaces, PlaceList, Schema, ServerIdentity, ServiceConfig,
 };
 
 use self::shipped::config_path;
@@ -368,7 +368,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
 
     let region = |name: &str| Region(name.into());
     let expected = LocationConfig {
-        latency: Default::default(),
+        latency: LatencyConfig { own_cluster: config.location.latency.own_cluster, ..Default::default() },
         regions: [(region("lab"), Coordinates::new(1.5, -2.0).unwrap())].into(),
         distances: [((region("lab"), region("r1")), 7)].into(),
         places: vec![

@@ -27,7 +27,9 @@ mod vote_exchange;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use tracing::{info, warn};
@@ -54,12 +56,14 @@ pub use self::notes::{Notes, note_sentence};
 pub use self::overrides::backend_shedding;
 use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
+use self::vote_exchange::latency_reports;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
 use crate::health::{Health, HealthMemory};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
     SlicePolicy, Store, Update,
 };
+use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
 use crate::model::{
     Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
@@ -86,6 +90,7 @@ pub struct Control {
     clusters: Vec<TrackedCluster>,
     unsynced: UnsyncedSources,
     overrides: Overrides,
+    latency: LatencyTracker,
     compilation: Compilation,
     publisher: Publisher,
     /// Size limits that a cluster has exceeded and that were already logged, so that each warning appears once.
@@ -118,6 +123,7 @@ impl Control {
             clusters: config.clusters.iter().map(|_| TrackedCluster::default()).collect(),
             unsynced: UnsyncedSources::at_start(&config),
             overrides: Overrides::new(&config, replica),
+            latency: LatencyTracker::new(config.clone()),
             compilation: Compilation::default(),
             publisher,
             limit_warnings: BTreeSet::new(),
@@ -146,6 +152,7 @@ impl Control {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()
             }),
+            Event::ProbeTimes(times) => self.apply_probe_times(times),
             Event::BalancerNameResolved(lookup, result) => {
                 let services = self.overrides.hostnames.finish_lookup(&lookup, result, now);
                 self.queue_services(services, None);
@@ -157,6 +164,7 @@ impl Control {
                 self.tick_index();
                 self.tick_loads();
                 self.tick_directives();
+                self.tick_latency();
                 self.start_due_work();
             }
             Event::Compile => {
@@ -187,6 +195,7 @@ impl Control {
             self.overrides.next_deadline(),
             self.unsynced.next_deadline(),
             self.next_relist(),
+            self.latency.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -331,8 +340,13 @@ impl Control {
     fn apply_vote(&mut self, cluster: ClusterId, update: Update) {
         let Some(health) = &mut self.overrides.health else { return };
         let (_, size_before) = health.reporting_replicas(cluster, self.now);
+        let latency = latency_reports(&update);
         let services = health.apply_vote_objects(cluster, update, self.now);
         let (replicas, size) = health.reporting_replicas(cluster, self.now);
+        // The ages in a report are only true while its writer runs.
+        for (_, report) in latency.iter().filter(|(replica, _)| replicas.contains(replica)) {
+            self.latency.apply_report(cluster, report, self.now);
+        }
         self.actions.push(Action::SelectReplicas(cluster, replicas));
         self.compilation.trim_memory |= size + MIN_TRIMMED_SIZE <= size_before;
         self.queue_services(services, None);
@@ -409,6 +423,38 @@ impl Control {
             }
         }
     }
+}
+
+/// Measurement of round-trip times, and its effect on the order of the clusters.
+impl Control {
+    fn apply_probe_times(&mut self, times: Vec<(IpAddr, Duration)>) {
+        let (Some(health), config) = (&self.overrides.health, self.publisher.config()) else { return };
+        let cluster = |address| Some(config.find_cluster(health.tracker().only_cluster_at(address)?)?.0);
+        self.latency
+            .apply_probes(times.into_iter().filter_map(|(address, time)| Some((cluster(address)?, time))), self.now);
+    }
+
+    fn tick_latency(&mut self) {
+        let report = self.latency.tick(self.publisher.samples(), self.now);
+        if let Some(report) = report.filter(|_| self.health().is_some_and(HealthMonitor::is_voter)) {
+            self.actions.push(Action::WriteReport(VoteUpdate::Latency(report)));
+        }
+        if let Some(times) = self.latency.take_cluster_times() {
+            let old = self.publisher.geo_map_publisher().order_clusters(self.publisher.config(), times);
+            self.actions.extend(old.map(Action::Release));
+        }
+        let prefixes = || self.publisher.geo_map().client_orderings().prefix_count();
+        if let Some(ranking) = self.latency.take_ranking(prefixes, self.now) {
+            self.actions.push(Action::OrderResolvers(self.publisher.geo_map_publisher(), Box::new(ranking)));
+        }
+    }
+}
+
+/// Applies all measured times to a table that answers no queries yet.
+fn apply_latency(latency: &LatencyTracker, table: &Publisher) {
+    let publisher = table.geo_map_publisher();
+    drop(publisher.order_clusters(table.config(), latency.between_clusters()));
+    drop(publisher.order_resolvers(&latency.ranking()));
 }
 
 /// Effects of directives, which are operators' instructions such as a drain, on the table and the health checks.
@@ -789,6 +835,11 @@ impl Control {
         self.clusters = config.clusters_with_ids().map(|(id, _)| self.move_cluster(&config, id, &mut index)).collect();
         self.index = index;
         self.overrides.reconfigure(&old, &config, replica, now);
+        self.latency.reconfigure(config.clone());
+        // The heartbeats would otherwise repeat the last times forever.
+        if old.location.latency != config.location.latency {
+            self.actions.push(Action::WriteReport(VoteUpdate::Latency(Default::default())));
+        }
         if old.health.is_some() && config.health.is_none() {
             self.actions.extend([Action::StopProber, Action::StopReporter]);
         }
@@ -841,6 +892,7 @@ impl Control {
         let logged = std::mem::take(&mut self.compilation.notes);
         let fill = |table: &mut Publisher| {
             table.set_geo_map(geo_map);
+            apply_latency(&self.latency, table);
             self.unsynced.apply_to(table);
             table.reserve(services.count());
             for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
@@ -884,11 +936,18 @@ impl Control {
             clusters: self.config().cluster_names().into_iter().zip(clusters).collect(),
             hostnames: self.overrides.hostnames.memory(),
             health: self.health_memory(now),
+            latency: self.latency.memory(now),
         }
     }
 
     fn take_over(&mut self, memory: ControlMemory) {
-        let ControlMemory { clusters, hostnames, health } = memory;
+        let ControlMemory { clusters, hostnames, health, latency } = memory;
+        for (name, report) in latency {
+            if let Some((cluster, _)) = self.publisher.config().find_cluster(&name) {
+                self.latency.apply_report(cluster, &report, self.now);
+            }
+        }
+        apply_latency(&self.latency, &self.publisher);
         for (name, memory) in clusters {
             if let Some(cluster) = self.config().find_cluster(&name).map(|(id, _)| id) {
                 self.take_over_cluster(cluster, memory);
@@ -979,6 +1038,10 @@ impl Control {
 
     pub fn loads(&self) -> &LoadTracker {
         &self.overrides.loads
+    }
+
+    pub fn latency(&self) -> &LatencyTracker {
+        &self.latency
     }
 
     pub fn directives(&self) -> &DirectiveTracker {

@@ -30,6 +30,7 @@ mod cookie_secrets;
 pub mod directive;
 mod host_name;
 mod label;
+pub mod latency;
 mod note;
 mod objects;
 pub mod probe_spec;

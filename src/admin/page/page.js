@@ -396,6 +396,19 @@ function clusterCells(cluster) {
     ];
 }
 
+/** Shows the measured round-trip times, with one row for each cluster that measures. */
+function showLatency(clusters) {
+    const measuring = clusters.filter(cluster => cluster.roundTripMilliseconds || cluster.measuredResolvers !== undefined);
+    const cells = ({ name, roundTripMilliseconds, measuredResolvers }) => {
+        const times = new Map(Object.entries(roundTripMilliseconds ?? {}));
+        const time = to => (times.has(to.name) ? `${times.get(to.name)} ms` : null);
+        return [name, ...clusters.map(time), measuredResolvers === undefined ? null : plural(measuredResolvers, 'network')];
+    };
+    const columns = ['From', ...clusters.map(cluster => `to ${cluster.name}`), 'Measured resolvers'];
+    const nodes = [el('h3', {}, 'Round-trip times'), table('Round-trip times between the clusters', columns, measuring.map(cells))];
+    patchChildren($('latency'), measuring.length ? nodes : []);
+}
+
 function showStatus() {
     const { clusters, health, directives } = status;
     // The server becomes ready after a while, even if no cluster has synced.
@@ -455,6 +468,8 @@ function showStatus() {
             return before ?? built;
         },
     );
+
+    showLatency(clusters);
 
     const current = directives.filter(directive => directive.phase !== 'over');
     const box = $('directives');
@@ -908,6 +923,7 @@ function explanationNodes(explanation, summary) {
             ['Question', `${question.name} ${question.type}`],
             ['View', `${explanation.view} (${explanation.viewReason})`],
             ['Location', location ? locationText(location) : null],
+            ['Latency', explanation.latency],
             ['Zone', explanation.zone ?? 'none: no zone of this server contains the name'],
             [
                 service?.host ? 'Host name' : 'Service',

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use signpost_core::control::{ProbeUpdate, ProberCommand, ReplicaIdentity, ReporterSettings, VoteUpdate};
+use signpost_core::control::{Event, ProbeUpdate, ProberCommand, ReplicaIdentity, ReporterSettings, VoteUpdate};
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::{Config, HealthConfig, MajorityConfig, QuorumConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::daemon::prober::{self, ProbeCounters, Prober};
+use crate::daemon::prober::{self, ProbeCounters, ProbeTimes, Prober};
 use crate::daemon::vote_writer::{ReporterConfig, WriteCounters, write_reports};
 use crate::source::status::SourceStatus;
 
@@ -24,6 +24,7 @@ pub struct HealthTasks {
 struct ProberHandle {
     commands: mpsc::UnboundedSender<ProberCommand>,
     updates: mpsc::UnboundedReceiver<ProbeUpdate>,
+    times: Arc<ProbeTimes>,
     counters: Arc<ProbeCounters>,
     task: Option<JoinHandle<()>>,
 }
@@ -75,23 +76,20 @@ impl HealthTasks {
         self.reporter = None;
     }
 
-    /// Waits for the next result of the prober. Cancelling the future loses no result.
+    /// Waits for the next results of the prober, up to `most`. Cancelling the future loses no result.
     ///
     /// A panic of either task continues here. Otherwise, this instance would keep its last verdicts and votes forever.
-    pub async fn next_result(&mut self) -> ProbeUpdate {
+    pub async fn next_results(&mut self, most: usize) -> Event {
         let Some(prober) = &mut self.prober else { return std::future::pending().await };
         let mut no_task = None;
         let reporter = self.reporter.as_mut().map_or(&mut no_task, |reporter| &mut reporter.task);
+        let mut updates = Vec::new();
         tokio::select! {
-            Some(update) = prober.updates.recv() => update,
+            1.. = prober.updates.recv_many(&mut updates, most) => Event::ProbeResults(updates),
+            times = prober.times.take() => Event::ProbeTimes(times),
             never = propagate_panic(&mut prober.task) => never,
             never = propagate_panic(reporter) => never,
         }
-    }
-
-    /// Returns the next result of the prober if it is available already.
-    pub fn try_next_result(&mut self) -> Option<ProbeUpdate> {
-        self.prober.as_mut()?.updates.try_recv().ok()
     }
 
     pub fn write_probe_metrics(&self, scrape: &mut Scrape) {
@@ -117,8 +115,9 @@ impl ProberHandle {
         let counters = Arc::new(ProbeCounters::default());
         let max_running = prober::max_open_connections();
         let prober = Prober::new(health.clone(), prober::network_probes(), counters.clone(), max_running, seed);
+        let times = prober.times();
         let task = Some(tokio::spawn(prober.run(received_commands, sent_updates)));
-        ProberHandle { commands, updates, counters, task }
+        ProberHandle { commands, updates, times, counters, task }
     }
 }
 

@@ -7,8 +7,8 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
-use signpost_core::location::Tier;
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Note};
+use signpost_core::location::{GeoLocation, Tier};
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Note, Region};
 use signpost_core::routing::Band;
 use signpost_core::settings::Config;
 
@@ -82,6 +82,7 @@ impl From<&HostOrigin> for CandidateOrigin {
 }
 
 /// Place of the client, from which distances are measured.
+#[derive(Clone)]
 pub(super) struct ClientOrigin {
     pub region: Option<String>,
     /// Measured round-trip times by cluster name.
@@ -370,10 +371,6 @@ fn tier_name(tier: Tier) -> Option<&'static str> {
 
 /// Returns the distance between two regions in kilometres.
 fn distance_km(config: &Config, from: &str, to: &str) -> Option<u32> {
-    let location = &config.location;
-    let region = |name: &str| signpost_core::model::Region(name.into());
-    let pair = if from < to { (region(from), region(to)) } else { (region(to), region(from)) };
-    let coordinates = |name: &str| location.coordinates(&region(name));
-    let configured = location.distances.get(&pair).copied();
-    configured.or_else(|| Some(coordinates(from)?.kilometers_to(coordinates(to)?)))
+    let here = GeoLocation { region: Some(Region(from.into())), ..GeoLocation::default() };
+    config.location.region_distances().distance(&here, &Region(to.into()))
 }

@@ -12,12 +12,26 @@ use crate::report::{age, ago, columns};
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Explanation { question, view, view_reason, location, zone, service, unexported, omissions, notes, answer } =
-            self;
+        let Explanation {
+            question,
+            view,
+            view_reason,
+            location,
+            latency,
+            zone,
+            service,
+            unexported,
+            omissions,
+            notes,
+            answer,
+        } = self;
         writeln!(f, "question   {} {}", question.name, question.rtype)?;
         writeln!(f, "view       {view} ({view_reason})")?;
         if let Some(location) = location {
             writeln!(f, "location   {location}")?;
+        }
+        if let Some(latency) = latency {
+            writeln!(f, "latency    {latency}")?;
         }
         writeln!(f, "zone       {}", zone.as_deref().unwrap_or("none: no zone of this server contains the name"))?;
         match (service, answer.rcode.as_str()) {

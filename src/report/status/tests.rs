@@ -106,6 +106,8 @@ fn the_table_shows_clusters_and_problems() {
         endpoint_slices: 40,
         routes: None,
         notes: vec![],
+        round_trip_milliseconds: (state == SyncState::Synced).then(|| ("bb".to_owned(), 71.5)).into_iter().collect(),
+        measured_resolvers: (state == SyncState::Synced).then_some(12),
         problems: match state {
             SyncState::FromSnapshot => vec!["cannot read Services: refused".to_owned()],
             SyncState::Synced | SyncState::NotSynced => vec![],
@@ -153,6 +155,7 @@ removal is paused; other clusters ignore the \
 warning    the distance to a is unknown
 problem    a load balancer's host name cannot be resolved
 problem    bb: cannot read Services: refused
+latency    a: 71.5 ms to bb, 12 networks of resolvers
 
 CLUSTER  STATE                                           LAST CONTACT  LOCATION  SERVICES  SLICES  VOTERS
 a        synced, failed                                  2 s ago       us-east   3         40      2 (1 ignored)

@@ -21,7 +21,12 @@ pub(super) struct ReportData {
 /// Lease's timestamps are ignored, because they come from another machine's clock.
 pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
     let content = parse_heartbeat(&raw.metadata).map_err(|problem| conversion.omitted.push(problem)).ok();
-    Ok(Object::Heartbeat(Heartbeat { replica: raw.metadata.name.as_str().into(), content }))
+    // Invalid times do not affect the votes.
+    let latency = raw.metadata.annotation("latency").and_then(|annotation| {
+        let omit = |problem: Reason| conversion.omitted.push(problem.within(&annotation.path()));
+        report::read_latency(&annotation.value).map_err(omit).ok().map(Into::into)
+    });
+    Ok(Object::Heartbeat(Heartbeat { replica: raw.metadata.name.as_str().into(), content, latency }))
 }
 
 fn parse_heartbeat(metadata: &RawMeta) -> Result<HeartbeatContent, Reason> {

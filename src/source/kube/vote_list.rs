@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_latest_heartbeats_are_kept() {
-        let heartbeat = |n: u64| Object::Heartbeat(Heartbeat { replica: format!("{n:04}").into(), content: None });
+        let heartbeat =
+            |n: u64| Object::Heartbeat(Heartbeat { replica: format!("{n:04}").into(), content: None, latency: None });
         let mut list = VoteList::default();
         // The running replica comes last in the list, as its name does.
         let dropped: usize = (0..1_000).map(|n| list.add_heartbeat(Some(&(5_000 - n).to_string()), heartbeat(n))).sum();

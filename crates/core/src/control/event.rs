@@ -1,7 +1,9 @@
 //! Input and output of [`Control`](super::Control).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -9,12 +11,14 @@ use serde::{Deserialize, Serialize};
 use super::{ControlMemory, Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
 use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, ObjectKey, Update};
+use crate::latency::ResolverRanking;
 use crate::model::directive::DirectiveNamespace;
+use crate::model::latency::LatencyReport;
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
 use crate::settings::Config;
 use crate::settings::HealthConfig;
-use crate::table::{ChangedServices, GeoMap, Retired};
+use crate::table::{ChangedServices, GeoMap, GeoMapPublisher, Retired};
 use crate::zonefile::ZoneData;
 
 /// Input of `Control`, the state machine that turns cluster objects and probe results into DNS answers.
@@ -36,6 +40,8 @@ pub enum Event {
     InheritedDirectives(ClusterId, Vec<Object>, BTreeMap<ObjectKey, Arc<str>>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
+    /// Shortest time of the probes' TCP handshakes with some addresses of each cluster, during the last few seconds.
+    ProbeTimes(Vec<(IpAddr, Duration)>),
     /// Result of an [`Action::Resolve`].
     BalancerNameResolved(Lookup, LookupResult),
     /// New configuration, which replaces the whole table at once. Later events must use its cluster IDs.
@@ -67,6 +73,8 @@ pub enum Action {
     StopReporter,
     /// Look up the addresses of a load balancer, and reply with [`Event::BalancerNameResolved`].
     Resolve(Lookup),
+    /// Call [`GeoMapPublisher::order_resolvers`] on another thread, and release its result.
+    OrderResolvers(GeoMapPublisher, Box<ResolverRanking>),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
     /// Update the server's status, because more clusters [are synced](super::TrackedCluster::is_synced) now.
@@ -130,13 +138,15 @@ pub struct ProbeUpdate {
     pub state: ProbeState,
 }
 
-/// Change of this instance's votes on endpoint health.
+/// Change of what this instance shares with the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoteUpdate {
     /// New vote on an endpoint: up, down, or `None` to withdraw the vote.
     Vote(ProbedEndpoint, Option<bool>),
     /// Request to write all votes again, because the written objects were deleted or changed.
     Republish,
+    /// Round-trip times to send with the heartbeat.
+    Latency(LatencyReport),
 }
 
 /// Entry in the status page's list of recent changes.

@@ -14,6 +14,7 @@ use crate::health::HealthMemory;
 use crate::index::GraceMemory;
 use crate::load::LoadMemory;
 use crate::model::Label;
+use crate::model::latency::LatencyReport;
 
 /// State that an upgrade passes to the new process besides objects and directives, such as health and loads. Missing and
 /// unknown fields are accepted, because the two processes can have different versions.
@@ -24,6 +25,8 @@ pub struct ControlMemory {
     /// IPv4 and IPv6 addresses of the hostnames of load balancers.
     pub(super) hostnames: BTreeMap<String, [ResolvedAddresses; 2]>,
     pub(super) health: HealthMemory,
+    /// Round-trip times from each cluster.
+    pub(super) latency: BTreeMap<Label, LatencyReport>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

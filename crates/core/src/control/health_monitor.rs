@@ -423,6 +423,11 @@ impl HealthMonitor {
         clusters
     }
 
+    /// Reports whether this instance publishes votes and heartbeats.
+    pub fn is_voter(&self) -> bool {
+        self.reporter.is_some()
+    }
+
     pub fn tracker(&self) -> &HealthTracker {
         &self.tracker
     }

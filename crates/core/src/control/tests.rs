@@ -2,6 +2,7 @@
 
 mod actions;
 mod handover;
+mod latency;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -10,6 +10,7 @@ use super::Action;
 use crate::health::electorate_hash;
 use crate::health::{OwnVoter, VoteChanges, VoteCounter};
 use crate::index::{Object, ObjectKind, Update};
+use crate::model::latency::LatencyReport;
 use crate::model::votes::{Heartbeat, VoteReport};
 use crate::model::{Label, Moment};
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
@@ -90,6 +91,20 @@ impl Reporter {
             );
         }
     }
+}
+
+/// Returns the round-trip times in the heartbeats of an update, each with the name of its replica.
+pub fn latency_reports(update: &Update) -> Vec<(Arc<str>, Arc<LatencyReport>)> {
+    let objects = match update {
+        Update::Apply(object) => std::slice::from_ref(object),
+        Update::Reset { objects, .. } => objects,
+        Update::Delete(..) => &[],
+    };
+    let report = |object: &Object| match object {
+        Object::Heartbeat(heartbeat) => Some((heartbeat.replica.clone(), heartbeat.latency.clone()?)),
+        _ => None,
+    };
+    objects.iter().filter_map(report).collect()
 }
 
 /// Change of one Lease (heartbeat) or vote report in a voter's API server.

@@ -97,7 +97,7 @@ mod tests {
             for _ in 0..2 {
                 self.sequence += 1;
                 let content = HeartbeatContent { incarnation: 1, sequence: self.sequence, generations: vec![1] };
-                let heartbeat = Heartbeat { replica: replica.into(), content: Some(content) };
+                let heartbeat = Heartbeat { replica: replica.into(), content: Some(content), latency: None };
                 self.votes.apply_heartbeat(&cluster(), heartbeat, Moment::default());
             }
         }

@@ -9,6 +9,8 @@ mod memory;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +117,7 @@ pub struct HealthTracker {
     /// Names of the clusters. Their positions are the cluster numbers in this module.
     clusters: Vec<Label>,
     endpoints: BTreeMap<ProbedEndpoint, TrackedEndpoint>,
-    probes: HashMap<Probe, ProbeStatus>,
+    probes: BTreeMap<Probe, ProbeStatus>,
     /// Health state from the previous process for endpoints that are not tracked yet, with the time of its receipt.
     remembered: HashMap<ProbedEndpoint, (EndpointMemory, Moment)>,
     /// Times at which the health of endpoints must be evaluated again even if no vote changes, earliest first.
@@ -329,6 +331,16 @@ impl HealthTracker {
             self.evaluate(endpoint, now, &mut effects);
         }
         effects
+    }
+
+    /// Returns the cluster behind a probed address, or `None` if several clusters or none have endpoints there.
+    pub fn only_cluster_at(&self, address: IpAddr) -> Option<&Label> {
+        let probes = self.probes.range(Probe { address, port: NonZeroU16::MIN, spec: None }..);
+        // Endpoints are ordered by cluster.
+        let ends = probes.take_while(|(probe, _)| probe.address == address);
+        let ends = ends.flat_map(|(_, status)| [status.endpoints.first(), status.endpoints.last()]);
+        let mut clusters = ends.flatten().map(|endpoint| &endpoint.cluster);
+        clusters.next().filter(|first| clusters.all(|other| other == *first))
     }
 
     /// Calls `update` to change the stored votes, then updates the health of the endpoints whose votes changed.

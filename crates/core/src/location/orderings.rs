@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use super::distance::Coordinates;
 use super::prefixes::{LookupProgress, PrefixMap};
 use super::regions::cloud_region_coordinates;
+use crate::model::latency::ClientNetwork;
 use crate::model::{AvailabilityZone, Region};
 
 /// Tier (distance class) of clusters in the client's availability zone. Lower tiers are nearer, see
@@ -60,16 +61,20 @@ impl RegionDistances<'_> {
         self.coordinates.get(region).copied().or_else(|| cloud_region_coordinates(&region.0))
     }
 
+    /// Returns the configured distance between two regions in kilometres.
+    pub fn configured(&self, one: &Region, other: &Region) -> Option<u32> {
+        self.distances.get(&(one.min(other).clone(), one.max(other).clone())).copied()
+    }
+
     /// Returns the distance in kilometres, or `None` if it is unknown.
     pub fn distance(&self, location: &GeoLocation, region: &Region) -> Option<u32> {
-        let configured = location.region.as_ref().and_then(|here| {
-            let (one, other) = if here < region { (here, region) } else { (region, here) };
-            self.distances.get(&(one.clone(), other.clone())).copied()
-        });
-        configured.or_else(|| {
-            let here = location.coordinates.or_else(|| self.coordinates(location.region.as_ref()?))?;
-            Some(here.kilometers_to(self.coordinates(region)?))
-        })
+        let configured = location.region.as_ref().and_then(|here| self.configured(here, region));
+        configured.or_else(|| Some(self.locate(location)?.kilometers_to(self.coordinates(region)?)))
+    }
+
+    /// Returns the coordinates of a location, or else those of its region.
+    pub fn locate(&self, location: &GeoLocation) -> Option<Coordinates> {
+        location.coordinates.or_else(|| self.coordinates(location.region.as_ref()?))
     }
 }
 
@@ -157,6 +162,25 @@ impl ClientOrderings {
         ClientOrderings { orderings: interner.orderings, prefixes: [exact, subnets], prefix_count, omitted_prefixes }
     }
 
+    /// Returns a copy in which queries from the networks in `measured` get their own orders, if `is_used` selects them.
+    /// Client subnets keep their orders and scopes.
+    pub fn with_networks(&self, measured: &NetworkOrders, is_used: impl Fn(IpNet) -> bool) -> ClientOrderings {
+        let numbers = (0..).zip(&self.orderings).map(|(number, order)| (order.clone(), Some(number))).collect();
+        let mut interner = OrderingInterner { orderings: self.orderings.clone(), numbers, locations: HashMap::new() };
+        let numbers: Vec<Option<u16>> = measured.orders.iter().map(|tiers| interner.number(tiers)).collect();
+        let networks = measured.networks.iter().zip(&measured.indexes);
+        let networks = networks.filter_map(|(network, index)| Some(((*network).into(), numbers[usize::from(*index)]?)));
+        ClientOrderings {
+            prefixes: [
+                Arc::new(self.prefixes[0].overlaid(networks.filter(|(network, _)| is_used(*network)))),
+                self.prefixes[1].clone(),
+            ],
+            orderings: interner.orderings,
+            prefix_count: self.prefix_count + measured.networks.len(),
+            omitted_prefixes: self.omitted_prefixes,
+        }
+    }
+
     /// Returns each distinct preference order, as the tier (distance class) of every cluster.
     pub fn orderings(&self) -> impl Iterator<Item = &[u8]> {
         self.orderings.iter().map(|tiers| &**tiers)
@@ -205,6 +229,32 @@ impl ClientOrderings {
         let [exact, subnets] = &self.prefixes;
         let others = if Arc::ptr_eq(exact, subnets) { 0 } else { subnets.memory_size() };
         orderings + exact.memory_size() + others
+    }
+}
+
+/// Orders of the clusters for single networks of clients.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct NetworkOrders {
+    /// Networks in ascending order.
+    networks: Vec<ClientNetwork>,
+    /// Index in `orders` for each network.
+    indexes: Vec<u16>,
+    orders: Vec<Box<[u8]>>,
+}
+
+impl NetworkOrders {
+    /// Collects networks in ascending order, each with the tiers of `cluster_count` clusters.
+    pub fn new(cluster_count: usize, networks: impl Iterator<Item = (ClientNetwork, Box<[u8]>)>) -> NetworkOrders {
+        let mut interner = OrderingInterner::new(cluster_count);
+        let numbered = networks.filter_map(|(network, tiers)| Some((network, interner.number(&tiers)?)));
+        let (mut networks, mut indexes): (Vec<_>, Vec<_>) = numbered.unzip();
+        networks.shrink_to_fit();
+        indexes.shrink_to_fit();
+        NetworkOrders { networks, indexes, orders: interner.orderings }
+    }
+
+    pub fn networks(&self) -> &[ClientNetwork] {
+        &self.networks
     }
 }
 

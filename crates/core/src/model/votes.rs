@@ -6,6 +6,7 @@ use std::num::NonZeroU16;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use super::latency::LatencyReport;
 use super::{ALLOCATION_OVERHEAD, FederatedKey, Label, is_host_name};
 
 /// Host of a load balancer.
@@ -115,6 +116,8 @@ pub struct Heartbeat {
     pub replica: Arc<str>,
     /// Content of the Lease; `None`: it is malformed.
     pub content: Option<HeartbeatContent>,
+    /// Round-trip times from the replica's cluster; `None`: the Lease has none, or invalid ones.
+    pub latency: Option<Arc<LatencyReport>>,
 }
 
 /// Content of a [`Heartbeat`].

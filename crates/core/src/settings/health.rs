@@ -44,10 +44,15 @@ impl HealthConfig {
     }
 
     /// Reads `health.cluster`, the cluster for which this instance votes; by default the one in which it runs. Reports an
-    /// error if the named cluster is not a voter, or if no cluster is.
-    pub(super) fn read_own_cluster(&mut self, at: &Key<'_>, clusters: &[ClusterConfig], names: &ClusterNames<'_>) {
+    /// error if the named cluster is not a voter, or if no cluster is. Returns the named cluster.
+    pub(super) fn read_own_cluster(
+        &mut self,
+        at: &Key<'_>,
+        clusters: &[ClusterConfig],
+        names: &ClusterNames<'_>,
+    ) -> Option<ClusterId> {
         let named = at.key("cluster").parse(|name| names.find(name));
-        let QuorumConfig::Majority(majority) = &mut self.quorum else { return };
+        let QuorumConfig::Majority(majority) = &mut self.quorum else { return named };
         let is_voter = |cluster: &ClusterConfig| cluster.vote_namespace.is_some();
         at.key("quorum").report_if(
             !clusters.iter().any(is_voter),
@@ -60,6 +65,7 @@ impl HealthConfig {
         let mut numbered = (0..).map(ClusterId).zip(clusters);
         let local = numbered.find(|(_, cluster)| cluster.source == ClusterSource::InCluster && is_voter(cluster));
         majority.own_cluster = named.or(local.map(|(id, _)| id));
+        named
     }
 
     /// Returns the cluster for which this instance votes.

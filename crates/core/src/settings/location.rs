@@ -7,9 +7,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
-use super::{ClusterConfig, Key, PathKind};
-use crate::location::{self, Coordinates, Tolerance};
-use crate::model::{AvailabilityZone, Region};
+use super::{ClusterConfig, ClusterSource, Config, HealthConfig, Key, PathKind};
+use crate::location::{self, ClusterSite, Coordinates, GeoLocation, RegionDistances, Tolerance};
+use crate::model::{AvailabilityZone, ClusterId, Region};
 
 const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
 
@@ -33,7 +33,7 @@ pub struct LocationConfig {
 
 impl LocationConfig {
     /// Reads the section `location`.
-    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig]) -> LocationConfig {
+    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], latency: LatencyConfig) -> LocationConfig {
         let (regions, distances) = (read_regions(&at.key("regions")), read_distances(&at.key("distances")));
         let of_clusters = clusters.iter().filter_map(|cluster| cluster.region.as_ref());
         let of_distances = distances.keys().flat_map(|(one, other)| [one, other]);
@@ -44,7 +44,7 @@ impl LocationConfig {
         LocationConfig {
             places: places.iter().filter_map(|at| PlaceList::read(at, &known, &mut cidrs)).collect(),
             databases: databases.iter().map(|at| Database::read(at, &known)).collect(),
-            latency: LatencyConfig::read(&at.key("latency")),
+            latency,
             without_places: at.key("places").is_empty_list(),
             regions,
             distances,
@@ -55,23 +55,85 @@ impl LocationConfig {
     pub fn coordinates(&self, region: &Region) -> Option<Coordinates> {
         self.regions.get(region).copied().or_else(|| location::cloud_region_coordinates(&region.0))
     }
+
+    pub fn region_distances(&self) -> RegionDistances<'_> {
+        RegionDistances { coordinates: &self.regions, distances: &self.distances }
+    }
+}
+
+impl ClusterConfig {
+    /// Returns the location of the cluster's clients.
+    pub fn location(&self) -> GeoLocation {
+        GeoLocation {
+            region: self.region.clone(),
+            availability_zones: self.availability_zones.clone(),
+            coordinates: None,
+        }
+    }
+}
+
+impl Config {
+    /// Returns the locations of the clusters.
+    pub fn cluster_sites(&self) -> Vec<ClusterSite<'_>> {
+        let sites = self.clusters.iter().map(|cluster| (cluster.region.as_ref(), &cluster.availability_zones));
+        sites.map(|(region, availability_zones)| ClusterSite { region, availability_zones }).collect()
+    }
+
+    /// Reports whether round-trip times between the clusters are measured and used.
+    pub fn measures_clusters(&self) -> bool {
+        self.health.is_some() && self.location.latency.between_clusters
+    }
 }
 
 /// Use of measured round-trip times.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct LatencyConfig {
     /// File with lines of CIDR, cluster and milliseconds; reread when it changes.
     pub file: Option<PathBuf>,
+    /// True if the probes measure the times between the clusters.
+    pub between_clusters: bool,
+    /// True if the times to busy resolvers are measured. This needs votes, with which the instances share their results.
+    pub resolvers: bool,
+    /// Cluster in which this instance runs; `None`: it measures nothing itself.
+    pub own_cluster: Option<ClusterId>,
     pub tolerance: Tolerance,
 }
 
+impl Default for LatencyConfig {
+    fn default() -> LatencyConfig {
+        LatencyConfig {
+            file: None,
+            between_clusters: true,
+            resolvers: false,
+            own_cluster: None,
+            tolerance: Tolerance::default(),
+        }
+    }
+}
+
 impl LatencyConfig {
-    fn read(at: &Key<'_>) -> LatencyConfig {
+    /// Reads the section `location.latency`. `named` is the value of `health.cluster`.
+    pub(super) fn read(
+        at: &Key<'_>,
+        health: Option<&HealthConfig>,
+        clusters: &[ClusterConfig],
+        named: Option<ClusterId>,
+    ) -> LatencyConfig {
+        let local = (0..).map(ClusterId).zip(clusters).find(|(_, cluster)| cluster.source == ClusterSource::InCluster);
+        let (resolvers, has_votes) =
+            (at.key("resolvers").flag() == Some(true), health.and_then(HealthConfig::vote_namespace).is_some());
+        at.key("resolvers").report_if(
+            resolvers && !has_votes,
+            "needs `health: {quorum: majority}`, because the instances share their measurements with their votes",
+        );
         let default = Tolerance::default();
         let absolute = at.key("toleranceMilliseconds").number(0..=1_000, "ms").map(Duration::from_millis);
         let percent = at.key("tolerancePercent").number(0..=100, "%").unwrap_or(default.percent);
         LatencyConfig {
             file: at.key("file").checked_path(PathKind::ReadableFile, "the latency file"),
+            between_clusters: at.key("betweenClusters").flag().unwrap_or(true),
+            resolvers: resolvers && has_votes,
+            own_cluster: named.or(local.map(|(id, _)| id)),
             tolerance: Tolerance { absolute: absolute.unwrap_or(default.absolute), percent },
         }
     }

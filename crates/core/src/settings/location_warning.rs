@@ -45,7 +45,8 @@ impl Config {
             return Vec::new();
         }
         let mut warnings = Vec::new();
-        let needs_no_locations = self.location.without_places || self.location.latency.file.is_some();
+        let latency = &self.location.latency;
+        let needs_no_locations = self.location.without_places || latency.file.is_some() || latency.resolvers;
         if regions.len() > 1 && !has_client_locations && !needs_no_locations && self.has_distant_clients() {
             warnings.push(LocationWarning::NoClientLocations);
         }

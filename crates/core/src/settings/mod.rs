@@ -269,9 +269,8 @@ impl Config {
                 .iter()
                 .any(|at| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list())),
         };
-        if let Some(health) = &mut health {
-            health.read_own_cluster(&at.key("health"), &clusters, &names);
-        }
+        let named = health.as_mut().and_then(|health| health.read_own_cluster(&at.key("health"), &clusters, &names));
+        let latency = LatencyConfig::read(&at.key("location").key("latency"), health.as_ref(), &clusters, named);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
         let voter = health.as_ref().and_then(HealthConfig::own_cluster);
         let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, &names, voter));
@@ -312,7 +311,7 @@ impl Config {
             admin_hosts,
             identity: ServerIdentity::read(&at.key("identity")),
             limits: Limits::read(&at.key("limits")),
-            location: LocationConfig::read(&at.key("location"), &clusters),
+            location: LocationConfig::read(&at.key("location"), &clusters, latency),
             clusters,
             resolvers: at.key("resolvers").values(MAX_RESOLVERS, "resolvers", socket_address),
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),

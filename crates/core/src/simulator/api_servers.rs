@@ -88,7 +88,7 @@ impl Simulation {
             sequence: state.sequence,
             generations: state.report.generations(),
         };
-        let heartbeat = Heartbeat { replica: state.replica.clone(), content: Some(content) };
+        let heartbeat = Heartbeat { replica: state.replica.clone(), content: Some(content), latency: None };
         objects.push((state.replica.clone(), VoteObject::Heartbeat(heartbeat)));
         for (name, object) in objects {
             if !loses_reports || matches!(object, VoteObject::Heartbeat(_)) {
@@ -179,7 +179,7 @@ impl Simulation {
             self.store_object(
                 cluster,
                 replica.clone(),
-                VoteObject::Heartbeat(Heartbeat { replica: replica.clone(), content }),
+                VoteObject::Heartbeat(Heartbeat { replica: replica.clone(), content, latency: None }),
             );
         }
         let at = self.now + 200 + self.below(2 * SECOND);

@@ -201,6 +201,7 @@ impl Simulation {
                 match update {
                     VoteUpdate::Vote(endpoint, up) => _ = state.report.set_vote(endpoint, up),
                     VoteUpdate::Republish => state.report.rewrite_all(),
+                    VoteUpdate::Latency(_) => {}
                 }
                 self.schedule_write(instance, self.now);
             }
@@ -213,6 +214,7 @@ impl Simulation {
             }
             // The simulated watches deliver all reports. The other actions have no effect on answers.
             Action::SelectReplicas(..)
+            | Action::OrderResolvers(..)
             | Action::SaveSnapshot(_)
             | Action::ReportSynced
             | Action::CountExceededLimit(_)

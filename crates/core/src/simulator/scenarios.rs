@@ -77,7 +77,7 @@ impl Simulation {
     pub fn write_heartbeat(&mut self, cluster: usize, name: &str, sequence: u64) {
         let replica: Arc<str> = name.into();
         let content = Some(HeartbeatContent { incarnation: 1, sequence, generations: vec![sequence] });
-        let heartbeat = Heartbeat { replica: replica.clone(), content };
+        let heartbeat = Heartbeat { replica: replica.clone(), content, latency: None };
         self.store_object(cluster, replica, VoteObject::Heartbeat(heartbeat));
     }
 }

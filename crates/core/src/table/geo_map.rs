@@ -1,30 +1,44 @@
-//! Client locations as the table uses them: an external client's address gives the proximity of each cluster.
+//! Client locations as the table uses them: a client's view or address gives the proximity of each cluster.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ipnet::IpNet;
 
-use super::{Retired, TableReader};
+use super::changes::Observers;
+use super::{AnswerTable, Retired};
+use crate::latency::{ClusterTimes, ResolverRanking, Unusable};
 use crate::location::{
-    ClientOrderings, ClientPosition, ClusterSite, GeoLocation, LookupProgress, OrderingId, Proximity, RegionDistances,
-    RoundTrips, Tier, UNKNOWN_LOCATION, merge_layers, tiers,
+    ClientGrid, ClientOrderings, ClientPosition, GeoLocation, LookupProgress, NetworkOrders, OrderingId, Proximity,
+    RoundTrips, Tier, UNKNOWN_LOCATION, merge_layers,
 };
 use crate::memory::prefetch;
+use crate::model::latency::ClientNetwork;
 use crate::model::{ClusterId, Label, View};
 use crate::settings::{ClusterConfig, Config, PlaceList};
 
 /// IP prefixes with their geographic locations, from one source such as a GeoIP database.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
 
-/// Proximity of each cluster for external clients, by their location. Valid for one list of clusters.
+/// Proximity of each cluster for all clients. Valid for one list of clusters.
+#[derive(Clone)]
 pub struct GeoMap {
+    /// Orders that queries use: those of `located`, and those of `resolvers` for their source addresses.
     orderings: ClientOrderings,
     /// Table of how near each cluster is to clients, stored row by row. Each column is a cluster. Each row belongs to one
     /// preference order of the clusters in `orderings`.
     proximities: Box<[Proximity]>,
     cluster_count: usize,
+    /// Distance and reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`.
+    pub(super) views: Box<[Box<[Proximity]>]>,
+    /// Orders from the configuration and its files.
+    located: ClientOrderings,
+    resolvers: Arc<NetworkOrders>,
+    /// Number of networks that all clusters have measured, but with impossible times.
+    implausible_resolvers: usize,
+    /// Locations with which the times of resolvers are checked; `None` if these are not measured.
+    grid: Option<Arc<ClientGrid>>,
 }
 
 impl GeoMap {
@@ -51,20 +65,54 @@ impl GeoMap {
         operator.extend(inline_places(config));
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
         let layers = [measured].into_iter().chain([operator, clusters].into_iter().chain(databases).map(located));
-        let orderings =
-            ClientOrderings::build(&cluster_sites(&config.clusters), &region_distances(config), merge_layers(layers));
-        let proximity = |&tier: &u8| Proximity { tier: Tier::new(tier), reaches_pods: false };
-        let proximities = orderings.orderings().flatten().map(proximity).collect();
-        GeoMap { orderings, proximities, cluster_count: config.clusters.len() }
+        let (positions, distances) = (merge_layers(layers), config.location.region_distances());
+        let grid = config.location.latency.resolvers.then(|| Arc::new(ClientGrid::new(&positions, &distances)));
+        let located = ClientOrderings::build(&config.cluster_sites(), &distances, positions);
+        GeoMap {
+            proximities: proximities(&located),
+            orderings: located.clone(),
+            cluster_count: config.clusters.len(),
+            views: view_proximities(config, &ClusterTimes::default()),
+            located,
+            resolvers: Arc::default(),
+            implausible_resolvers: 0,
+            grid,
+        }
+    }
+
+    /// Replaces the measured orders of resolvers. This takes as long as building the look-up table of the whole map.
+    fn with_resolvers(self, resolvers: Arc<NetworkOrders>) -> GeoMap {
+        // The latency file may have changed since the resolvers were ranked.
+        let is_used = |network| self.grid.as_ref().is_some_and(|grid| !grid.is_in_file(network));
+        let is_empty = resolvers.networks().is_empty();
+        let orderings = if is_empty { self.located.clone() } else { self.located.with_networks(&resolvers, is_used) };
+        GeoMap { proximities: proximities(&orderings), orderings, resolvers, ..self }
+    }
+
+    /// Returns the times that decide the order for a network of resolvers, or why they do not. Returns `None` if resolvers
+    /// are not measured, or if the latency file takes precedence.
+    pub fn resolver_times(
+        &self,
+        ranking: &ResolverRanking,
+        network: ClientNetwork,
+    ) -> Option<Result<RoundTrips, Unusable>> {
+        let grid = self.grid.as_ref().filter(|grid| !grid.is_in_file(network.into()))?;
+        Some(ranking.round_trips(network, grid.coordinates(network.into())))
+    }
+
+    /// Returns the numbers of networks of resolvers that get the measured order, and of those with impossible times.
+    pub fn resolver_counts(&self) -> (usize, usize) {
+        (self.resolvers.networks().len(), self.implausible_resolvers)
     }
 
     pub fn client_orderings(&self) -> &ClientOrderings {
         &self.orderings
     }
 
-    /// Returns how near each cluster is, if that is the same for all external clients. Otherwise returns `None`.
+    /// Returns how near each cluster is, if that is the same for all external clients. Otherwise returns `None`. It also
+    /// does so while resolvers are measured, because no cache may then hide their queries.
     pub(super) fn common_proximities(&self) -> Option<&[Proximity]> {
-        (!self.orderings.depends_on_location()).then(|| self.proximities(UNKNOWN_LOCATION))
+        (!self.orderings.depends_on_location() && self.grid.is_none()).then(|| self.proximities(UNKNOWN_LOCATION))
     }
 
     /// Returns the proximity of each cluster and the scope prefix length for client subnets (RFC 7871).
@@ -146,59 +194,85 @@ pub fn inline_places(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocatio
 /// Returns the client CIDRs of each cluster with the cluster's location and name.
 pub fn cluster_clients(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocation, &Label)> {
     config.clusters.iter().flat_map(|cluster| {
-        let location = GeoLocation {
-            region: cluster.region.clone(),
-            availability_zones: cluster.availability_zones.clone(),
-            coordinates: None,
-        };
+        let location = cluster.location();
         cluster.client_cidrs.iter().map(move |cidr| (*cidr, location.clone(), &cluster.name))
     })
 }
 
-/// Handle that replaces the [`GeoMap`] (client networks to cluster proximities) of the current answer table. It is valid
-/// until the table is replaced, because a map only fits the table's list of clusters.
-pub struct GeoMapPublisher(pub(super) TableReader);
+/// Handle that changes the [`GeoMap`] of one answer table, from any thread. Each method replaces one part of the map and
+/// keeps the others. It returns the old map, or `None` if nothing changed or the table no longer exists.
+pub struct GeoMapPublisher {
+    pub(super) table: Weak<AnswerTable>,
+    pub(super) observers: Observers,
+}
 
 impl GeoMapPublisher {
-    /// Publishes a geo map and returns the old one.
-    pub fn publish(&self, geo_map: GeoMap) -> Retired {
-        let _change = self.0.observers.begin_change();
-        Retired(self.0.published.load().geo_map.swap(Arc::new(geo_map)))
+    /// Publishes the locations of `geo_map`.
+    pub fn publish(&self, geo_map: GeoMap) -> Option<Retired> {
+        self.update(|old| {
+            let GeoMap { views, resolvers, implausible_resolvers, .. } = old.clone();
+            Some(GeoMap { views, implausible_resolvers, ..geo_map.clone() }.with_resolvers(resolvers))
+        })
+    }
+
+    /// Publishes the orders for the clients inside clusters.
+    pub fn order_clusters(&self, config: &Config, times: &ClusterTimes) -> Option<Retired> {
+        let views = view_proximities(config, times);
+        self.update(|old| (old.views != views).then(|| GeoMap { views: views.clone(), ..old.clone() }))
+    }
+
+    /// Publishes the orders for resolvers. With many networks or a location database, this takes a fraction of a second.
+    pub fn order_resolvers(&self, ranking: &ResolverRanking) -> Option<Retired> {
+        self.update(|old| {
+            let mut implausible_resolvers = 0;
+            let ranked = ranking.networks().filter_map(|network| {
+                let times = old.resolver_times(ranking, network)?;
+                implausible_resolvers +=
+                    usize::from(matches!(times, Err(Unusable::TooNear(_) | Unusable::Inconsistent(..))));
+                Some((network, ranking.tiers(&times.ok()?)))
+            });
+            let resolvers = NetworkOrders::new(old.cluster_count, ranked);
+            let new = GeoMap { implausible_resolvers, ..old.clone() };
+            match resolvers == *old.resolvers {
+                true => (implausible_resolvers != old.implausible_resolvers).then_some(new),
+                false => Some(new.with_resolvers(Arc::new(resolvers))),
+            }
+        })
+    }
+
+    /// Replaces the map by the result of `change`, which is called again if another thread has replaced it meanwhile.
+    fn update(&self, change: impl Fn(&GeoMap) -> Option<GeoMap>) -> Option<Retired> {
+        let table = self.table.upgrade()?;
+        loop {
+            let old = table.geo_map.load_full();
+            let new = Arc::new(change(&old)?);
+            let _change = self.observers.begin_change();
+            if Arc::ptr_eq(&table.geo_map.compare_and_swap(&old, new), &old) {
+                return Some(Retired(old));
+            }
+        }
     }
 }
 
-/// Returns the locations of the clusters.
-fn cluster_sites(clusters: &[ClusterConfig]) -> Vec<ClusterSite<'_>> {
-    fn site(cluster: &ClusterConfig) -> ClusterSite<'_> {
-        ClusterSite { region: cluster.region.as_ref(), availability_zones: &cluster.availability_zones }
-    }
-    clusters.iter().map(site).collect()
+/// Returns the proximities of all orders, one after the other.
+fn proximities(orderings: &ClientOrderings) -> Box<[Proximity]> {
+    orderings.orderings().flatten().map(|&tier| Proximity { tier: Tier::new(tier), reaches_pods: false }).collect()
 }
 
-/// Returns the configured distances between regions.
-fn region_distances(config: &Config) -> RegionDistances<'_> {
-    RegionDistances { coordinates: &config.location.regions, distances: &config.location.distances }
-}
-
-/// Returns how near each cluster is to the clients of `view`, indexed by cluster. For the external view, the result applies
-/// to clients whose location is unknown.
-pub(super) fn view_proximities(view: View, config: &Config) -> Box<[Proximity]> {
-    let clusters = &config.clusters;
-    let View::Internal(own) = view else {
-        return clusters.iter().map(|_| Proximity { tier: Tier::ELSEWHERE, reaches_pods: false }).collect();
+/// Returns how near each cluster is to the clients of each view. For the external view, the result applies to clients whose
+/// location is unknown.
+pub(super) fn view_proximities(config: &Config, times: &ClusterTimes) -> Box<[Box<[Proximity]>]> {
+    let of_view = |view| {
+        let View::Internal(own) = view else {
+            return config.clusters.iter().map(|_| Proximity { tier: Tier::ELSEWHERE, reaches_pods: false }).collect();
+        };
+        let network = &config.cluster(own).network;
+        let proximity = |((id, cluster), tier): ((ClusterId, &ClusterConfig), u8)| {
+            let (is_own, same_network) = (id == own, network.is_some() && *network == cluster.network);
+            let tier = if is_own { Tier::OWN_CLUSTER } else { Tier::new(tier) };
+            Proximity { tier, reaches_pods: same_network || is_own }
+        };
+        config.clusters_with_ids().zip(times.tiers(config, own)).map(proximity).collect()
     };
-    let own_cluster = config.cluster(own);
-    let location = GeoLocation {
-        region: own_cluster.region.clone(),
-        availability_zones: own_cluster.availability_zones.clone(),
-        coordinates: None,
-    };
-    let tiers = tiers(&location, &cluster_sites(clusters), &region_distances(config));
-    let proximity = |((id, cluster), tier): ((ClusterId, &ClusterConfig), &u8)| {
-        let is_own = id == own;
-        let same_network = own_cluster.network.is_some() && own_cluster.network == cluster.network;
-        let tier = if is_own { Tier::OWN_CLUSTER } else { Tier::new(*tier) };
-        Proximity { tier, reaches_pods: same_network || is_own }
-    };
-    config.clusters_with_ids().zip(&tiers).map(proximity).collect()
+    config.views().into_iter().map(of_view).collect()
 }

@@ -64,6 +64,7 @@ pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
 use crate::dnssec::Signatures;
+use crate::latency::{ClusterTimes, SampleExchange};
 use crate::location::{ClientTable, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View};
 use crate::settings::{Config, Namespaces};
@@ -83,13 +84,14 @@ pub struct AnswerTable {
     views: Box<[View]>,
     /// For each `ClusterId`, the view that answers clients inside that cluster. The default is the external view.
     internal_views: Box<[ViewIndex]>,
-    /// Distance and reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`.
+    /// Reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`. It decides which
+    /// names exist in a view. Answers use the tiers in `geo_map`, which follow the measured times.
     proximities: Box<[Box<[Proximity]>]>,
     /// Map from a client's address to the cluster that it is in, built from the clusters' client CIDRs.
     clients: ClientTable,
     /// Client networks that may query the diagnostic `_explain` names, which tell how an answer was chosen.
     explain_to: Box<[IpNet]>,
-    /// Map from the address of a client outside the clusters to its distance from each cluster.
+    /// Map from the view and address of a client to its distance from each cluster.
     geo_map: ArcSwap<GeoMap>,
     cluster_states: Box<[ClusterState]>,
     /// Number of clusters whose objects are not loaded yet, plus 1 while the Secrets that register clusters are not listed.
@@ -111,6 +113,8 @@ pub struct AnswerTable {
     /// Cache of signatures; `None` if no zone is signed.
     signatures: Option<Arc<Signatures>>,
     signatures_per_second: u32,
+    /// Requests for samples of round-trip times to resolvers, and their results; `None` if this instance takes none.
+    samples: Option<Arc<SampleExchange>>,
 }
 
 /// Index in `AnswerTable::views`.
@@ -121,12 +125,12 @@ struct ViewIndex(usize);
 const EXTERNAL: ViewIndex = ViewIndex(0);
 
 impl AnswerTable {
-    /// Creates a table without services. `signatures` are those of the previous table.
+    /// Creates a table without services. It takes over the signatures and samples of the `previous` table.
     fn new(
         config: &Config,
         zones: &[ZoneData],
         seed: u64,
-        signatures: Option<Arc<Signatures>>,
+        previous: Option<&AnswerTable>,
     ) -> (AnswerTable, map::MapWriter) {
         debug_assert_eq!(config.zones.len(), zones.len());
         let mut compiled: Vec<Zone> = (0..)
@@ -153,12 +157,15 @@ impl AnswerTable {
         let pending_registrations = config.cluster_secrets.as_ref().filter(|secrets| !secrets.listed);
         let pending_registrations = pending_registrations.map(|secrets| secrets.namespaces.clone());
         let is_signed = config.zones.iter().any(|zone| zone.dnssec.is_some());
+        let takes_samples = config.location.latency.resolvers && config.location.latency.own_cluster.is_some();
+        let (signatures, samples) =
+            previous.map(|old| (old.signatures.clone(), old.samples.clone())).unwrap_or_default();
         let table = AnswerTable {
             zones: compiled.into(),
             names,
             hasher,
             seed,
-            proximities: views.iter().map(|&view| view_proximities(view, config)).collect(),
+            proximities: view_proximities(config, &ClusterTimes::default()),
             geo_map: ArcSwap::from_pointee(GeoMap::new(config, GeoLayer::new(), Vec::new())),
             internal_views: (0..config.clusters.len()).map(internal).collect(),
             views: views.into(),
@@ -176,6 +183,7 @@ impl AnswerTable {
             response_limit: ResponseLimit::new(config),
             signatures: is_signed.then(|| signatures.unwrap_or_else(|| Arc::new(Signatures::new(seed)))),
             signatures_per_second: config.limits.signatures_per_second,
+            samples: takes_samples.then(|| samples.unwrap_or_else(|| Arc::new(SampleExchange::new(seed)))),
         };
         (table, writer)
     }

@@ -14,6 +14,7 @@ use super::{
     ServiceEntry, ViewIndex, Zone, hash_key, map,
 };
 use crate::dnssec::Signatures;
+use crate::latency::SampleExchange;
 use crate::location::{LookupProgress, Proximity};
 use crate::model::{ClusterId, CookieSecrets, Label, View, ViewRule, is_label};
 use crate::names::names_equal;
@@ -312,7 +313,7 @@ impl PinnedTable<'_> {
             }
             View::Internal(cluster) => {
                 let view = self.table.internal_views.get(cluster.index()).copied().unwrap_or(EXTERNAL);
-                (view, &*self.table.proximities[view.0], 0)
+                (view, &*self.geo_map.views[view.0], 0)
             }
         };
         ClientContext { view, proximities, scope }
@@ -327,6 +328,12 @@ impl PinnedTable<'_> {
     #[inline]
     pub(crate) fn signatures(&self) -> (&Signatures, u32) {
         (self.table.signatures.as_deref().expect("a zone is signed"), self.table.signatures_per_second)
+    }
+
+    /// Returns the exchange for samples of round-trip times to resolvers, or `None` if this instance takes none.
+    #[inline]
+    pub fn samples(&self) -> Option<&SampleExchange> {
+        self.table.samples.as_deref()
     }
 
     pub(crate) fn challenges(&self) -> Guard<Arc<Challenges>> {

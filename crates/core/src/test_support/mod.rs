@@ -1,6 +1,7 @@
 //! Test server without sockets: a configuration, the backends of its clusters, and the answer function of the
 //! real server.
 
+pub mod measuring;
 pub mod small_federation;
 pub mod test_query;
 

@@ -296,7 +296,7 @@ fn replaced_data_remains_while_it_is_read() {
     let geo_map = |server: &TestServer| GeoMap::new(&server.config, Vec::new(), Vec::new());
     let geo_map_publisher = server.publisher.geo_map_publisher();
     let retired = server.reader.with(|_| {
-        let retired = geo_map_publisher.publish(geo_map(&server));
+        let retired = geo_map_publisher.publish(geo_map(&server)).unwrap();
         assert!(!retired.is_unused());
         retired
     });

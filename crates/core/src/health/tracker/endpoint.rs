@@ -1,6 +1,6 @@
 //! State that the tracker stores for each endpoint and each probe target.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +121,7 @@ impl TrackedEndpoint {
     ///
     /// `decides_alone` is true if no other instances vote. An endpoint that seems dead may then be a sign of a local
     /// network failure, so it stays in the check and counts as never reached.
-    pub fn reachability(&self, probes: &HashMap<Probe, ProbeStatus>, decides_alone: bool) -> Option<Reachability> {
+    pub fn reachability(&self, probes: &BTreeMap<Probe, ProbeStatus>, decides_alone: bool) -> Option<Reachability> {
         let is_known_loss = self.is_known_loss && self.failing && !defect!(DeadEndpointsIsolate);
         let may_be_unrouted = |probe| probes.get(probe).is_some_and(|status| status.may_be_unrouted(probe));
         let is_unrouted = self.failing && self.targets.probes.iter().all(may_be_unrouted);

@@ -348,7 +348,9 @@ fn an_invalid_report_is_an_abstention() {
         ),
         (
             "malformed heartbeat",
-            |f| f.apply_object(2, Object::Heartbeat(Heartbeat { replica: "r".into(), content: None }), 1),
+            |f| {
+                f.apply_object(2, Object::Heartbeat(Heartbeat { replica: "r".into(), content: None, latency: None }), 1)
+            },
             IgnoreReason::New,
         ),
     ];

@@ -26,7 +26,11 @@ fn forged_reports_affect_only_the_vote_of_their_cluster() {
                 voting.apply_object(2, Object::Report(report), 1);
             }
             let content = Some(HeartbeatContent { incarnation: 1, sequence: round, generations: vec![1; 32] });
-            voting.apply_object(2, Object::Heartbeat(Heartbeat { replica: replica.clone(), content }), 1);
+            voting.apply_object(
+                2,
+                Object::Heartbeat(Heartbeat { replica: replica.clone(), content, latency: None }),
+                1,
+            );
         }
     }
     for cluster in 0..3 {

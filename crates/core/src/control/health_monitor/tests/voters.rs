@@ -17,7 +17,11 @@ pub(super) struct SimulatedReplica {
 
 impl SimulatedReplica {
     pub(super) fn heartbeat(&self) -> Object {
-        Object::Heartbeat(Heartbeat { replica: self.replica.into(), content: Some(self.content.clone()) })
+        Object::Heartbeat(Heartbeat {
+            replica: self.replica.into(),
+            content: Some(self.content.clone()),
+            latency: None,
+        })
     }
 
     pub(super) fn report(&self) -> Object {
@@ -153,7 +157,7 @@ impl TestVoting {
         let updates = self.monitor.take_vote_updates().into_iter();
         let vote = |update| match update {
             VoteUpdate::Vote(endpoint, up) => Some((endpoint, up)),
-            VoteUpdate::Republish => None,
+            VoteUpdate::Republish | VoteUpdate::Latency(_) => None,
         };
         updates.filter_map(vote).collect()
     }
