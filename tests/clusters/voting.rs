@@ -1,6 +1,7 @@
 //! Health checks with real API servers, one instance of the program for each cluster, and real backends.
 
 mod forgery;
+mod latency;
 mod two_clusters;
 
 use std::time::Duration;

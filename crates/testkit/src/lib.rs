@@ -10,6 +10,7 @@ pub mod application;
 pub mod bench;
 pub mod bulk;
 pub mod cluster;
+pub mod delays;
 pub mod dig;
 pub mod federate;
 pub mod frames;
