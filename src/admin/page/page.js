@@ -405,7 +405,7 @@ function showLatency(clusters) {
         return [name, ...clusters.map(time), measuredResolvers === undefined ? null : plural(measuredResolvers, 'network')];
     };
     const columns = ['From', ...clusters.map(cluster => `to ${cluster.name}`), 'Measured resolvers'];
-    const nodes = [el('h3', {}, 'Round-trip times'), table('Round-trip times between the clusters', columns, measuring.map(cells))];
+    const nodes = [el('h3', {}, 'Round-trip times'), table('Measured by the instances in each cluster', columns, measuring.map(cells))];
     patchChildren($('latency'), measuring.length ? nodes : []);
 }
 

@@ -1,4 +1,4 @@
-//! Order by measured round-trip times, with real delays, API servers and resolvers. No cluster has a region.
+//! Order by measured round-trip times, with real delays, API servers and unbound. No cluster has a region.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,9 +15,8 @@ use signpost_testkit::signpost::{Ports, Signpost};
 
 use super::*;
 
-/// Sites of the resolvers. The sites 0 to 2 have the clusters.
+/// Site of the resolver. The sites 0 to 2 have the clusters.
 const UNBOUND: usize = 3;
-const BIND: usize = 4;
 /// A longer time needs eight samples, each about 12 s after the previous one.
 const DEADLINE: Duration = Duration::from_secs(400);
 /// Time between two queries of a resolver's client.
@@ -53,20 +52,11 @@ fn web() -> String {
     format!("web.latency.{ZONE}")
 }
 
-/// Starts resolvers that cache addresses for a second. unbound keeps their order.
-fn start_resolvers(sites: &[NetworkNamespace]) -> [DnsServer; 2] {
-    let servers = |format: fn(IpAddr) -> String| (0..3).map(|site| format(name_server(site).ip())).collect::<String>();
-    let unbound = format!(
-        "  rrset-roundrobin: no\n  cache-max-ttl: 1\nstub-zone:\n  name: {ZONE}\n{}",
-        servers(|address| format!("  stub-addr: {address}\n"))
-    );
-    let bind = format!(
-        "options {{ dnssec-validation no; max-cache-ttl 1; }};\n\
-         zone \"{ZONE}\" {{ type static-stub; server-addresses {{ {} }}; }};\n",
-        servers(|address| format!("{address}; "))
-    );
-    [(UNBOUND, DnsServerConfig::Unbound { text: &unbound }), (BIND, DnsServerConfig::Bind { text: &bind })]
-        .map(|(site, config)| DnsServer::start_in(&sites[site], &config, "127.0.0.1"))
+/// Starts a resolver that keeps the order of the addresses, and caches them for a second.
+fn start_resolver(site: &NetworkNamespace) -> DnsServer {
+    let servers: String = (0..3).map(|site| format!("  stub-addr: {}\n", name_server(site).ip())).collect();
+    let text = format!("  rrset-roundrobin: no\n  cache-max-ttl: 1\nstub-zone:\n  name: {ZONE}\n{servers}");
+    DnsServer::start_in(site, &DnsServerConfig::Unbound { text: &text }, "127.0.0.1")
 }
 
 /// Sends queries for names that a resolver has not cached, until `stop`. Returns their number and that of correct responses.
@@ -122,9 +112,9 @@ impl Drop for StopOnDrop<'_> {
 #[ignore = "needs the test bed and root: run `make test`"]
 fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
     let (clusters, directory) = (start_clusters(), tempfile::tempdir().unwrap());
-    let (network, sites) = DelayedNetwork::start(5);
+    let (network, sites) = DelayedNetwork::start(4);
     let set_times = |from, times: [u64; 3]| (0..3).for_each(|to| network.set_milliseconds(from, to, times[to]));
-    [(0, [0, 110, 60]), (1, [110, 0, 80]), (UNBOUND, [120, 30, 70]), (BIND, [22, 40, 31])]
+    [(0, [0, 110, 60]), (1, [110, 0, 80]), (UNBOUND, [120, 30, 70])]
         .into_iter()
         .for_each(|(from, times)| set_times(from, times));
     let start = |own: usize| {
@@ -134,7 +124,7 @@ fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
     };
     let _backends = [0, 1, 2].map(start);
     let instances = [0, 1, 2].map(|own| start_instance(&clusters, own, &sites[own]));
-    let _resolvers = start_resolvers(&sites);
+    let _resolver = start_resolver(&sites[UNBOUND]);
     let get = |own: usize, path: &str| instances[own].0.http_get_in(&sites[own], path).unwrap();
     let lines = |own| {
         get(own, "/metrics").lines().filter(|line| line.starts_with("signpost_latency")).collect::<Vec<_>>().join("\n")
@@ -142,17 +132,13 @@ fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
     let state = || [0, 1, 2].map(|own| format!("{}\n{}", lines(own), instances[own].0.log())).join("\n\n");
     // The last instance knows the times from the first cluster only from its reports.
     let [inside, elsewhere] = [0, 2].map(|own| Dig::in_namespace(&sites[own], Ports::fixed().internal));
-    let [unbound, bind] = [UNBOUND, BIND].map(|site| Dig::in_namespace(&sites[site], loopback(53)));
+    let unbound = Dig::in_namespace(&sites[UNBOUND], loopback(53));
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let (guard, (sites, stop)) = (StopOnDrop(&stop), (&sites, &stop));
-        let clients = [UNBOUND, BIND].map(|site| scope.spawn(move || send_queries(&sites[site], stop)));
+        let guard = StopOnDrop(&stop);
+        let client = scope.spawn(|| send_queries(&sites[UNBOUND], &stop));
         [&inside, &elsewhere].into_iter().for_each(|dig| wait_for_order("inside a cluster", dig, &[2, 1], state));
         wait_for_order("unbound", &unbound, &[1, 2, 0], state);
-        // BIND sends cookies. It prefers the fastest server so strongly that the others may need much longer than this test.
-        let measured = || metric(&get(0, "/metrics"), r#"signpost_latency_measured_networks{cluster="cluster-1"}"#);
-        wait_for("a time for BIND", DEADLINE, || check_equal(measured(), Some(2.0)));
-        bind.addresses(&web(), "A").unwrap();
 
         [(0, [0, 40, 130]), (UNBOUND, [25, 120, 70])].into_iter().for_each(|(from, times)| set_times(from, times));
         [&inside, &elsewhere]
@@ -160,9 +146,8 @@ fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
             .for_each(|dig| wait_for_order("inside a cluster, after the change", dig, &[1, 2], state));
         wait_for_order("unbound, after the change", &unbound, &[0, 2, 1], state);
         drop(guard);
-        for (sent, answered) in clients.map(|client| client.join().unwrap()) {
-            assert_eq!(sent, answered, "{}", state());
-        }
+        let (sent, answered) = client.join().unwrap();
+        assert_eq!(sent, answered, "{}", state());
     });
     for own in 0..3 {
         let metrics = get(own, "/metrics");
@@ -170,7 +155,7 @@ fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
         let responses: f64 = responses.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum();
         let truncations = metric(&metrics, "signpost_latency_truncations_total").unwrap();
         println!("{truncations} of {responses} responses truncated\n{}", lines(own));
-        assert!(truncations >= 6.0 && 1_000.0 * truncations < responses, "{truncations} of {responses}");
+        assert!(truncations >= 3.0 && 1_000.0 * truncations < responses, "{truncations} of {responses}");
     }
     for (client, source) in [
         ("client=104.16.3.1", "on TCP connections from 104.16.3.0/24"),

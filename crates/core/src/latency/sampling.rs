@@ -126,7 +126,7 @@ impl SampledNetwork {
         let pause = match self.unanswered {
             0 => MIN_PAUSE,
             // The network may be unable to use TCP, so that each truncation costs it a query.
-            _ if self.window.is_empty() => LIFETIME,
+            2.. if self.window.is_empty() => LIFETIME,
             // A packet may have been lost.
             unanswered => MIN_PAUSE << (2 * unanswered.min(7)),
         };

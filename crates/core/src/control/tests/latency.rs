@@ -206,10 +206,10 @@ fn a_resolver_is_measured_through_any_replica_and_follows_changes() {
 #[test]
 fn a_network_that_does_not_return_is_left_alone() {
     let mut all = federation([None; 3]);
-    assert_eq!(all.run_resolver(60 * MINUTE, [None; 3]), 3);
+    assert_eq!(all.run_resolver(60 * MINUTE, [None; 3]), 3 * 2);
     // A network that has used TCP is tried again, after longer and longer pauses.
     let mut all = federation([None; 3]);
-    all.run_resolver(MINUTE, [Some(10.0), Some(20.0), None]);
+    all.run_resolver(2 * MINUTE, [Some(10.0), Some(20.0), None]);
     assert_eq!(all.of_resolver(), "[[0, 1, 2]]", "one cluster is missing");
     assert_eq!(all.run_resolver(60 * MINUTE, [None; 3]), 2 * 5);
 }
