@@ -138,7 +138,7 @@ pub struct ProbeUpdate {
     pub state: ProbeState,
 }
 
-/// Change of what this instance shares with the others.
+/// Change of the votes or round-trip times that this instance publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoteUpdate {
     /// New vote on an endpoint: up, down, or `None` to withdraw the vote.

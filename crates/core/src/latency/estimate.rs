@@ -17,7 +17,7 @@ pub const WINDOW: usize = 8;
 const MIN_SAMPLES: usize = 3;
 /// Time without a confirming sample after which a round-trip time may rise.
 const RISE_DELAY: Seconds = 60;
-/// The same if the time has already risen within a day. Connections may alternate between a fast and a slow path.
+/// Delay of a second rise within a day. It is longer, because connections may alternate between a fast and a slow path.
 const REPEATED_RISE_DELAY: Seconds = HOUR / 2;
 /// Addition to reported ages for the way to the reader. Without it, instances would keep an old time alive by repeating it.
 const TRANSIT: Seconds = 10;
