@@ -238,6 +238,7 @@ start_server kube-apiserver --etcd-servers="http://127.0.0.1:$etcd_port" --secur
 wait_for "the federation API" federation get --raw /readyz
 # Its port is not needed, and can be in use, for example by k3s.
 start_server kube-controller-manager --kubeconfig="$work/files/kubeconfig" --leader-elect=false --secure-port=0 \
+    --service-account-private-key-file="$work/files/server.key" --root-ca-file="$work/files/server.crt" \
     --use-service-account-credentials "$(manifest_arguments kube-controller-manager controllers)"
 echo "installing the CRDs of the Gateway API"
 if ! { federation apply --server-side -f "$gateway_crds" &&

@@ -80,6 +80,7 @@ fn the_federation_api_accepts_what_a_cluster_accepts() {
     check_roles_of_users(&terminal);
     check_rights_of_signpost(&terminal);
     check_expired_job(&terminal);
+    check_token_secret(&terminal);
     check_chart(&terminal);
 }
 
@@ -163,6 +164,23 @@ fn check_roles_of_users(terminal: &Terminal) {
             wait_for(&command, DEADLINE, || check_equal(terminal.try_federation(&command).is_ok(), index < allowed));
         }
     }
+}
+
+/// Sends the requests of `argocd cluster add`, and has the API server review the token.
+fn check_token_secret(terminal: &Terminal) {
+    terminal.federation("-n kube-system create serviceaccount argocd-manager");
+    let annotations = json!({"kubernetes.io/service-account.name": "argocd-manager"});
+    let mut secret = object("v1", "Secret", json!({"name": "token", "annotations": annotations}));
+    secret["type"] = json!("kubernetes.io/service-account-token");
+    terminal.write("object.json", &secret.to_string());
+    terminal.federation("-n kube-system create -f object.json");
+    let mut review = object("authentication.k8s.io/v1", "TokenReview", json!({}));
+    review["spec"]["token"] = json!(wait_for("the token", DEADLINE, || {
+        terminal.try_federation("-n kube-system get secret token --template='{{base64decode .data.token}}'")
+    }));
+    terminal.write("object.json", &review.to_string());
+    let user = terminal.federation("create -f object.json -o jsonpath={.status.user.username}");
+    assert_eq!(user, "system:serviceaccount:kube-system:argocd-manager");
 }
 
 fn check_rights_of_signpost(terminal: &Terminal) {

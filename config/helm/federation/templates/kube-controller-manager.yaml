@@ -1,5 +1,6 @@
-# Deletes the objects in deleted namespaces, fills the roles admin, edit and view, and deletes expired Jobs. No other
-# controller may run: the garbage collector would remove finalizers that `signpost federate` must see first.
+# Deletes the objects in deleted namespaces, fills the roles admin, edit and view, deletes expired Jobs, and fills the
+# token Secrets of accounts, such as that of Argo CD. No other controller may run: the garbage collector would remove
+# finalizers that `signpost federate` must see first.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -41,8 +42,10 @@ spec:
           image: {{ .Values.controllerManager.image | quote }}
           command: [kube-controller-manager]
           args:
-            - --controllers=namespace-controller,clusterrole-aggregation-controller,ttl-after-finished-controller
+            - --controllers=namespace-controller,clusterrole-aggregation-controller,ttl-after-finished-controller,serviceaccount-token-controller
             - --kubeconfig=/etc/federation/kubeconfig
+            - --service-account-private-key-file=/etc/kubernetes/service-accounts/tls.key
+            - --root-ca-file=/etc/federation-client/ca.crt
             # The role of the controller manager itself may not delete all kinds of objects.
             - --use-service-account-credentials
           ports:
@@ -70,6 +73,9 @@ spec:
             - name: client
               mountPath: /etc/federation-client
               readOnly: true
+            - name: service-accounts
+              mountPath: /etc/kubernetes/service-accounts
+              readOnly: true
       volumes:
         - name: kubeconfig
           configMap:
@@ -77,6 +83,10 @@ spec:
         - name: client
           secret:
             secretName: kube-controller-manager
+            defaultMode: 288 # octal 0440
+        - name: service-accounts
+          secret:
+            secretName: service-accounts
             defaultMode: 288 # octal 0440
 ---
 apiVersion: policy/v1
