@@ -30,8 +30,8 @@ pub use status::{ClusterStatus, FederationStatus, ObjectStatus, PlannedChange};
 use crate::annotations::ON_DELETE_ANNOTATION;
 use crate::layout::Layout;
 use crate::model::{
-    CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, FederatedObject, HashMap, Kind, MemberObject, ObjectKey,
-    RECORD_LABEL, Revision, keys_of,
+    Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, FederatedObject, HashMap, Kind, MemberObject,
+    ObjectKey, RECORD_LABEL, Revision, keys_of,
 };
 use crate::report::{ClusterReport, PropagationState, placed_condition, status_patch};
 use crate::request::{
@@ -230,6 +230,12 @@ impl Controller {
     /// Returns the kinds that the caller must list and watch in the members. An event can add further kinds.
     pub fn watched_kinds(&self) -> &BTreeSet<Kind> {
         &self.watched
+    }
+
+    /// Returns the load balancers in the last known status of the copies in a member.
+    pub fn balancers(&self, cluster: &str) -> impl Iterator<Item = &Balancer> {
+        let objects = self.clusters.get(cluster).into_iter().flat_map(|cluster| cluster.objects.values());
+        objects.flat_map(|object| &object.status.balancers)
     }
 
     /// Sets whether this instance is the leader. Only the leader produces requests, but every instance processes events.

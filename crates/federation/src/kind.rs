@@ -173,6 +173,14 @@ impl Kind {
         self.group_and_name() == ("apiextensions.k8s.io", "CustomResourceDefinition")
     }
 
+    /// Reports whether the status of the object can contain the addresses of a load balancer.
+    pub fn has_balancer(self) -> bool {
+        matches!(
+            self.group_and_name(),
+            ("", "Service") | ("networking.k8s.io", "Ingress") | ("gateway.networking.k8s.io", "Gateway")
+        )
+    }
+
     pub fn is_autoscaler(self) -> bool {
         self.group_and_name() == ("autoscaling", "HorizontalPodAutoscaler")
     }

@@ -232,6 +232,8 @@ pub struct MemberStatus {
     pub available_replicas: u32,
     /// True if a Service has at least one load balancer address.
     pub has_address: bool,
+    /// TCP endpoints of the load balancer of a Service, Ingress or Gateway.
+    pub balancers: Vec<Balancer>,
     /// Message of the condition `Progressing` if its reason is `ProgressDeadlineExceeded`, or of
     /// `ReplicaFailure`.
     pub failure: Option<Arc<str>>,
@@ -239,6 +241,9 @@ pub struct MemberStatus {
     /// is replaced by `true` if it equals `metadata.generation`, and else by `false`.
     pub text: Option<Arc<str>>,
 }
+
+/// IP address or host name of a load balancer, and one of its TCP ports.
+pub type Balancer = (Arc<str>, u16);
 
 pub type Labels = BTreeMap<String, String>;
 

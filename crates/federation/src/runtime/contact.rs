@@ -1,6 +1,6 @@
 //! Detects API servers that cannot be reached, and those that were restored from a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,31 +22,50 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without a successful probe after which an API server is unreachable. At least two probes fail in this time.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(20);
+/// Time after which a member is lost if neither its API server nor its load balancers respond.
+const OUTAGE_TIME: Duration = Duration::from_secs(30);
 
-/// Time of the last successful probe of each member cluster's API server, or else the time when probing began.
+/// Results of this instance's probes, by member.
 #[derive(Default)]
-pub struct Contacts(Mutex<BTreeMap<ClusterName, Instant>>);
+pub struct Contacts(Mutex<BTreeMap<ClusterName, Contact>>);
+
+#[derive(Clone, Copy)]
+struct Contact {
+    /// Time of the last successful probe of the API server, or else the time when probing began.
+    api: Instant,
+    balancers_dead_since: Option<Instant>,
+}
 
 impl Contacts {
-    /// Returns, for each member cluster, the seconds since the last successful probe of its API server.
-    pub fn ages(&self) -> BTreeMap<String, u64> {
-        self.lock().iter().map(|(cluster, last)| (cluster.to_string(), last.elapsed().as_secs())).collect()
+    /// Returns the members whose API server has not responded for `dead_after`, or for 30 s along with their load balancers.
+    pub fn lost(&self, dead_after: Duration) -> BTreeSet<String> {
+        let is_lost = |contact: &Contact| {
+            contact.api.elapsed() >= dead_after.max(UNREACHABLE_AFTER)
+                || contact.balancers_dead_since.is_some_and(|since| since.max(contact.api).elapsed() >= OUTAGE_TIME)
+        };
+        self.lock().iter().filter(|(_, contact)| is_lost(contact)).map(|(cluster, _)| cluster.to_string()).collect()
     }
 
     /// Makes `clusters` the set of tracked members. Known ones keep their last contact, and new ones count from now.
     pub fn set_clusters(&self, clusters: impl Iterator<Item = ClusterName>) {
         let mut contacts = self.lock();
-        let now = Instant::now();
-        *contacts = clusters.map(|cluster| (cluster.clone(), *contacts.get(&cluster).unwrap_or(&now))).collect();
+        let new = Contact { api: Instant::now(), balancers_dead_since: None };
+        *contacts = clusters.map(|cluster| (cluster.clone(), *contacts.get(&cluster).unwrap_or(&new))).collect();
     }
 
-    fn add(&self, cluster: &ClusterName) {
-        if let Some(last) = self.lock().get_mut(cluster) {
-            *last = Instant::now();
+    pub fn set_balancers_dead_since(&self, cluster: &ClusterName, since: Option<Instant>) {
+        if let Some(contact) = self.lock().get_mut(cluster) {
+            contact.balancers_dead_since = since;
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClusterName, Instant>> {
+    fn add(&self, cluster: &ClusterName) {
+        if let Some(contact) = self.lock().get_mut(cluster) {
+            contact.api = Instant::now();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClusterName, Contact>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -168,6 +187,18 @@ mod tests {
 
     fn ok(revision: Revision) -> Probe {
         Probe::Succeeded(Some(revision))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_lost_sooner_if_its_load_balancers_are_dead_too() {
+        let (contacts, names) = (Contacts::default(), ["api", "balancers", "both"].map(ClusterName::from));
+        contacts.set_clusters(names.iter().cloned());
+        names[1..].iter().for_each(|name| contacts.set_balancers_dead_since(name, Some(Instant::now())));
+        for (seconds, expected) in [(29, ""), (1, "both"), (269, "both"), (1, "api both")] {
+            sleep(Duration::from_secs(seconds)).await;
+            contacts.add(&names[1]);
+            assert_eq!(Vec::from_iter(contacts.lost(Duration::from_secs(300))).join(" "), expected);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `watches` | lists and watches one kind |
 //! | `json_object` | objects of all kinds as JSON |
 //! | `contact` | detects unreachable and restored API servers |
+//! | `balancers` | probes the load balancers of the members |
 //! | `worker` | sends the controller's requests to one API server |
 //! | `api` | translates a request into HTTP |
 //! | `votes` | agrees with the other instances on dead clusters |
@@ -18,6 +19,7 @@
 
 mod admin;
 pub mod api;
+mod balancers;
 mod clock;
 mod contact;
 mod discovery;

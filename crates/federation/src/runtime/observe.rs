@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::{join, join5};
+use futures::future::{join, join3, join5};
 use kube::Client;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::contact::{self, Contacts};
 use super::discovery::{self, for_each_kind};
-use super::server_name;
 use super::shared::SharedController;
 use super::watches::{Change, Listed, Source};
+use super::{balancers, server_name};
 use crate::controller::{CLUSTER_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings};
 use crate::model::{ClusterName, FederatedObject, Json, Kind, MemberObject, ObjectKey};
 use crate::request::Target;
@@ -44,7 +44,8 @@ pub async fn run(
             let restart = watch::Sender::new(());
             let probes = contact::run(target, client.clone(), controller, contacts, || restart.send_modify(|()| ()));
             let watch = |kind| watch_member(&client, cluster, kind, settings, controller, &restart);
-            join(probes, for_each_kind(controller.watched_kinds(), watch)).await;
+            let balancers = balancers::run(cluster, controller, contacts);
+            join3(probes, balancers, for_each_kind(controller.watched_kinds(), watch)).await;
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::clock::Clock;
 use super::metrics::{EventResult, Metrics};
 use crate::controller::{Controller, Event, FederationStatus, Settings};
-use crate::model::{ClusterLabels, ClusterName, Kind, ObjectKey};
+use crate::model::{Balancer, ClusterLabels, ClusterName, Kind, ObjectKey};
 use crate::request::{Failure, Request, Response, Target, UserEvent};
 
 /// Name under which [`SharedController::unsynced`] lists the watch of the controller's own ConfigMaps.
@@ -183,6 +183,12 @@ impl SharedController {
             }
             previous = reason;
         }
+    }
+
+    /// Returns the load balancers of a member, each once.
+    pub fn balancers(&self, cluster: &str) -> BTreeSet<Balancer> {
+        let all: Vec<Balancer> = self.lock().controller.balancers(cluster).cloned().collect();
+        all.into_iter().collect()
     }
 
     pub fn is_leader(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Votes on dead clusters. A network failure near one instance must not move replicas.
 //!
-//! Each instance publishes in its own Lease which members it cannot reach. A cluster is dead if this instance and
-//! the majority of all instances have not reached it for `dead_after`.
+//! Each instance publishes in its own Lease which members it has [lost](Contacts::lost). A cluster is dead if this instance
+//! and the majority of all instances have lost it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,11 +22,9 @@ use super::within;
 use crate::controller::{Event, Settings};
 use crate::model::FIELD_MANAGER;
 
-/// Annotation of an instance's Lease: JSON with the members that the instance cannot reach, and for how many seconds.
+/// Annotation of an instance's Lease: JSON list of the members that the instance has lost.
 const UNREACHABLE_ANNOTATION: &str = "signpost.dev/unreachable";
-/// Time without contact after which an instance publishes a member as unreachable. It exceeds the probe interval.
-const PUBLISHED_AFTER: Duration = Duration::from_secs(20);
-const PUBLISH_INTERVAL: Duration = Duration::from_secs(15);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(3);
 /// Age after which a vote on unreachable members is ignored. Its instance still counts in the total number of voters.
 const VOTE_DURATION: Duration = Duration::from_secs(60);
 /// Time without a change of its Lease after which an instance is considered gone and no longer counts as a voter.
@@ -34,26 +32,19 @@ const INSTANCE_DURATION: Duration = Duration::from_secs(60 * 60);
 /// Timeout for publishing this instance's vote on unreachable members and reading the votes of the other instances.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Vote of one instance: the member clusters that it cannot reach, each with the seconds since the last contact.
-type Vote = BTreeMap<String, u64>;
+/// Vote of one instance: the member clusters that it has lost.
+type Vote = BTreeSet<String>;
 
-/// Returns the dead clusters: those that a majority of instances, including this one, has not reached for `dead_after`.
+/// Returns the dead clusters: those that a majority of instances, including this one, has lost.
 /// `None` in `others` is an instance without a recent vote. Such an instance is assumed to agree with `before`, the
 /// previous result of this function.
-fn dead_clusters(
-    dead_after: Duration,
-    own: &Vote,
-    others: &[Option<&Vote>],
-    before: &BTreeSet<String>,
-) -> BTreeSet<String> {
-    let is_lost =
-        |vote: &Vote, cluster: &str| vote.get(cluster).is_some_and(|&seconds| seconds >= dead_after.as_secs());
+fn dead_clusters(own: &Vote, others: &[Option<&Vote>], before: &BTreeSet<String>) -> BTreeSet<String> {
     let is_dead = |cluster: &&String| {
-        let confirmed = 1 + others.iter().flatten().filter(|vote| is_lost(vote, cluster)).count();
+        let confirmed = 1 + others.iter().flatten().filter(|vote| vote.contains(*cluster)).count();
         let missing = if before.contains(*cluster) { others.iter().filter(|vote| vote.is_none()).count() } else { 0 };
-        is_lost(own, cluster) && 2 * (confirmed + missing) > 1 + others.len()
+        2 * (confirmed + missing) > 1 + others.len()
     };
-    own.keys().filter(is_dead).cloned().collect()
+    own.iter().filter(is_dead).cloned().collect()
 }
 
 /// Leases of the other instances, by name.
@@ -118,8 +109,7 @@ pub async fn run(
     let mut instances = Instances::default();
     let mut dead = BTreeSet::new();
     while !stop.is_cancelled() {
-        let mut own = contacts.ages();
-        own.retain(|_, seconds| *seconds >= PUBLISHED_AFTER.as_secs());
+        let own = contacts.lost(settings.dead_after);
         match within(REQUEST_TIMEOUT, exchange_votes(&leases, &own_name, identity, &own)).await {
             Ok(others) => {
                 instances.update(Instant::now(), others.into_iter());
@@ -129,7 +119,7 @@ pub async fn run(
             }
             Err(error) => tracing::debug!(error, "cannot read or write the votes on which clusters are unreachable"),
         }
-        let now_dead = dead_clusters(settings.dead_after, &own, &instances.votes(Instant::now()), &dead);
+        let now_dead = dead_clusters(&own, &instances.votes(Instant::now()), &dead);
         for cluster in now_dead.symmetric_difference(&dead) {
             let is_dead = now_dead.contains(cluster);
             match is_dead {
@@ -189,23 +179,23 @@ async fn delete_old(leases: &Api<Lease>, instances: &Instances) {
 mod tests {
     use super::*;
 
-    /// Returns a vote on cluster `a`.
-    fn vote(seconds: u64) -> Vote {
-        Vote::from([("a".into(), seconds)])
+    /// Returns a vote that has lost one cluster.
+    fn vote(cluster: &str) -> Vote {
+        Vote::from([cluster.into()])
     }
 
     #[test]
     fn a_cluster_is_dead_if_this_instance_and_the_majority_cannot_reach_it() {
-        let (lost, short, fine) = (vote(300), vote(299), Vote::new());
-        let (lost_vote, short_vote, fine_vote) = (Some(&lost), Some(&short), Some(&fine));
+        let (lost, other, fine) = (vote("a"), vote("b"), Vote::new());
+        let (lost_vote, other_vote, fine_vote) = (Some(&lost), Some(&other), Some(&fine));
         // Own vote, votes of the others, whether the cluster was dead before, and whether it is dead now.
         let cases: [(&Vote, &[Option<&Vote>], bool, bool); 14] = [
             (&lost, &[], false, true),
-            (&short, &[], false, false),
+            (&other, &[], false, false),
             (&fine, &[], true, false),
             (&lost, &[fine_vote], false, false),
             (&lost, &[lost_vote], false, true),
-            (&lost, &[short_vote], false, false),
+            (&lost, &[other_vote], false, false),
             (&lost, &[None], false, false),
             (&lost, &[None], true, true),
             (&lost, &[fine_vote], true, false),
@@ -217,26 +207,26 @@ mod tests {
         ];
         for (own, others, was_dead, is_dead) in cases {
             let before = if was_dead { BTreeSet::from(["a".into()]) } else { BTreeSet::new() };
-            let dead = dead_clusters(Duration::from_secs(300), own, others, &before);
-            assert_eq!(!dead.is_empty(), is_dead, "own {own:?}, others {others:?}, dead before: {was_dead}");
+            let dead = dead_clusters(own, others, &before);
+            assert_eq!(dead.contains("a"), is_dead, "own {own:?}, others {others:?}, dead before: {was_dead}");
         }
     }
 
     /// Returns the votes at the given seconds, after reads of one Lease with these versions.
-    fn votes_at(reads: &[(u64, &str)], second: u64) -> Vec<Option<u64>> {
+    fn votes_at(reads: &[(u64, &str)], second: u64) -> Vec<Option<bool>> {
         let start = Instant::now();
         let mut instances = Instances::default();
         for &(second, revision) in reads {
-            let lease = ("other".to_owned(), revision.to_owned(), vote(300));
+            let lease = ("other".to_owned(), revision.to_owned(), vote("a"));
             instances.update(start + Duration::from_secs(second), [lease].into_iter());
         }
         let votes = instances.votes(start + Duration::from_secs(second));
-        votes.into_iter().map(|vote| vote.map(|vote| vote["a"])).collect()
+        votes.into_iter().map(|vote| vote.map(|vote| vote.contains("a"))).collect()
     }
 
     #[test]
     fn a_vote_counts_only_while_it_is_renewed() {
-        assert_eq!(votes_at(&[(0, "1"), (15, "2")], 15), [Some(300)]);
+        assert_eq!(votes_at(&[(0, "1"), (15, "2")], 15), [Some(true)]);
         assert_eq!(votes_at(&[(0, "1"), (15, "2"), (60, "2")], 61), [None]);
     }
 

@@ -9,8 +9,8 @@ use serde_json_borrow::ObjectAsVec;
 use super::{Template, content_fields, ownership, user_metadata};
 use crate::annotations::{AnnotationError, ON_DELETE_ANNOTATION, Placement, SPREAD_ANNOTATION};
 use crate::model::{
-    ADOPTED_ANNOTATION, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, FederatedObject, IntoJson,
-    Json, Kind, Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REVISION_ANNOTATION,
+    ADOPTED_ANNOTATION, Balancer, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, FederatedObject,
+    IntoJson, Json, Kind, Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REVISION_ANNOTATION,
     SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::rollout::Budget;
@@ -240,8 +240,34 @@ fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
             status.to_string().into()
         }),
         has_address: addresses.iter().any(|a| a.get("ip").is_string() || a.get("hostname").is_string()),
+        balancers: if kind.has_balancer() { read_balancers(kind, object) } else { Vec::new() },
         failure: read_failure(status.get("conditions")),
     }
+}
+
+/// Returns [`MemberStatus::balancers`].
+fn read_balancers(kind: Kind, object: &Json<'_>) -> Vec<Balancer> {
+    /// Maximum number of addresses, and of ports, of one object.
+    const MAX: usize = 4;
+    let (spec, status) = (object.get("spec"), object.get("status"));
+    let tcp_ports = |list: &Json<'_>| -> Vec<u16> {
+        let tcp = elements(list).filter(|port| !matches!(port.get("protocol").as_str(), Some("UDP" | "SCTP")));
+        tcp.filter_map(|port| port.get("port").as_u64()?.try_into().ok()).take(MAX).collect()
+    };
+    let (addresses, ports) = match kind.name() {
+        "Gateway" => (status.get("addresses"), tcp_ports(spec.get("listeners"))),
+        "Ingress" => (status.get("loadBalancer").get("ingress"), vec![443, 80]),
+        _ => (status.get("loadBalancer").get("ingress"), tcp_ports(spec.get("ports"))),
+    };
+    let host = |address: &Json<'_>| ["ip", "hostname", "value"].into_iter().find_map(|field| text(address.get(field)));
+    // Such a name of a Gateway would resolve to a Service in the cluster of the reader.
+    let hosts = elements(addresses).filter_map(host).filter(|host| !host.ends_with(".cluster.local"));
+    hosts.take(MAX).flat_map(|host| ports.iter().map(move |port| (host.clone(), *port))).collect()
+}
+
+/// Returns the elements of a list, and none for any other value.
+fn elements<'a>(list: &'a Json<'a>) -> impl Iterator<Item = &'a Json<'a>> {
+    list.as_array().unwrap_or_default().iter()
 }
 
 /// Calls `action` for each field `observedGeneration` in a status, including those of conditions at any depth.

@@ -157,6 +157,8 @@ fn the_status_of_member_objects_is_read() {
     let quota = json!({"type": "ReplicaFailure", "status": "True", "message": "quota"});
     let solved = json!({"type": "ReplicaFailure", "status": "False", "message": "quota"});
     let failed = |message: &str| MemberStatus { failure: Some(message.into()), ..base.clone() };
+    let reached_at =
+        |host: &str| MemberStatus { has_address: true, balancers: vec![(host.into(), 80)], ..base.clone() };
     let ingress = |address: Value| json!({"loadBalancer": {"ingress": [address]}});
     let cases = [
         (Kind::Deployment, counts.clone(), counted.clone()),
@@ -166,8 +168,8 @@ fn the_status_of_member_objects_is_read() {
         (Kind::Deployment, with_condition(late), failed("late")),
         (Kind::Deployment, with_condition(quota), failed("quota")),
         (Kind::Deployment, with_condition(solved), base.clone()),
-        (Kind::Service, ingress(json!({"ip": "192.0.2.1"})), MemberStatus { has_address: true, ..base.clone() }),
-        (Kind::Service, ingress(json!({"hostname": "a.b"})), MemberStatus { has_address: true, ..base.clone() }),
+        (Kind::Service, ingress(json!({"ip": "192.0.2.1"})), reached_at("192.0.2.1")),
+        (Kind::Service, ingress(json!({"hostname": "a.b"})), reached_at("a.b")),
         (Kind::Service, ingress(json!({})), base.clone()),
         (Kind::Service, json!({"loadBalancer": {}}), base),
     ];
