@@ -22,6 +22,20 @@ use signpost_kube::{EncodedObject, ObjectName};
 
 /// Prefix of Signpost's annotations.
 const ANNOTATION_PREFIX: &str = "signpost.dev/";
+/// Annotations of `signpost federate`, without the prefix. Copies have the first four. The others reach a member if the same
+/// manifests are also applied there.
+const FEDERATION_ANNOTATIONS: [&str; 10] = [
+    "adopted",
+    "source-revision",
+    "source-uid",
+    "template-hash",
+    "adopt",
+    "clusters",
+    "on-cluster-loss",
+    "on-delete",
+    "propagate",
+    "spread",
+];
 /// Prefixes of the annotations of ExternalDNS: since its version 0.22, and before. The first one takes precedence.
 const EXTERNAL_DNS_PREFIXES: [&str; 2] = ["external-dns.kubernetes.io/", "external-dns.alpha.kubernetes.io/"];
 /// Maximum number of Signpost's annotations that are examined per object. Signpost knows far fewer annotations.
@@ -236,9 +250,12 @@ impl RawMeta {
         self.annotations_below(ANNOTATION_PREFIX).find(|annotation| annotation.name == name)
     }
 
-    /// Returns the `signpost.dev/` annotations that configure answers, which is all except `signpost.dev/export`.
+    /// Returns the `signpost.dev/` annotations that configure answers, which is all except `export` and those of the federation.
     pub fn settings(&self) -> impl Iterator<Item = Annotation<'_>> {
-        self.annotations_below(ANNOTATION_PREFIX).filter(|annotation| annotation.name != "export").take(MAX_ANNOTATIONS)
+        let is_setting = |name| name != "export" && !FEDERATION_ANNOTATIONS.contains(&name);
+        self.annotations_below(ANNOTATION_PREFIX)
+            .filter(move |annotation| is_setting(annotation.name))
+            .take(MAX_ANNOTATIONS)
     }
 
     /// Returns the ExternalDNS annotation `name`, such as `ttl` for `external-dns.kubernetes.io/ttl`.

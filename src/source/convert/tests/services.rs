@@ -24,6 +24,16 @@ fn a_service_is_converted_completely() {
 }
 
 #[test]
+fn the_annotations_of_the_federation_cause_no_note() {
+    for (name, notes) in
+        [("source-uid", 0), ("source-revision", 0), ("template-hash", 0), ("adopted", 0), ("source", 1)]
+    {
+        let patch = format!("metadata: {{annotations: {{signpost.dev/{name}: a}}}}");
+        assert_eq!(good_service(&patch, &cluster(ExportRule::All, &[])).1.len(), notes, "{name}");
+    }
+}
+
+#[test]
 fn export_rule_and_namespaces_select_services() {
     let annotated = "metadata: {annotations: {signpost.dev/export: 'true'}}";
     let deleted = "metadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}";
