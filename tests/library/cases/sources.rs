@@ -119,8 +119,8 @@ impl ApiServer {
         let cluster = Arc::new(settings::ClusterConfig { source, ..config.cluster(id).clone() });
         self.runtime.block_on(async {
             let etcd = Etcd::of(&self.cluster).await.expect("a connection to etcd");
-            // etcd accepts 128 operations in a transaction.
-            let transactions = entries.chunks(128);
+            // Directly after a transaction with several keys, a list from the API server can lack some of them.
+            let transactions = entries.chunks(1);
             for entries in transactions.clone() {
                 etcd.put(entries).await.expect("etcd stores the objects");
             }
