@@ -32,13 +32,19 @@ run() {
     "$cargo" test --locked --workspace --no-fail-fast "$@" --include-ignored --skip manual_ --skip helper_ || status=$?
 }
 
+run_isolated() {
+    run --config 'target."cfg(unix)".runner = "tests/isolated.sh"' "$@"
+}
+
 voting_and_deployment() {
     run --test clusters -- voting::
-    run --test deployment
+    run --test deployment -- --skip federation_install::
+    run_isolated --test deployment -- federation_install::
 }
 
 other_cluster_tests() {
-    run --test clusters -- --skip voting::
+    run --test clusters -- --skip voting:: --skip federation::
+    run_isolated --test clusters -- federation::
 }
 
 simulations() {
