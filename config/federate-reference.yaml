@@ -63,7 +63,7 @@ admin:
   hosts: []
 
 # Time without contact after which a cluster is considered dead (10s to 24h). Deletions then continue without it, and
-# replicas of workloads with `signpost.dev/on-cluster-loss: replace` are created elsewhere. Default: 5m.
+# namespaces without state fail over. They do so after 30s if its load balancers are dead too. Default: 5m.
 deadAfter: 5m
 
 # Name of this instance in the leader election. It must be unique. Default: null, which means the environment variable

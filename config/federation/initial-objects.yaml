@@ -112,7 +112,7 @@ rules:
     resources: [gateways, listenersets, httproutes, grpcroutes, tlsroutes, tcproutes, udproutes, referencegrants, backendtlspolicies]
     verbs: [create, update, patch, delete, deletecollection]
 ---
-# Warns users who create an object that no member will get.
+# Warns users who create an object or a setting that no member will get.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -186,6 +186,10 @@ spec:
         (request.kind.kind == 'Job' && 'cronjob.kubernetes.io/instantiate' in object.metadata.?annotations.orValue({}))
       messageExpression: >-
         variables.problem + ', because it has an owner: remove metadata.ownerReferences to have it copied'
+    - expression: >-
+        variables.isKept || variables.resource != 'statefulsets.apps' ||
+        object.spec.?persistentVolumeClaimRetentionPolicy.?whenScaled.orValue('') != 'Delete'
+      message: "no member gets whenScaled: Delete, because a move would delete the claims: delete unused claims in the member"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

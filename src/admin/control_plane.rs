@@ -92,7 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_status_is_fetched_or_its_lack_is_explained() {
-        let valid = "HTTP/1.0 200 OK\r\n\r\n{\"isLeader\": true, \"paused\": null, \"clusters\": [], \"objects\": []}";
+        let valid = "HTTP/1.0 200 OK\r\n\r\n{\"isLeader\": true, \"paused\": null, \"clusters\": [], \"namespaces\": [], \"objects\": []}";
         assert!(text_after(valid).await.starts_with("FEDERATION MEMBER "));
         for invalid in
             ["HTTP/1.0 200 OK\r\n\r\n{}", "HTTP/1.0 404 Not Found\r\n\r\n{}", "", "220 mail.example ESMTP\r\n"]

@@ -44,20 +44,23 @@ struct Federation {
 }
 
 impl Federation {
+    fn start(members: &[&'static str]) -> Federation {
+        let start = |name: &'static str, controllers| thread::spawn(move || Cluster::start_with(name, controllers));
+        let api = start("federation-1", Controllers::Namespaces);
+        let members: Vec<_> = members.iter().map(|name| start(name, Controllers::Applications)).collect();
+        let join = |started: thread::JoinHandle<Cluster>| started.join().expect("the cause is in the panic above");
+        let members: Vec<Cluster> = members.into_iter().map(join).collect();
+        members.iter().for_each(Cluster::schedule_pods);
+        Federation { api: join(api), members }
+    }
+
     fn start_program(&self) -> Federate {
         Federate::start(&self.api, &self.members, &format!("deadAfter: {}s\n", DEAD_AFTER.as_secs()))
     }
 }
 
-static FEDERATION: SharedFixture<Federation> = SharedFixture::new(|| {
-    let start = |name: &'static str, controllers| thread::spawn(move || Cluster::start_with(name, controllers));
-    let api = start("federation-1", Controllers::Namespaces);
-    let members = ["cluster-1", "cluster-2", "cluster-3"].map(|name| start(name, Controllers::Applications));
-    let join = |started: thread::JoinHandle<Cluster>| started.join().expect("the cause is in the panic above");
-    let members: Vec<Cluster> = members.into_iter().map(join).collect();
-    members.iter().for_each(Cluster::schedule_pods);
-    Federation { api: join(api), members }
-});
+static FEDERATION: SharedFixture<Federation> =
+    SharedFixture::new(|| Federation::start(&["cluster-1", "cluster-2", "cluster-3"]));
 
 /// Returns the API servers in working order. Each test uses its own namespace.
 fn federation() -> FixtureGuard<Federation> {
@@ -96,6 +99,57 @@ spec: {{selector: {{app: {name}}}, ports: [{{port: 80}}]}}
 fn create_namespace(federation: &Federation, namespace: &str) {
     federation.api.kubectl(&["create", "namespace", namespace]);
 }
+
+const IMAGE: &str = ".spec.template.spec.containers[0].image";
+
+fn kubectl(cluster: &Cluster, namespace: &str, command: &str) -> String {
+    cluster.kubectl(&["-n", namespace].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
+}
+
+fn wait_for_event(federation: &Federation, expected: &str) {
+    wait_for(&format!("the Event {expected:?}"), DEADLINE, || {
+        let path = r#"jsonpath={range .items[*]}{.reason} {.involvedObject.name}: {.message}{"\n"}{end}"#;
+        let events = federation.api.try_kubectl(&["get", "events", "-A", "-o", path])?;
+        if events.contains(expected) { Ok(()) } else { Err(events) }
+    });
+}
+
+/// Returns an admission policy for one namespace. `body` contains its `mutations` or `validations`.
+fn policy(kind: &str, namespace: &str, resource: &str, body: &str) -> String {
+    let action = if kind == "Validating" { ", validationActions: [Deny]" } else { "" };
+    format!(
+        "apiVersion: admissionregistration.k8s.io/v1
+kind: {kind}AdmissionPolicy
+metadata: {{name: {namespace}}}
+spec:
+  matchConstraints:
+    namespaceSelector: {{matchLabels: {{kubernetes.io/metadata.name: {namespace}}}}}
+    resourceRules: [{{apiGroups: ['*'], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [{resource}]}}]
+{body}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: {kind}AdmissionPolicyBinding
+metadata: {{name: {namespace}}}
+spec: {{policyName: {namespace}{action}}}
+"
+    )
+}
+
+const WIDGETS: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  names: {kind: Widget, plural: widgets}
+  scope: Namespaced
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+";
 
 /// The example of the 2015 design "Cross-cluster Load Balancing and Service Discovery".
 #[test]

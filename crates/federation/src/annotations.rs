@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 pub use selector::{ClusterSelector, LabelRequirement};
+use serde::{Deserialize, Serialize};
 pub use spread::{ClusterSpread, Spread};
 
 use crate::model::ClusterLabels;
@@ -24,18 +25,27 @@ pub const ON_DELETE_ANNOTATION: &str = "signpost.dev/on-delete";
 pub const ADOPT_ANNOTATION: &str = "signpost.dev/adopt";
 /// Annotation whose value `false` keeps an object in the federation API. On a Namespace, it applies to all objects in it.
 pub const PROPAGATE_ANNOTATION: &str = "signpost.dev/propagate";
-/// Annotation that the controller writes to a Namespace: see [`Placement::order`]. The copies of the Namespace have it too.
+/// Annotation with which a user chooses the home of a Namespace: see [`Placement::order`].
 pub const ORDER_ANNOTATION: &str = "signpost.dev/cluster-order";
+/// Annotation with which a user accepts that state starts without its data: see [`Placement::start_empty`].
+pub const START_EMPTY_ANNOTATION: &str = "signpost.dev/start-empty";
+/// Annotation that the controller writes to a Namespace: see [`Placement::recorded_order`]. The copies have it too.
+pub const RECORDED_ORDER_ANNOTATION: &str = "signpost.dev/recorded-order";
+/// Annotation that the controller writes to stateful objects, and to Namespaces that adopt: see [`DataRecord`].
+pub const RECORDED_DATA_ANNOTATION: &str = "signpost.dev/recorded-data";
 /// Annotation that the controller writes to a Namespace: see [`Placement::settled_widths`].
 pub const SETTLED_WIDTHS_ANNOTATION: &str = "signpost.dev/settled-widths";
 /// Annotations that only the controller reads, and that are not copied to the members.
-pub const PLACEMENT_ANNOTATIONS: [&str; 7] = [
+pub const PLACEMENT_ANNOTATIONS: [&str; 10] = [
     CLUSTERS_ANNOTATION,
     SPREAD_ANNOTATION,
     ON_CLUSTER_LOSS_ANNOTATION,
     ON_DELETE_ANNOTATION,
     ADOPT_ANNOTATION,
     PROPAGATE_ANNOTATION,
+    ORDER_ANNOTATION,
+    START_EMPTY_ANNOTATION,
+    RECORDED_DATA_ANNOTATION,
     SETTLED_WIDTHS_ANNOTATION,
 ];
 
@@ -48,13 +58,26 @@ pub struct Placement {
     pub on_cluster_loss: Option<OnClusterLoss>,
     pub on_delete: OnDelete,
     /// Value of `signpost.dev/adopt`: true if objects that already exist in member clusters are taken over.
-    pub adopt: bool,
+    pub adopt: Option<bool>,
     /// True if the object stays in the federation API.
     pub is_local: bool,
-    /// Clusters of a Namespace in the order in which its objects use them. The first one is the namespace's home.
+    /// Clusters that the user prefers for a Namespace, the desired home first.
     pub order: Vec<String>,
+    /// Clusters to which state may move without its data, and UIDs of lost copies that may be replaced by empty ones.
+    pub start_empty: Vec<String>,
+    /// All clusters of a Namespace in the order in which its objects use them. The first one is the namespace's home.
+    pub recorded_order: Vec<String>,
     /// Number of clusters in which each workload of a Namespace has been ready for five minutes, by `KIND/NAME`.
     pub settled_widths: BTreeMap<String, usize>,
+}
+
+/// `signpost.dev/recorded-data`: the clusters that have the data of an object. It outlasts restarts and absent members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataRecord {
+    /// UID of the federated object. A manifest that was exported from an earlier object has another one.
+    pub uid: String,
+    /// UID of the copy in each cluster; `None` until the copy [has data](crate::model::MemberObject::has_data).
+    pub copies: BTreeMap<String, Option<String>>,
 }
 
 /// `signpost.dev/on-cluster-loss`: reaction to the loss of a cluster.
@@ -99,7 +122,7 @@ impl Placement {
     }
 
     /// Reads one annotation. Those of other programs are ignored.
-    fn read(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub fn read(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             CLUSTERS_ANNOTATION => self.clusters = Some(ClusterSelector::parse(value)?),
             SPREAD_ANNOTATION => self.spread = Some(Spread::parse(value)?),
@@ -114,12 +137,13 @@ impl Placement {
             ON_DELETE_ANNOTATION => {
                 self.on_delete = parse_word(value, &[("delete", OnDelete::Delete), ("orphan", OnDelete::Orphan)])?;
             }
-            ADOPT_ANNOTATION => self.adopt = parse_word(value, &[("true", true), ("false", false)])?,
+            ADOPT_ANNOTATION => self.adopt = Some(parse_word(value, &[("true", true), ("false", false)])?),
             PROPAGATE_ANNOTATION => self.is_local = parse_word(value, &[("true", false), ("false", true)])?,
-            ORDER_ANNOTATION => match ClusterSelector::parse(value) {
-                Ok(ClusterSelector::Names(names)) => self.order = names,
-                Ok(_) | Err(_) => return Err(format!("{} is invalid; expected names such as `a,b`", quote(value))),
-            },
+            ORDER_ANNOTATION => self.order = parse_names(value)?,
+            START_EMPTY_ANNOTATION => self.start_empty = parse_names(value)?,
+            RECORDED_ORDER_ANNOTATION => self.recorded_order = parse_names(value)?,
+            // It is read separately, because it must count even if another annotation is invalid.
+            RECORDED_DATA_ANNOTATION => {}
             SETTLED_WIDTHS_ANNOTATION => {
                 let invalid = |error| format!(r#"{error}; expected JSON such as {{"Deployment/web": 2}}"#);
                 self.settled_widths = serde_json::from_str(value).map_err(invalid)?;
@@ -151,6 +175,13 @@ impl Placement {
         unknown.sort_unstable();
         unknown.dedup();
         unknown
+    }
+}
+
+fn parse_names(value: &str) -> Result<Vec<String>, String> {
+    match ClusterSelector::parse(value) {
+        Ok(ClusterSelector::Names(names)) => Ok(names),
+        Ok(_) | Err(_) => Err(format!("{} is invalid; expected names such as `a,b`", quote(value))),
     }
 }
 

@@ -5,8 +5,10 @@
 //! [`Controller::finish`] applies the result of the request.
 
 mod cluster;
+mod data;
 mod member;
 mod placement;
+mod prerequisites;
 mod queue;
 mod records;
 mod restore_guard;
@@ -19,21 +21,21 @@ use std::time::Duration;
 
 use cluster::{Cluster, Failed, PodCapacity, Progress, SETTLING_TIME, backoff};
 use jiff::Timestamp;
-use member::{MemberCopy, REPLICAS_PATH, Step, adopts, is_copy, replicas_difference};
+use member::{MemberCopy, REPLICAS_PATH, Step, is_copy, replicas_difference};
 use placement::{CREATION_DELAY, SETTLED_AFTER, Unassigned};
 use queue::{Priority, WorkQueue};
 use records::{Tombstone, read_record, read_tombstone, recorded_revision, tombstone_name};
 use restore_guard::RestoreGuard;
 use serde_json::{Value, json};
-pub use status::{ClusterStatus, FederationStatus, ObjectStatus, PlannedChange};
+pub use status::{ClusterStatus, FederationStatus, NamespaceStatus, ObjectStatus, PlannedChange};
 
-use crate::annotations::ON_DELETE_ANNOTATION;
+use crate::annotations::{ON_DELETE_ANNOTATION, OnClusterLoss, RECORDED_DATA_ANNOTATION};
 use crate::layout::Layout;
 use crate::model::{
     Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, FederatedObject, HashMap, Kind, MemberObject,
     ObjectKey, RECORD_LABEL, Revision, keys_of,
 };
-use crate::report::{ClusterReport, PropagationState, placed_condition, status_patch};
+use crate::report::{ClusterReport, DATA_LOST, PropagationState, describe_survival, placed_condition, status_patch};
 use crate::request::{
     Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Refusal, Request, Response, Target,
     UserEvent,
@@ -42,6 +44,8 @@ use crate::template::{Difference, Variant, read_federated, read_member};
 
 /// Annotation of the controller's Namespace that lists the cluster-scoped kinds to copy, such as `clusterroles.rbac.authorization.k8s.io`.
 pub const CLUSTER_KINDS_ANNOTATION: &str = "signpost.dev/cluster-kinds";
+/// Annotation of the controller's Namespace that lists further custom resources without data, as [patterns](Kind::matches).
+pub const CONFIGURATION_KINDS_ANNOTATION: &str = "signpost.dev/configuration-kinds";
 /// Annotation with which an operator confirms a restore of the federation API from a backup. It is on the controller's
 /// Namespace.
 pub const CONFIRMATION_ANNOTATION: &str = "signpost.dev/confirmed-restore";
@@ -71,8 +75,8 @@ pub struct Settings {
     pub namespace: String,
     /// Namespace of the federation API with the credentials for the members.
     pub secret_namespace: String,
-    /// Time after which an unavailable cluster is considered dead: deletions continue without it, and its replicas are
-    /// replaced if the user wants that.
+    /// Time after which an unavailable cluster is considered dead even if its load balancers work, and after which
+    /// deletions continue without it.
     pub dead_after: Duration,
 }
 
@@ -92,13 +96,15 @@ pub enum Event {
     ListOverdue(Kind),
     /// Entries of the annotation `signpost.dev/cluster-kinds`.
     ClusterKindsListed(Vec<String>),
+    /// Entries of the annotation `signpost.dev/configuration-kinds`.
+    ConfigurationKindsListed(Vec<String>),
     /// Complete list of one kind in the federation API. `revision` is the `resourceVersion` of the list.
     FederatedListed {
         kind: Kind,
         revision: Revision,
         objects: Vec<FederatedObject>,
     },
-    FederatedStored(FederatedObject),
+    FederatedStored(Box<FederatedObject>),
     /// The object with this UID no longer exists in the federation API.
     FederatedRemoved {
         key: ObjectKey,
@@ -156,6 +162,8 @@ pub struct Controller {
     awaited: BTreeSet<Kind>,
     /// Cluster-scoped kinds that the operator wants copied, as [`Kind::qualified_plural`] names them.
     cluster_kinds: Vec<String>,
+    /// Entries of [`CONFIGURATION_KINDS_ANNOTATION`].
+    configuration_kinds: Vec<String>,
     /// Kinds whose copies the controller needs to know. The set never shrinks.
     watched: BTreeSet<Kind>,
     federated: BTreeMap<ObjectKey, FederatedObject>,
@@ -193,6 +201,7 @@ impl Controller {
             kinds: None,
             awaited: BTreeSet::new(),
             cluster_kinds: Vec::new(),
+            configuration_kinds: Vec::new(),
             watched: Kind::ALWAYS_WATCHED.into(),
             federated: BTreeMap::new(),
             layouts: HashMap::default(),
@@ -243,7 +252,8 @@ impl Controller {
         if is_leader && !self.is_leader {
             // Searches of an earlier leadership are outdated.
             let progress = self.clusters.values_mut().flat_map(|cluster| cluster.progress.values_mut());
-            progress.for_each(|progress| progress.content = None);
+            progress.for_each(|progress| (progress.content, progress.presence) = (None, None));
+            self.push_all();
         }
         self.is_leader = is_leader;
     }
@@ -259,8 +269,15 @@ impl Controller {
                 self.watched.extend(copied.map(|object| object.key.kind).collect::<Vec<_>>());
                 self.push_all();
             }
+            Event::ConfigurationKindsListed(patterns) if patterns == self.configuration_kinds => {}
+            Event::ConfigurationKindsListed(patterns) => {
+                self.federated.values_mut().for_each(|one| one.is_stateful = one.key.kind.is_stateful(&patterns));
+                self.configuration_kinds = patterns;
+                self.outdate_all_layouts();
+                self.push_all();
+            }
             Event::FederatedListed { kind, revision, objects } => self.federated_listed(kind, revision, objects),
-            Event::FederatedStored(object) => self.federated_stored(object),
+            Event::FederatedStored(object) => self.federated_stored(*object),
             Event::FederatedRemoved { key, uid } => {
                 if self.federated.get(&key).is_some_and(|object| object.uid == uid) {
                     self.remove_federated(&key);
@@ -344,6 +361,10 @@ impl Controller {
         ))
     }
 
+    fn discovered_kinds(&self) -> impl Iterator<Item = Kind> {
+        self.kinds.iter().flat_map(BTreeMap::keys).copied()
+    }
+
     /// Reports whether all requests must wait: the federation API is not fully listed yet, or was restored from a backup.
     fn is_blocked(&self) -> bool {
         let is_listed = self.guard.is_complete() && self.kinds.is_some() && self.awaited.is_empty();
@@ -356,7 +377,8 @@ impl Controller {
     fn kinds_discovered(&mut self, discovered: BTreeSet<Kind>) {
         let mut old = self.kinds.take().unwrap_or_default();
         self.awaited.retain(|kind| discovered.contains(kind));
-        self.awaited.extend(discovered.iter().filter(|kind| kind.is_stateful() && !old.contains_key(kind)));
+        let is_awaited = |kind: &&Kind| kind.is_stateful(&self.configuration_kinds) || kind.is_autoscaler();
+        self.awaited.extend(discovered.iter().filter(is_awaited).filter(|kind| !old.contains_key(kind)));
         self.kinds = Some(discovered.into_iter().map(|kind| (kind, old.remove(&kind).unwrap_or(false))).collect());
         let withdrawn: Vec<ObjectKey> = old.keys().flat_map(|kind| keys_of(&self.federated, *kind)).cloned().collect();
         withdrawn.iter().for_each(|key| self.remove_federated(key));
@@ -409,8 +431,12 @@ impl Controller {
         }
     }
 
-    fn store_federated(&mut self, object: FederatedObject, priority: Priority) {
+    fn store_federated(&mut self, mut object: FederatedObject, priority: Priority) {
         let key = object.key.clone();
+        object.is_stateful = key.kind.is_stateful(&self.configuration_kinds);
+        let known_data = || self.federated.get(&key).filter(|known| known.uid == object.uid)?.data.clone();
+        object.data = object.data.take().or_else(known_data);
+        self.push_blocked(&key.namespace);
         let stamp = self.guard.stamp(object.revision);
         if object.is_deleted && object.has_finalizer() && stamp > self.needed_record {
             self.needed_record = stamp;
@@ -429,6 +455,11 @@ impl Controller {
         let previous = self.federated.insert(key.clone(), object);
         if let Some(previous) = previous.as_ref().filter(|_| key.kind == Kind::Namespace) {
             self.report_layout(previous);
+            if self.adopts(previous) != self.adopts(&self.federated[&key]) {
+                // Objects that have reported `AlreadyExists` need not wait for their next attempt.
+                let progress = self.clusters.values_mut().flat_map(|cluster| &mut cluster.progress);
+                progress.filter(|(one, _)| one.namespace == key.name).for_each(|(_, progress)| progress.reset());
+            }
         }
         let is_new = previous.as_ref().is_none_or(|previous| previous.uid != self.federated[&key].uid);
         let is_changed = previous.as_ref().is_none_or(|previous| !previous.has_same_intent(&self.federated[&key]));
@@ -459,6 +490,7 @@ impl Controller {
     /// Removes a federated object and its per-cluster sync state from memory. Its copies in the members are not touched.
     fn remove_federated(&mut self, key: &ObjectKey) {
         let Some(object) = self.federated.remove(key) else { return };
+        self.push_blocked(&key.namespace);
         self.deleting.remove(key);
         self.failures.remove(key);
         self.sent_statuses.remove(key);
@@ -565,6 +597,7 @@ impl Controller {
         cluster.objects.insert(key.clone(), object);
         cluster.queue.push(&key, Priority::Resync);
         self.queue.push(&key, Priority::Resync);
+        self.push_blocked(&key.namespace);
         if has_stopped {
             self.push_workloads_in(name, &key.namespace);
         }
@@ -589,7 +622,7 @@ impl Controller {
         if is_wanted {
             let progress = cluster.progress.entry(key.clone()).or_default();
             progress.deletions += 1;
-            progress.ready_since = None;
+            (progress.ready_since, progress.presence) = (None, None);
         }
         if !self.federated.contains_key(key) {
             cluster.progress.remove(key);
@@ -634,8 +667,8 @@ impl Controller {
             cluster.queue.push(key, Priority::Resync);
         }
         self.deleting.iter().filter(|key| key.kind == kind).for_each(|key| self.queue.push(key, Priority::Resync));
-        if kind.is_workload() || kind.has_copied_status() {
-            // The status depends on the cluster's state, and replicas may move to other clusters.
+        if kind.is_workload() || kind.has_copied_status() || kind.is_custom() || kind == Kind::Namespace {
+            // The status and the search for data depend on the cluster's state, and replicas may move to other clusters.
             for key in keys_of(&self.federated, kind) {
                 self.queue.push(key, Priority::Resync);
                 self.clusters.values_mut().for_each(|cluster| cluster.queue.push(key, Priority::Resync));
@@ -659,7 +692,12 @@ impl Controller {
     fn push_all(&mut self) {
         let names: Vec<ClusterName> = self.clusters.keys().cloned().collect();
         names.iter().for_each(|name| self.cluster_changed(name));
-        self.federated.keys().for_each(|key| self.queue.push(key, Priority::Resync));
+        self.federated
+            .keys()
+            .cloned()
+            .collect::<Vec<_>>()
+            .iter()
+            .for_each(|key| self.push_everywhere(key, Priority::Resync));
     }
 
     /// Queues the tombstones (records of deletions that clusters have missed) of the federated object with this UID.
@@ -725,6 +763,7 @@ impl Controller {
                     MemberRequest::Delete { .. }
                     | MemberRequest::Release { .. }
                     | MemberRequest::CountUnschedulable { .. }
+                    | MemberRequest::FindData { .. }
                     | MemberRequest::FindForeignObjects => (None, None),
                 };
                 let cluster = self.clusters.get_mut(name)?;
@@ -749,19 +788,29 @@ impl Controller {
 
     /// Reconciles the object `key` in the member cluster `name`: updates its sync state, and returns the request to send.
     fn process(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<MemberRequest> {
+        let operator_problem = self.check_operator(now, name, key);
         let step = self.member_step(now, name, &self.clusters[name], key);
+        let step = operator_problem.filter(|_| step == Step::Settled).unwrap_or(step);
         let step = self.delay_creation(now, name, key, step);
+        self.await_change(now, name, key, &step);
         let cluster = &self.clusters[name];
         let failure = cluster.progress.get(key).and_then(|progress| progress.failure.as_ref());
         let (state, request) = match step {
             Step::Settled => (PropagationState::Synced, self.count_request(now, name, key)),
-            Step::Wait | Step::Held if !cluster.is_reachable => (PropagationState::Unreachable, None),
+            Step::Wait | Step::Held | Step::Blocked(_) | Step::Send { .. } if !cluster.is_reachable => {
+                (PropagationState::Unreachable, None)
+            }
             Step::Held => (PropagationState::Waiting, None),
             Step::Wait => (PropagationState::Pending, None),
+            Step::Blocked(state) => (state, None),
             Step::Problem { reason, message } => {
                 (PropagationState::Problem { reason: reason.to_owned(), message }, None)
             }
-            Step::Send { .. } if !cluster.is_available(key.kind) => (PropagationState::Unreachable, None),
+            Step::Send { request, .. }
+                if !matches!(request, MemberRequest::FindData { .. }) && !cluster.is_available(key.kind) =>
+            {
+                (PropagationState::Unreachable, None)
+            }
             // Without the finalizer, a deletion could leave the copy behind.
             Step::Send {
                 request: MemberRequest::Create { .. } | MemberRequest::Update { .. } | MemberRequest::Adopt { .. },
@@ -793,9 +842,30 @@ impl Controller {
                 }
             },
         };
-        self.set_state(name, key, state);
+        // A repeated search does not end the report of lost data.
+        if !matches!(request, Some(MemberRequest::FindData { .. })) {
+            self.set_state(name, key, state);
+        }
         self.schedule_again(now, name, key);
         request
+    }
+
+    /// Makes sure that the object `key` is examined again when other objects or restored data can change its `step`.
+    fn await_change(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, step: &Step) {
+        let Some(cluster) = self.clusters.get_mut(name) else { return };
+        // A StatefulSet that moves stops when the objects that it needs have arrived in its new cluster.
+        if matches!(step, Step::Blocked(_)) || key.kind == Kind::StatefulSet && cluster.objects.contains_key(key) {
+            cluster.blocked.entry(key.namespace.clone()).or_default().insert(key.clone());
+        }
+        if self.federated.get(key).is_some_and(|federated| federated.data.is_some()) {
+            cluster.progress.entry(key.clone()).or_default().presence = None;
+        }
+        if matches!(step, Step::Problem { reason: DATA_LOST, .. }) {
+            // The same time for all calls within a minute results in one search.
+            cluster
+                .queue
+                .push_at(key, Timestamp::from_second((now.as_second() / 60 + 1) * 60).unwrap_or(Timestamp::MAX));
+        }
     }
 
     /// Replaces the creation of a copy by a wait, during the first [`CREATION_DELAY`] in which it may still be needless.
@@ -804,7 +874,13 @@ impl Controller {
         let is_tentative = is_creation && self.is_tentative(name, key);
         let Some(cluster) = self.clusters.get_mut(name) else { return step };
         // A member deletes some objects that arrive too early, such as a token before its ServiceAccount.
-        let was_deleted = is_creation && cluster.progress.get(key).is_some_and(|progress| progress.deletions > 0);
+        // The search for lost data waits too, so that its result is fresh.
+        let is_search = matches!(step, Step::Send { request: MemberRequest::FindData { .. }, .. });
+        let was_deleted =
+            (is_creation || is_search) && cluster.progress.get(key).is_some_and(|progress| progress.deletions > 0);
+        if matches!(step, Step::Problem { reason: DATA_LOST, .. }) {
+            return step;
+        }
         if !is_tentative && !was_deleted {
             cluster.progress.get_mut(key).into_iter().for_each(|progress| progress.missing_since = None);
             return step;
@@ -854,8 +930,12 @@ impl Controller {
             return;
         }
         let previous = progress.state.replace(state.clone());
+        if key.kind.pod_template_path().is_none() {
+            self.push_blocked(&key.namespace);
+        }
         if let PropagationState::Problem { reason, message } = &state
-            && !matches!(&previous, Some(PropagationState::Problem { reason: known, .. }) if known == reason)
+            // The second message about lost data contains the confirmation.
+            && !matches!(&previous, Some(PropagationState::Problem { reason: known, .. }) if known == reason && known != DATA_LOST)
         {
             self.report(key, reason, format!("{name}: {message}"));
             // A cluster that refuses a new template gives up its part of the rollout's budget.
@@ -927,8 +1007,12 @@ impl Controller {
                     cluster.queue.push(key, Priority::Resync);
                     cluster.queue.finish(key);
                 }
-                if self.deleting.contains(key) {
+                if let Some(federated) = self.federated.get(key) {
+                    // A deletion, a search for data or the start of a StatefulSet may have waited for this result.
                     self.queue.push(key, Priority::Resync);
+                    if federated.is_stateful {
+                        self.push_blocked(&key.namespace);
+                    }
                 }
                 if *key == self.record_key {
                     self.deleting.iter().for_each(|key| self.queue.push(key, Priority::Resync));
@@ -948,7 +1032,7 @@ impl Controller {
                     Response::Object(object) => self.store_response(key, &object),
                     Response::Gone if is_record => drop(self.tombstones.remove(&*key.name)),
                     Response::Gone => self.remove_federated(key),
-                    Response::Unschedulable(_) | Response::ForeignObjects(_) => {}
+                    Response::Unschedulable(_) | Response::ForeignObjects(_) | Response::Data(_) => {}
                 }
                 self.queue.push(key, Priority::User);
             }
@@ -999,11 +1083,13 @@ impl Controller {
         let requested_replicas = progress.requested_replicas.take();
         progress.may_exist &= matches!(result, Err(Failure::Unreachable(_)));
         let applied = progress.applying.take();
+        progress.presence = None;
         let response = match result {
             Ok(response) => response,
             Err(failure) => return self.member_failed(now, name, key, failure),
         };
-        progress.failure = None;
+        // A search precedes each attempt to replace a lost copy, and must not reset the backoff of these attempts.
+        progress.failure.take_if(|_| !matches!(response, Response::Data(_)));
         progress.is_counted = false;
         match response {
             Response::Object(object) => {
@@ -1022,11 +1108,12 @@ impl Controller {
             }
             Response::Unschedulable(count) => self.limit_capacity(now, name, key, count),
             Response::ForeignObjects(content) => progress.content = Some(content),
+            Response::Data(presence) => progress.presence = Some(presence),
         }
     }
 
     fn member_failed(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, failure: Failure) {
-        let is_adopting = self.federated.get(key).is_some_and(adopts);
+        let is_adopting = self.federated.get(key).is_some_and(|federated| self.adopts(federated));
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let is_copied = cluster.objects.contains_key(key);
         let progress = cluster.progress.entry(key.clone()).or_default();
@@ -1044,8 +1131,8 @@ impl Controller {
                 progress.fail(now, Some(("AlreadyExists".to_owned(), message.to_owned())), error);
             }
             Failure::NodePort(_) if !progress.omits_node_ports => progress.omits_node_ports = true,
-            Failure::Rejected { reason: FailureReason::Invalid, ref message }
-                if is_copied && !progress.needs_ownership && !is_immutable(message) =>
+            Failure::Rejected { reason: FailureReason::Invalid, .. }
+                if is_copied && !progress.needs_ownership && !failure.is_immutable() =>
             {
                 progress.needs_ownership = true;
             }
@@ -1116,11 +1203,6 @@ impl Controller {
     }
 }
 
-/// Reports whether an error message of the API server says that a field can never be changed.
-fn is_immutable(message: &str) -> bool {
-    message.contains("immutable") || message.contains("may not change once set")
-}
-
 fn failure_state(failure: &Failed) -> PropagationState {
     match &failure.problem {
         Some((reason, message)) => PropagationState::Problem { reason: reason.clone(), message: message.clone() },
@@ -1177,7 +1259,10 @@ impl Controller {
     fn status_step(&self, now: Timestamp, federated: &FederatedObject) -> Option<FederationRequest> {
         let (key, assignment) = (&federated.key, self.assignment(federated));
         let is_propagated = assignment.as_ref().is_ok_and(|assignment| !assignment.clusters.is_empty());
-        let annotations = self.layout_annotations(now, federated);
+        let mut annotations = self.layout_annotations(now, federated);
+        annotations.extend(
+            self.new_data_record(federated).map(|record| (RECORDED_DATA_ANNOTATION, json!(record).to_string())),
+        );
         if is_propagated && !federated.has_finalizer() || !annotations.is_empty() {
             let others = federated.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
             return Some(set_metadata(federated, others.chain([FINALIZER.to_owned()]).collect(), annotations));
@@ -1206,7 +1291,10 @@ impl Controller {
         let unknown = unknown.into_iter().map(|cluster| {
             let message = "an annotation names this cluster, but the federation does not have it".to_owned();
             let state = PropagationState::Problem { reason: "UnknownCluster".to_owned(), message };
-            ClusterReport { cluster, state, object: None, is_reachable: false, planned: 0 }
+            ClusterReport { cluster, state, object: None, is_reachable: false, planned: 0, min_replicas: None }
+        });
+        let min_replicas = assignment.as_ref().and_then(|assignment| {
+            assignment.min_replicas().or((assignment.on_cluster_loss == OnClusterLoss::Autoscaled).then_some(0))
         });
         let report = |(name, cluster): (&'a ClusterName, &'a Cluster)| {
             let state = cluster.progress.get(key).and_then(|progress| progress.state.clone());
@@ -1214,20 +1302,26 @@ impl Controller {
             let object = cluster.copy_of(federated);
             let is_assigned = assignment.as_ref().map_or(object.is_some(), |assignment| assignment.contains(name));
             let has_pods = object.is_some_and(|object| object.status.replicas > 0 || object.replicas > Some(0));
-            if !is_assigned && !has_pods && !matches!(state, PropagationState::Problem { .. }) {
+            let has_problem = matches!(state, PropagationState::Problem { .. });
+            if !is_assigned && !has_pods && !has_problem {
                 return None;
             }
             let is_gone = cluster.is_dead && !matches!(key.kind, Kind::Namespace | Kind::Service);
             let is_complete = is_assigned && assignment.as_ref().is_some_and(|assignment| assignment.is_complete);
+            // The status of a deselected copy says nothing about the object.
+            let counts = is_assigned || !key.kind.has_copied_status();
             Some(ClusterReport {
                 cluster: name,
-                state: if is_gone { PropagationState::Unreachable } else { state },
-                object: object.filter(|_| !is_gone),
-                is_reachable: cluster.is_reachable && !is_gone,
+                state: if is_gone && !(has_problem && federated.is_stateful) {
+                    PropagationState::Unreachable
+                } else {
+                    state
+                },
+                object: object.filter(|_| !is_gone && counts),
+                is_reachable: cluster.is_reachable && !is_gone && counts,
                 planned: federated.replicas.filter(|_| is_complete && !is_gone).unwrap_or_default(),
+                min_replicas,
             })
-            // The status of a deselected copy says nothing about the object.
-            .filter(|_| is_assigned || !key.kind.has_copied_status())
         };
         self.clusters.iter().filter_map(report).chain(unknown).collect()
     }
@@ -1315,7 +1409,6 @@ impl Controller {
                 "kind": key.kind.name(),
                 "plural": key.kind.plural(),
                 "hasStatus": key.kind.resource().has_status.to_string(),
-                "hasScale": key.kind.resource().has_scale.to_string(),
                 "namespace": &*key.namespace,
                 "name": &*key.name,
                 "uid": &*federated.uid,
@@ -1377,12 +1470,17 @@ impl Controller {
         if let Some(revision) = self.guard.unconfirmed() {
             self.guard.confirm(revision);
         }
-        self.assume_recorded_layouts();
+        self.assume_records();
         let mut changes = Vec::new();
         for (name, cluster) in &self.clusters {
             for key in self.federated.keys().chain(cluster.objects.keys().filter(|k| !self.federated.contains_key(k))) {
                 let (action, detail) = match self.member_step(now, name, cluster, key) {
                     Step::Settled | Step::Wait => continue,
+                    Step::Blocked(state @ PropagationState::Problem { .. }) => ("blocked", describe(&state)),
+                    Step::Blocked(_) => {
+                        let action = if cluster.objects.contains_key(key) { "update" } else { "create" };
+                        (action, "after other objects of its namespace".to_owned())
+                    }
                     Step::Held => ("update", "after the rollout in other clusters".to_owned()),
                     Step::Problem { reason, message } => ("blocked", format!("{reason}: {message}")),
                     Step::Send { request, reverts, reason_to_keep } => match request {
@@ -1392,7 +1490,7 @@ impl Controller {
                         MemberRequest::Adopt { .. } => ("adopt", String::new()),
                         MemberRequest::Delete { .. } => ("delete", String::new()),
                         MemberRequest::Release { .. } => ("release", reason_to_keep.unwrap_or_default()),
-                        MemberRequest::CountUnschedulable { .. } => continue,
+                        MemberRequest::CountUnschedulable { .. } | MemberRequest::FindData { .. } => continue,
                         MemberRequest::FindForeignObjects => ("delete", "if the namespace is empty".to_owned()),
                     },
                 };
@@ -1405,7 +1503,16 @@ impl Controller {
 
     /// Returns the federation's status with its lists `clusters` and `objects` left empty, and the names of all members.
     pub fn summary(&self) -> (FederationStatus, Vec<ClusterName>) {
+        let namespaces = keys_of(&self.federated, Kind::Namespace).filter_map(|key| {
+            let survival = self.layouts.get(&key.name)?.survival.as_ref()?;
+            Some(NamespaceStatus {
+                name: key.name.to_string(),
+                survives: survival.survives,
+                reason: describe_survival(survival),
+            })
+        });
         let status = FederationStatus {
+            namespaces: namespaces.collect(),
             is_leader: self.is_leader,
             paused: self.paused(),
             clusters: Vec::new(),
@@ -1435,8 +1542,9 @@ impl Controller {
     pub fn object_statuses(&self, last: Option<&ObjectKey>, limit: usize) -> (Vec<ObjectStatus>, Option<ObjectKey>) {
         let after = last.map_or(Bound::Unbounded, Bound::Excluded);
         let selected = || self.federated.range::<ObjectKey, _>((after, Bound::Unbounded)).take(limit);
-        let copied =
-            selected().map(|(_, federated)| federated).filter(|one| one.has_finalizer() || !self.is_local(one));
+        let copied = selected()
+            .map(|(_, federated)| federated)
+            .filter(|one| one.has_finalizer() || !self.is_local(one) || self.omission_step(one).is_some());
         let objects: Vec<ObjectStatus> = copied.map(|federated| self.object_status(federated)).collect();
         let next = selected().nth(limit.saturating_sub(1)).map(|(key, _)| key.clone());
         (objects, next)
@@ -1457,8 +1565,8 @@ impl Controller {
 
     /// Reports whether the federation API has replaced `kind` by another version, under which its objects now appear.
     fn is_withdrawn(&self, kind: Kind) -> bool {
-        let kinds = || self.kinds.iter().flat_map(BTreeMap::keys);
-        kinds().all(|one| *one != kind) && kinds().any(|one| one.group_and_name() == kind.group_and_name())
+        self.discovered_kinds().all(|one| one != kind)
+            && self.discovered_kinds().any(|one| one.group_and_name() == kind.group_and_name())
     }
 
     /// Reports whether the original of a member cluster's object still exists in the federation API.

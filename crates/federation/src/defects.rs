@@ -42,6 +42,12 @@ pub enum Defect {
     LocalObjectCopied,
     /// Takes a field that a member's admission control rewrites for a change by somebody in that member.
     AdmissionIsConflict,
+    /// Copies `whenScaled: Delete`, so that a StatefulSet loses its claims in a cluster that it leaves.
+    ScalingDeletesClaims,
+    /// Creates state in the home of its namespace, although another member already runs it.
+    DataNotSearched,
+    /// Starts state empty without a confirmation, after a move or after the loss of its copy.
+    ConfirmationSkipped,
 }
 
 thread_local! {

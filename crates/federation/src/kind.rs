@@ -6,6 +6,53 @@ use std::sync::{Mutex, PoisonError};
 /// Maximum number of discovered kinds in the life of a process. Their descriptions are never freed.
 const MAX_KINDS: usize = 10_000;
 
+/// Custom resources that only configure something, as [patterns](Kind::matches). Each cluster that a namespace uses gets
+/// them. All other custom resources count as state. docs/federation.md shows this table.
+const CONFIGURATION_KINDS: [(&str, Status); 28] = [
+    // Routes and gateways
+    ("*.gateway.networking.k8s.io", Status::Expected),
+    ("*.gateway.networking.x-k8s.io", Status::Optional),
+    ("*.gateway.envoyproxy.io", Status::Optional),
+    ("*.istio.io", Status::Optional),
+    ("*.linkerd.io", Status::Optional),
+    ("*.traefik.io", Status::Optional),
+    ("*.projectcontour.io", Status::Optional),
+    ("*.configuration.konghq.com", Status::Optional),
+    ("*.multicluster.x-k8s.io", Status::Optional),
+    // Monitoring
+    ("servicemonitors.monitoring.coreos.com", Status::Optional),
+    ("podmonitors.monitoring.coreos.com", Status::Optional),
+    ("probes.monitoring.coreos.com", Status::Optional),
+    ("prometheusrules.monitoring.coreos.com", Status::Optional),
+    ("alertmanagerconfigs.monitoring.coreos.com", Status::Optional),
+    // Certificates and secrets
+    ("certificates.cert-manager.io", Status::Expected),
+    ("issuers.cert-manager.io", Status::Expected),
+    ("externalsecrets.external-secrets.io", Status::Expected),
+    ("secretstores.external-secrets.io", Status::Expected),
+    ("sealedsecrets.bitnami.com", Status::Expected),
+    ("secretproviderclasses.secrets-store.csi.x-k8s.io", Status::Optional),
+    // Policies
+    ("ciliumnetworkpolicies.cilium.io", Status::Optional),
+    ("*.projectcalico.org", Status::Optional),
+    ("*.kyverno.io", Status::Optional),
+    // Settings of autoscalers and operators
+    ("scaledobjects.keda.sh", Status::Expected),
+    ("triggerauthentications.keda.sh", Status::Optional),
+    ("analysistemplates.argoproj.io", Status::Optional),
+    ("operatorconfigurations.acid.zalan.do", Status::Optional),
+    ("*.signpost.dev", Status::Optional),
+];
+
+/// Use of the subresource `status` by the operator of a kind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    /// An object without a status has no operator.
+    Expected,
+    /// Working objects can lack a status, as Istio's do by default.
+    Optional,
+}
+
 /// Kind of objects in one version of its API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -38,8 +85,6 @@ pub struct Resource<'a> {
     pub is_namespaced: bool,
     /// True if the kind has the subresource `status`.
     pub has_status: bool,
-    /// True if the kind has the subresource `scale`, which shows that its objects run pods.
-    pub has_scale: bool,
 }
 
 impl Kind {
@@ -102,14 +147,7 @@ impl Kind {
             Kind::Other(resource) => return *resource,
         };
         let has_status = !matches!(self, Kind::ConfigMap | Kind::Secret);
-        Resource {
-            api_version,
-            name,
-            plural,
-            is_namespaced: self != Kind::Namespace,
-            has_status,
-            has_scale: self.has_replicas(),
-        }
+        Resource { api_version, name, plural, is_namespaced: self != Kind::Namespace, has_status }
     }
 
     pub fn name(self) -> &'static str {
@@ -153,10 +191,37 @@ impl Kind {
         self.has_replicas() || self == Kind::DaemonSet
     }
 
-    /// Reports whether the object may own data, which cannot follow it to another cluster. That includes custom resources
-    /// for which an operator runs pods, such as databases.
-    pub fn is_stateful(self) -> bool {
-        matches!(self, Kind::StatefulSet | Kind::PersistentVolumeClaim | Kind::Other(Resource { has_scale: true, .. }))
+    /// Reports whether `pattern` names this kind: as `plural.group`, or as `*.group` for a group and its subdomains.
+    pub fn matches(self, pattern: &str) -> bool {
+        let (group, _) = self.group_and_name();
+        match pattern.split_once('.') {
+            Some(("*", domain)) => {
+                group.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+            }
+            parts => parts == Some((self.plural(), group)),
+        }
+    }
+
+    /// Reports whether this is a namespaced custom resource.
+    pub fn is_custom(self) -> bool {
+        let (group, _) = self.group_and_name();
+        let is_built_in = !group.trim_end_matches(".k8s.io").contains('.') || group == "rbac.authorization.k8s.io";
+        self.resource().is_namespaced && !is_built_in
+    }
+
+    /// Reports whether the object may own data, which cannot follow it to another cluster. `configuration_kinds` are further
+    /// patterns of custom resources that own none.
+    pub fn is_stateful(self, configuration_kinds: &[String]) -> bool {
+        let built_in = CONFIGURATION_KINDS.iter().map(|(pattern, _)| *pattern);
+        let mut patterns = built_in.chain(configuration_kinds.iter().map(String::as_str));
+        matches!(self, Kind::StatefulSet | Kind::PersistentVolumeClaim)
+            || self.is_custom() && !patterns.any(|pattern| self.matches(pattern))
+    }
+
+    /// Reports whether this is a custom resource to which a working operator always gives a status.
+    pub fn expects_status(self) -> bool {
+        let is_optional = |(pattern, status): &(&str, Status)| *status == Status::Optional && self.matches(pattern);
+        self.is_custom() && self.resource().has_status && !CONFIGURATION_KINDS.iter().any(is_optional)
     }
 
     /// Reports whether a second copy of the object would repeat its work.
@@ -164,9 +229,9 @@ impl Kind {
         matches!(self, Kind::Job | Kind::Pod)
     }
 
-    /// Reports whether the object exists only in the first cluster of its namespace, unless it has its own annotations.
-    pub fn stays_at_home(self) -> bool {
-        self.is_stateful() || self.runs_once() || self == Kind::CronJob
+    /// Reports whether `each` is the only valid `signpost.dev/spread`, because weights would be mistaken for a division.
+    pub fn refuses_weights(self) -> bool {
+        self.is_stateful(&[]) || self.runs_once() || self == Kind::CronJob
     }
 
     pub fn is_definition(self) -> bool {
@@ -182,7 +247,16 @@ impl Kind {
     }
 
     pub fn is_autoscaler(self) -> bool {
-        self.group_and_name() == ("autoscaling", "HorizontalPodAutoscaler")
+        self.group_and_name() == ("autoscaling", "HorizontalPodAutoscaler") || self.is_scaled_object()
+    }
+
+    /// Reports whether this is the autoscaler of KEDA. Unlike a HorizontalPodAutoscaler, it also acts at 0 replicas.
+    pub fn is_scaled_object(self) -> bool {
+        self.group_and_name() == ("keda.sh", "ScaledObject")
+    }
+
+    pub fn is_cluster_role_binding(self) -> bool {
+        self.group_and_name() == ("rbac.authorization.k8s.io", "ClusterRoleBinding")
     }
 
     /// Reports whether the object makes an API server call a Service for other users' requests.
@@ -211,6 +285,43 @@ impl Kind {
             Kind::Pod => Some(""),
             Kind::CronJob => Some("/spec/jobTemplate/spec/template"),
             _ => (self.is_workload() || self == Kind::Job).then_some("/spec/template"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_custom_resource_is_state_unless_it_is_listed() {
+        let listed = ["*.example.com".to_owned(), "flags.example.org".to_owned()];
+        for (name, is_stateful, expects_status) in [
+            ("postgresqls.acid.zalan.do", true, true),
+            ("volumesnapshots.snapshot.storage.k8s.io", true, true),
+            ("prometheuses.monitoring.coreos.com", true, true),
+            ("queues.example.org", true, true),
+            ("queues.notexample.com", true, true),
+            ("flags.example.org", false, true),
+            ("flags.team.example.com", false, true),
+            ("httproutes.gateway.networking.k8s.io", false, true),
+            ("virtualservices.networking.istio.io", false, false),
+            ("ingresses.networking.k8s.io", false, false),
+            ("roles.rbac.authorization.k8s.io", false, false),
+            ("poddisruptionbudgets.policy", false, false),
+        ] {
+            let (plural, group) = name.split_once('.').unwrap();
+            let api_version = &format!("{group}/v1");
+            let kind = Kind::of(Resource { api_version, name, plural, is_namespaced: true, has_status: true }).unwrap();
+            assert_eq!((kind.is_stateful(&listed), kind.expects_status()), (is_stateful, expects_status), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_documentation_lists_all_configuration_kinds() {
+        let page = std::fs::read_to_string(signpost_testkit::repository().join("docs/federation.md")).unwrap();
+        for (pattern, _) in CONFIGURATION_KINDS {
+            assert!(page.contains(&format!("`{pattern}`")), "{pattern}");
         }
     }
 }

@@ -7,22 +7,29 @@
 //! * Its *width* is the number of clusters in which every Service can have an endpoint.
 //! * Workloads are divided among the first *width* clusters. Objects that must exist only once are at home. All other objects
 //!   are in each cluster that the namespace uses.
+//! * State stays in the cluster that has its data, until the user confirms an empty start elsewhere. The home follows the state.
+//! * While a cluster is lost, the next one in the list takes its place, unless the namespace has an [`Obstacle`].
+
+mod survival;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use survival::{Obstacle, Survival, Survives};
+
 use crate::annotations::{ClusterSelector, ClusterSpread, OnClusterLoss, Placement, Spread};
 use crate::model::{ClusterLabels, ClusterName, FederatedObject, Kind, ObjectKey};
-use crate::planner::{PlannedCluster, distribute, distribute_in_order, tie_breaker};
+use crate::planner::{PlannedCluster, distribute, distribute_in_order};
 
 /// Member cluster as far as a layout depends on it.
 #[derive(Debug, Clone, Copy)]
 pub struct LayoutCluster<'a> {
     pub name: &'a ClusterName,
     pub labels: &'a ClusterLabels,
-    pub is_reachable: bool,
-    /// True if the cluster is dead, and `signpost.dev/on-cluster-loss: replace` may move its pods.
+    /// True if the cluster is dead, so that its pods may be replaced.
     pub is_lost: bool,
+    /// Custom resource of the namespace whose operator does not run in this cluster.
+    pub unserved: Option<&'a ObjectKey>,
 }
 
 /// Clusters of one namespace.
@@ -30,9 +37,11 @@ pub struct LayoutCluster<'a> {
 pub struct Layout {
     /// Annotations of the Namespace.
     defaults: Placement,
+    /// True if the Namespace adopts, and the members have not been searched for its application yet.
+    awaits_search: bool,
     /// Selected clusters, home first. The controller records this list on the Namespace.
     pub order: Vec<ClusterName>,
-    /// `order` without the lost clusters from which the namespace has moved.
+    /// `order` without the lost clusters from which the namespace has moved, and those to which it cannot move.
     pub usable: Vec<ClusterName>,
     /// Number of clusters among which workloads are divided. They are the first ones of `usable`, which may have fewer.
     pub width: usize,
@@ -44,6 +53,22 @@ pub struct Layout {
     pub limit: Option<(ObjectKey, Limit)>,
     /// Services that have no endpoints in clusters that run pods of the namespace, with these clusters.
     pub gaps: Vec<(ObjectKey, Vec<ClusterName>)>,
+    /// Stateful objects that the annotations would move, each with a cluster in which it would start empty.
+    pub unconfirmed: Vec<(ObjectKey, ClusterName)>,
+    /// Object that keeps the namespace in a lost cluster, and the reason.
+    obstacle: Option<(ObjectKey, Obstacle)>,
+    /// Workloads that a federated autoscaler targets.
+    autoscaled: BTreeMap<ObjectKey, Autoscaled>,
+    /// Effect that the loss of a cluster would have; `None` if the namespace runs nothing.
+    pub survival: Option<Survival>,
+}
+
+/// Replicas of a workload with an autoscaler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Autoscaled {
+    minimum: u32,
+    /// Number that is divided among the clusters, in place of `spec.replicas`.
+    replicas: u32,
 }
 
 /// Reason why an object limits the width of its namespace.
@@ -53,7 +78,7 @@ pub enum Limit {
     Data,
     /// A Service selects the object's pods, so each cluster needs one of them.
     Replicas,
-    /// The pods need this ConfigMap or Secret, which the federation API does not have. A Job may create it, but only at home.
+    /// The pods need this object, which the federation API does not have. A Job may create it, but only at home.
     Dependency(ObjectKey),
 }
 
@@ -71,55 +96,89 @@ pub struct Assignment<'a> {
     /// Number of clusters at the start of `spare` that a workload has while no cluster is lost.
     width: usize,
     pub on_cluster_loss: OnClusterLoss,
+    autoscaled: Option<Autoscaled>,
+    /// Cluster that the annotations select for a stateful object, but in which it would start empty.
+    unconfirmed: Option<ClusterName>,
 }
 
 impl Layout {
-    /// Computes the layout of the namespace `name`, whose annotations are `defaults`. `objects` are its objects of the kinds
-    /// that [affect a layout](affects_layout). `exists` reports whether the federation API has a ConfigMap or Secret.
+    /// Computes the layout of a Namespace with valid annotations. `objects` are its objects of the kinds
+    /// that [affect a layout](affects_layout). `exists` reports whether the federation API has an object. `clusters` are all
+    /// members, in the order that a new namespace gets.
     pub fn new(
-        name: &str,
-        defaults: &Placement,
+        namespace: &FederatedObject,
         objects: &[&FederatedObject],
         exists: impl Fn(&ObjectKey) -> bool,
         clusters: &[LayoutCluster],
     ) -> Layout {
-        let objects: Vec<&FederatedObject> = objects.iter().copied().filter(|one| !placement(one).is_local).collect();
-        let is_stateful = objects.iter().any(|object| object.key.kind.is_stateful());
-        let order = order(name, defaults, is_stateful, clusters);
-        let moves = wants_replacement(defaults, &objects) && (!is_stateful || defect!(ClaimsMoved));
-        let is_left = |name: &&ClusterName| moves && clusters.iter().any(|one| one.name == *name && one.is_lost);
-        let usable: Vec<ClusterName> = order.iter().filter(|name| !is_left(name)).cloned().collect();
-
-        let followers = || objects.iter().copied().filter(|object| !placement(object).is_explicit());
+        let (key, defaults) = (&namespace.key, placement(namespace));
+        let is_copied = |one: &&FederatedObject| !placement(one).is_local && !defaults.is_local;
+        let objects: Vec<&FederatedObject> = objects.iter().copied().filter(is_copied).collect();
         let is_each = defaults.spread.as_ref().is_some_and(|spread| spread.is_each);
-        let services = Services::new(&objects);
-        let limit =
-            followers().filter_map(|object| Some((width_limit(object, &services, &exists)?, &object.key))).min();
-        let limit = limit.filter(|((width, _), _)| *width < order.len() && !is_each && !defect!(WidthIgnored));
-        let settled = followers().filter(|_| !defect!(SettledWidthIgnored)).filter_map(|object| {
-            let replicas = object.replicas.filter(|_| object.key.kind.is_divisible())?;
+        let followers: Vec<_> =
+            objects.iter().copied().filter(|one| !is_each && !placement(one).is_explicit()).collect();
+        let (order, unconfirmed) = order(namespace, &followers, clusters);
+        let (services, autoscaled) = (Services::new(&objects), autoscaled(&objects));
+        let replicas = |one: &FederatedObject| autoscaled.get(&one.key).map(|one| one.replicas).or(one.replicas);
+        let limits =
+            followers.iter().filter_map(|one| Some((width_limit(one, replicas(one), &services, &exists)?, &one.key)));
+        let limits: Vec<_> = limits.collect();
+        let limit = limits.iter().min().filter(|((width, _), _)| *width < order.len() && !defect!(WidthIgnored));
+        // The pods of a workload cannot start without their claim.
+        let has_claim = |one: &FederatedObject| {
+            followers.iter().any(|claim| claim.is_stateful && one.dependencies.contains(&claim.key))
+        };
+        let settled = followers.iter().filter(|_| !defect!(SettledWidthIgnored)).filter_map(|object| {
+            let replicas = replicas(object).filter(|_| object.key.kind.is_divisible())?;
             let key = width_key(&object.key);
             let width = (*defaults.settled_widths.get(&key)?).min(replicas as usize).min(order.len());
-            (width > 1).then_some((key, width))
+            (width > 1 && !has_claim(object)).then_some((key, width))
         });
         let mut layout = Layout {
             defaults: defaults.clone(),
-            width: limit.as_ref().map_or(order.len(), |((width, _), _)| *width),
+            awaits_search: defaults.adopt == Some(true) && namespace.data.is_none(),
+            usable: order.clone(),
+            width: limit.map_or(order.len(), |((width, _), _)| *width),
             settled_widths: settled.collect(),
             used: Vec::new(),
-            limit: limit.map(|((_, reason), key)| (key.clone(), reason)),
+            limit: limit.map(|((_, reason), key)| ((*key).clone(), reason.clone())),
             gaps: Vec::new(),
+            obstacle: survival::obstacle(key, defaults, &objects, limits.iter().map(|((_, limit), key)| (*key, limit))),
+            survival: None,
             order,
-            usable,
+            unconfirmed,
+            autoscaled,
         };
+        if layout.obstacle.is_none() {
+            layout.leave_lost_clusters(clusters);
+        }
+        for object in objects.iter().filter(|object| object.is_stateful) {
+            let target = layout.assign(object, clusters.iter().copied()).unconfirmed;
+            layout.unconfirmed.extend(target.map(|target| (object.key.clone(), target)));
+        }
         layout.used = layout.used_clusters(&objects, clusters);
         layout.gaps = layout.find_gaps(&objects, &services, clusters);
+        layout.survival = layout.find_survival(&objects, clusters);
         layout
     }
 
-    /// Reports whether the home is recorded on the Namespace. Until then, another instance could choose another home.
+    /// Removes the lost clusters from `usable`, and the spare clusters that lack an operator unless no other remains.
+    fn leave_lost_clusters(&mut self, clusters: &[LayoutCluster]) {
+        let find = |name: &ClusterName| clusters.iter().find(|cluster| cluster.name == name);
+        self.usable.retain(|name| find(name).is_none_or(|cluster| !cluster.is_lost));
+        let regular = &self.order[..self.settled_widths.values().copied().fold(self.width, usize::max)];
+        let is_fit = |name: &ClusterName| regular.contains(name) || find(name).is_none_or(|one| one.unserved.is_none());
+        if self.usable.iter().any(is_fit) {
+            self.usable.retain(is_fit);
+        }
+    }
+
+    /// Reports whether the home is recorded on the Namespace. Until then, another instance could choose another home. A
+    /// Namespace that adopts must also have been searched, because its application may already run in a member.
     pub fn is_recorded(&self) -> bool {
-        self.order.first().is_none_or(|home| self.defaults.order.iter().any(|name| **name == **home))
+        self.order
+            .first()
+            .is_none_or(|home| !self.awaits_search && self.defaults.recorded_order.iter().any(|name| **name == **home))
     }
 
     /// Returns the clusters for an object of this namespace. `clusters` returns all members.
@@ -138,27 +197,48 @@ impl Layout {
         let settled =
             (!self.settled_widths.is_empty()).then(|| self.settled_widths.get(&width_key(&object.key))).flatten();
         let width = self.width.max(settled.copied().unwrap_or_default());
+        let policy = own.on_cluster_loss.or(self.defaults.on_cluster_loss);
         let (clusters, spare) = if own.clusters.is_some() || own.is_local {
             (Assignment::selected_by(own, clusters).clusters, &[][..])
         } else if own.is_explicit() || is_each {
             (Cow::from(&self.order), &[][..])
-        } else if kind.stays_at_home() && !defect!(HomeIgnored) {
+        } else if kind == Kind::CronJob && policy != Some(OnClusterLoss::Replace) {
+            // A lost home may only be cut off, and then both copies would run.
+            (Cow::from(self.order.get(..1).unwrap_or_default()), &self.order[..])
+        } else if (object.is_stateful || kind.runs_once() || kind == Kind::CronJob) && !defect!(HomeIgnored) {
             (first(1), &self.order[..])
         } else if kind.is_divisible() {
             (first(width), &self.order[..])
         } else {
             (Cow::from(&self.used), &self.order[..])
         };
-        let on_cluster_loss = own.on_cluster_loss.or(self.defaults.on_cluster_loss).unwrap_or_default();
-        Assignment { clusters, spare, is_complete: is_each || !kind.is_divisible(), spread, width, on_cluster_loss }
+        let default_policy = if self.obstacle.is_none() { OnClusterLoss::Replace } else { OnClusterLoss::Keep };
+        let unconfirmed = unconfirmed_target(&self.defaults, object, &clusters).cloned();
+        Assignment {
+            clusters: if unconfirmed.is_some() {
+                data_clusters(object).map(ClusterName::from).collect()
+            } else {
+                clusters
+            },
+            spare,
+            is_complete: is_each || !kind.is_divisible(),
+            spread,
+            width,
+            on_cluster_loss: policy.unwrap_or(default_policy),
+            autoscaled: self.autoscaled.get(&object.key).copied(),
+            unconfirmed,
+        }
+    }
+
+    /// Reports whether `signpost.dev/start-empty` of the object or its Namespace contains `value`.
+    pub fn may_start_empty(&self, object: &FederatedObject, value: &str) -> bool {
+        may_start_empty(&self.defaults, object, value)
     }
 
     /// Returns the first `width` clusters, and all others in which an object can run pods.
     fn used_clusters(&self, objects: &[&FederatedObject], clusters: &[LayoutCluster]) -> Vec<ClusterName> {
         let mut used: BTreeSet<ClusterName> = self.usable.iter().take(self.width).cloned().collect();
-        for object in
-            objects.iter().filter(|one| one.key.kind.pod_template_path().is_some() || one.key.kind.is_stateful())
-        {
+        for object in objects.iter().filter(|one| one.key.kind.pod_template_path().is_some() || one.is_stateful) {
             used.extend(self.assign(object, clusters.iter().copied()).clusters.iter().cloned());
         }
         self.order.iter().filter(|name| used.contains(*name)).cloned().collect()
@@ -232,6 +312,21 @@ impl<'a> Assignment<'a> {
         self.contains(cluster) || self.spare.iter().any(|name| **name == *cluster)
     }
 
+    /// Reports whether a workload has this cluster only in place of a lost one.
+    pub fn is_replacement(&self, cluster: &str) -> bool {
+        self.spare.iter().skip(self.width).any(|name| **name == *cluster)
+    }
+
+    /// Returns the number of replicas to distribute: those of `object`, or more if its autoscaler demands them.
+    pub fn replicas(&self, object: &FederatedObject) -> Option<u32> {
+        self.autoscaled.map(|one| one.replicas).or(object.replicas)
+    }
+
+    /// Returns the minimum of the workload's federated autoscaler, or `None` if it has none.
+    pub fn min_replicas(&self) -> Option<u32> {
+        self.autoscaled.map(|one| one.minimum)
+    }
+
     /// Returns the clusters that run pods of `object`, if all of them have room.
     pub fn clusters_with_pods(&self, object: &FederatedObject) -> Vec<&ClusterName> {
         let replicas = self.divide(object, |_| Some(u32::MAX));
@@ -241,7 +336,7 @@ impl<'a> Assignment<'a> {
     /// Returns the replicas of `object` in each cluster. `capacity` returns the most that a cluster can run, or `None` for
     /// a cluster to leave out. An object without `spec.replicas` counts as one replica.
     pub fn divide(&self, object: &FederatedObject, capacity: impl Fn(&str) -> Option<u32>) -> Vec<(&ClusterName, u32)> {
-        let total = object.replicas.unwrap_or(1);
+        let total = self.replicas(object).unwrap_or(1);
         if self.is_complete {
             return self.clusters.iter().map(|name| (name, total)).collect();
         }
@@ -270,7 +365,10 @@ impl<'a> Assignment<'a> {
 
 /// Reports whether objects of this kind can change the layout of their namespace, other than by their mere existence.
 pub fn affects_layout(kind: Kind) -> bool {
-    kind == Kind::Service || kind.is_stateful() || kind.pod_template_path().is_some()
+    matches!(kind, Kind::Service | Kind::PersistentVolumeClaim)
+        || kind.is_custom()
+        || kind.is_autoscaler()
+        || kind.pod_template_path().is_some()
 }
 
 /// Returns the key of a workload in [`Placement::settled_widths`], such as `Deployment/web`.
@@ -284,57 +382,104 @@ fn placement(object: &FederatedObject) -> &Placement {
     object.placement.as_ref().unwrap_or(&DEFAULT)
 }
 
-/// Returns the selected clusters: first those of the recorded order, then the new ones.
-fn order(namespace: &str, defaults: &Placement, is_stateful: bool, clusters: &[LayoutCluster]) -> Vec<ClusterName> {
+/// Returns the clusters in which a stateful object has its data.
+fn data_clusters(object: &FederatedObject) -> impl Iterator<Item = &str> {
+    object
+        .data
+        .as_ref()
+        .filter(|_| object.is_stateful)
+        .into_iter()
+        .flat_map(|record| record.copies.keys())
+        .map(String::as_str)
+}
+
+fn may_start_empty(defaults: &Placement, object: &FederatedObject, value: &str) -> bool {
+    placement(object).start_empty.iter().chain(&defaults.start_empty).any(|one| one == value)
+        || [defect!(ConfirmationSkipped), defect!(ClaimsMoved)].contains(&true)
+}
+
+/// Returns one of `targets` in which `object` would start empty without a confirmation, while it leaves data behind.
+fn unconfirmed_target<'a>(
+    defaults: &Placement,
+    object: &FederatedObject,
+    targets: &'a [ClusterName],
+) -> Option<&'a ClusterName> {
+    data_clusters(object).find(|name| targets.iter().all(|target| **target != **name))?;
+    let mut new = targets.iter().filter(|target| data_clusters(object).all(|name| *name != ***target));
+    new.find(|target| !may_start_empty(defaults, object, target))
+}
+
+/// Returns [`Layout::order`], and the objects whose data keeps the home from being the cluster that the annotations choose.
+fn order(
+    namespace: &FederatedObject,
+    followers: &[&FederatedObject],
+    clusters: &[LayoutCluster],
+) -> (Vec<ClusterName>, Vec<(ObjectKey, ClusterName)>) {
+    let defaults = placement(namespace);
     let position = |names: &[String], name: &str| names.iter().position(|one| one == name).unwrap_or(usize::MAX);
     let named = match &defaults.clusters {
-        Some(ClusterSelector::Names(names)) => Some(&names[..]),
-        Some(ClusterSelector::All | ClusterSelector::Labels(_)) | None => None,
+        Some(ClusterSelector::Names(names)) => &names[..],
+        Some(ClusterSelector::All | ClusterSelector::Labels(_)) | None => &[],
     };
     let is_selected = |cluster: &&LayoutCluster| {
         let has_replicas = defaults.spread.as_ref().is_none_or(|spread| spread.of(cluster.name).gets_replicas());
         has_replicas && !defaults.is_local && defaults.selects(cluster.name, cluster.labels)
     };
+    let with_data: BTreeSet<&str> = followers.iter().flat_map(|object| data_clusters(object)).collect();
     let mut selected: Vec<&LayoutCluster> = clusters.iter().filter(is_selected).collect();
-    // The hash gives different namespaces different homes.
     selected.sort_by_cached_key(|cluster| {
-        let (recorded, listed) =
-            (position(&defaults.order, cluster.name), position(named.unwrap_or(&[]), cluster.name));
-        (recorded, listed, !cluster.is_reachable, tie_breaker(namespace, cluster.name))
+        let name = &**cluster.name;
+        let is_adopted = namespace.data.as_ref().is_some_and(|record| record.copies.contains_key(name));
+        let [chosen, recorded, listed] =
+            [&defaults.order, &defaults.recorded_order, named].map(|names| position(names, name));
+        (chosen, !with_data.contains(name), !is_adopted, recorded, listed, cluster.is_lost)
     });
-    // The data is still in a home that has left the federation or lost a label. Only the user may decide to start again
-    // without it, by naming other clusters.
-    let is_missing = |home: &&String| {
-        is_stateful && selected.iter().all(|one| **one.name != ***home) && named.is_none_or(|n| n.contains(home))
+    let mut order: Vec<ClusterName> = selected.into_iter().map(|cluster| cluster.name.clone()).collect();
+    let desired = order.first().cloned();
+    let is_held =
+        |one: &&&FederatedObject| desired.is_none() || unconfirmed_target(defaults, one, desired.as_slice()).is_some();
+    let held = || followers.iter().filter(is_held);
+    // This cluster may have left the federation or lost a label.
+    let home =
+        held().flat_map(|object| data_clusters(object)).min_by_key(|name| position(&defaults.recorded_order, name));
+    let Some(home) = home.filter(|_| desired.as_ref().is_none_or(|name| !with_data.contains(&**name))) else {
+        return (order, Vec::new());
     };
-    let missing_home = defaults.order.first().filter(is_missing).map(|home| ClusterName::from(&**home));
-    missing_home.into_iter().chain(selected.into_iter().map(|cluster| cluster.name.clone())).collect()
+    order.retain(|name| **name != *home);
+    order.insert(0, home.into());
+    (order, held().filter_map(|object| Some((object.key.clone(), desired.clone()?))).collect())
 }
 
-/// Reports whether the Namespace, or else each of its workloads, has `signpost.dev/on-cluster-loss: replace`.
-fn wants_replacement(defaults: &Placement, objects: &[&FederatedObject]) -> bool {
-    let workloads = objects.iter().filter(|object| object.key.kind.has_replicas() && !placement(object).is_explicit());
-    let mut policies = workloads.map(|object| placement(object).on_cluster_loss).peekable();
-    match defaults.on_cluster_loss {
-        Some(policy) => policy == OnClusterLoss::Replace,
-        None => policies.peek().is_some() && policies.all(|policy| policy == Some(OnClusterLoss::Replace)),
-    }
+/// Returns [`Layout::autoscaled`].
+fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectKey, Autoscaled> {
+    let replicas: BTreeMap<&ObjectKey, u32> =
+        objects.iter().filter_map(|one| Some((&one.key, one.replicas?))).collect();
+    let targets = objects.iter().filter_map(|autoscaler| {
+        let (minimum, target) = (autoscaler.min_replicas?, autoscaler.dependencies.first()?);
+        // 0 replicas switch a HorizontalPodAutoscaler off.
+        let replicas = *replicas.get(target).filter(|count| **count > 0 || autoscaler.key.kind.is_scaled_object())?;
+        Some((target.clone(), Autoscaled { minimum, replicas: replicas.max(minimum).max(1) }))
+    });
+    targets.collect()
 }
 
 /// Returns the greatest width that `object` allows and the reason, or `None` if it allows any.
 fn width_limit(
     object: &FederatedObject,
+    replicas: Option<u32>,
     services: &Services,
     exists: impl Fn(&ObjectKey) -> bool,
 ) -> Option<(usize, Limit)> {
     let kind = object.key.kind;
-    if kind.is_stateful() {
+    if object.is_stateful {
         return Some((1, Limit::Data));
     }
-    if let Some(missing) = object.dependencies.iter().find(|key| !exists(key) && object.replicas != Some(0)) {
+    if let Some(missing) =
+        object.dependencies.iter().find(|key| kind.is_workload() && replicas != Some(0) && !exists(key))
+    {
         return Some((1, Limit::Dependency(missing.clone())));
     }
-    let replicas = if kind == Kind::Pod { 1 } else { object.replicas.filter(|replicas| *replicas > 0)? };
+    let replicas = if kind == Kind::Pod { 1 } else { replicas.filter(|replicas| *replicas > 0)? };
     services.selecting(object).next().map(|_| (replicas as usize, Limit::Replicas))
 }
 

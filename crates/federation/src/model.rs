@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::annotations::{AnnotationError, Placement};
+use crate::annotations::{AnnotationError, DataRecord, Placement};
 pub use crate::kind::Kind;
 use crate::rollout::Budget;
 use crate::template::Template;
@@ -23,6 +23,10 @@ pub const SOURCE_UID_ANNOTATION: &str = "signpost.dev/source-uid";
 pub const SOURCE_REVISION_ANNOTATION: &str = "signpost.dev/source-revision";
 /// Annotation of member objects: hash of the [`Template`] from which the content was made.
 pub const TEMPLATE_HASH_ANNOTATION: &str = "signpost.dev/template-hash";
+/// Annotation of workloads in members: see [`Mark::source_replicas`].
+pub const SOURCE_REPLICAS_ANNOTATION: &str = "signpost.dev/source-replicas";
+/// Annotation of a released object that the next federated object with its name takes back. The value names the federation.
+pub const RELEASED_ANNOTATION: &str = "signpost.dev/released-by";
 /// Annotation of member objects that existed before the federated object. They stay when that object is deleted.
 pub const ADOPTED_ANNOTATION: &str = "signpost.dev/adopted";
 /// Finalizer of federated objects. It delays their deletion until all members have been handled.
@@ -115,6 +119,10 @@ pub struct FederatedObject {
     pub is_orphaned: bool,
     /// Placement (clusters, replica weights, policies) parsed from the user's annotations, or the error in them.
     pub placement: Result<Placement, AnnotationError>,
+    /// Location of the object's data; `None` until the members have been searched.
+    pub data: Option<DataRecord>,
+    /// False if only the controller still knows `data`, because a client has replaced the annotations.
+    pub is_data_stored: bool,
     pub template: Template,
     /// `spec.replicas` of a workload.
     pub replicas: Option<u32>,
@@ -122,9 +130,21 @@ pub struct FederatedObject {
     pub pod_selector: Option<String>,
     /// Labels of the pods that a Service selects, or that any other object keeps running. Empty for pods that end.
     pub pod_labels: Labels,
-    /// Objects that must be in the same cluster: the ConfigMaps and Secrets of a workload's pods, the target of an
-    /// autoscaler, or the Service of a webhook.
+    /// Objects that must be in the same cluster: the ConfigMaps, Secrets and claims without which pods cannot start, the
+    /// target of an autoscaler, or the Service of a webhook.
     pub dependencies: Vec<ObjectKey>,
+    /// ConfigMaps and Secrets that the pods read if they exist.
+    pub optional_dependencies: Vec<ObjectKey>,
+    /// ServiceAccounts as `NAMESPACE/NAME`: that of a workload's pods, or the subjects of a ClusterRoleBinding.
+    pub accounts: Vec<String>,
+    /// Lowest number of replicas that an autoscaler sets; `None` for other kinds.
+    pub min_replicas: Option<u32>,
+    /// True if the kind [is stateful](Kind::is_stateful). The controller applies `signpost.dev/configuration-kinds`.
+    pub is_stateful: bool,
+    /// True if this is a custom resource whose status was ever written, which shows that it needs an operator.
+    pub has_operator: bool,
+    /// Reason why no member can get the object, although a user has created it.
+    pub omission: Option<&'static str>,
     /// Limit of a workload's rolling update; `None` if a new template starts no rolling update.
     pub budget: Option<Budget>,
     /// True for a Service of type LoadBalancer.
@@ -154,11 +174,13 @@ impl FederatedObject {
         state(self) == state(other) && self.has_same_content(other)
     }
 
-    /// Reports whether `other` has the same template, replicas and annotations.
+    /// Reports whether `other` has the same template, replicas, annotations and need for an operator.
     pub fn has_same_content(&self, other: &FederatedObject) -> bool {
         self.template.hash == other.template.hash
             && self.replicas == other.replicas
             && self.placement == other.placement
+            && self.data == other.data
+            && self.has_operator == other.has_operator
     }
 }
 
@@ -191,6 +213,9 @@ pub struct Mark {
     /// Value of [`SOURCE_REVISION_ANNOTATION`].
     pub source_revision: Revision,
     pub template_hash: Arc<str>,
+    /// Federated replicas of a workload at the last write; `None` while a federated autoscaler targets it. Replicas that an
+    /// autoscaler has set in the member stay until this number changes.
+    pub source_replicas: Option<u32>,
     pub is_adopted: bool,
 }
 
@@ -211,6 +236,13 @@ pub struct MemberObject {
     pub replicas: Option<u32>,
     /// True if an autoscaler wrote `spec.replicas` last.
     pub is_autoscaled: bool,
+    /// True if the loss of the object can be a loss of data: it is a claim that was bound, a StatefulSet with
+    /// `volumeClaimTemplates`, or a custom resource.
+    pub has_data: bool,
+    /// True for a StatefulSet with `whenScaled: Delete`.
+    pub deletes_claims: bool,
+    /// True if this is a custom resource whose status was ever written. Defaults of its definition do not count.
+    pub has_operator: bool,
     pub status: MemberStatus,
 }
 

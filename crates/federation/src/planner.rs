@@ -54,7 +54,7 @@ fn distribute_with(total: u32, clusters: &[PlannedCluster], ties: Option<&[[u8; 
 }
 
 /// Returns a hash of object and cluster that breaks ties. It is stable across versions, so upgrades move no replicas.
-pub fn tie_breaker(uid: &str, cluster: &str) -> [u8; 32] {
+fn tie_breaker(uid: &str, cluster: &str) -> [u8; 32] {
     let hash = digest::digest(&digest::SHA256, format!("{uid}/{cluster}").as_bytes());
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use conditions::{Condition, Conditions};
 pub use copied::merge_patch;
 use jiff::Timestamp;
-pub use namespace::placed_condition;
+pub use namespace::{describe_survival, placed_condition};
 use serde_json::{Map, Value, json};
 
 use crate::layout::Layout;
@@ -20,6 +20,8 @@ use crate::model::{FederatedObject, Kind, MemberObject};
 
 /// Condition that shows whether all clusters have the object as the user wants it.
 pub const PROPAGATED: &str = "signpost.dev/Propagated";
+/// Reason of the problem that a member has lost a copy with data.
+pub const DATA_LOST: &str = "DataLost";
 /// Maximum length in bytes of the cluster list in a status condition's message, excluding the count of omitted clusters.
 const MAX_LIST_LENGTH: usize = 2000;
 /// Longest text about one cluster in the message of a condition, in bytes. Messages of admission plugins can
@@ -53,6 +55,8 @@ pub struct ClusterReport<'a> {
     pub is_reachable: bool,
     /// Replicas that a workload should have in this cluster. They count only if `object` is `None`.
     pub planned: u32,
+    /// Lowest sum of replicas that autoscalers may choose; `None` if the federation API shows no sign of an autoscaler.
+    pub min_replicas: Option<u32>,
 }
 
 /// Returns the JSON merge patch for `status` of the federated object, or `None` if the status is already right.
@@ -84,8 +88,8 @@ pub fn status_patch(
     if kind.is_workload() {
         workload::set_status(federated, &clusters, &mut fields, &mut conditions);
     }
-    if let Some(condition) = layout.and_then(namespace::placed) {
-        conditions.set(condition);
+    if let Some(layout) = layout {
+        namespace::set_conditions(layout, &mut conditions);
     }
     if let Some(condition) = propagated(federated, &clusters) {
         conditions.set(condition);
@@ -172,7 +176,7 @@ fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Optio
 }
 
 /// Reports whether a member's copy was written from the current version of the federated object, replica count aside.
-fn has_current_template(federated: &FederatedObject, object: &MemberObject) -> bool {
+pub fn has_current_template(federated: &FederatedObject, object: &MemberObject) -> bool {
     object.mark.as_ref().is_some_and(|mark| mark.template_hash == federated.template.hash)
 }
 

@@ -31,13 +31,19 @@ pub enum MemberRequest {
     Update { object: Value },
     /// Takes over an existing object: removes the other field managers of its `spec`, then applies `object` with force. If
     /// `object` has a `metadata.uid`, its UID and `resourceVersion` must match those of the existing object.
+    ///
+    /// A finished Job or Pod is deleted instead, because it would never run. The request then fails with [`Failure::Stale`].
     Adopt { object: Value },
-    /// Sets `spec.replicas` and changes nothing else.
-    Scale { precondition: Precondition, replicas: u32 },
+    /// Sets `spec.replicas` and their [source](crate::model::Mark::source_replicas), and takes them from any autoscaler.
+    Scale { precondition: Precondition, replicas: u32, source: Option<u32> },
     /// Deletes the object with background propagation.
     Delete { precondition: Precondition },
-    /// Removes the federation's label and annotations, so that the object stays but is no longer managed.
-    Release { precondition: Precondition },
+    /// Removes the federation's label and annotations, so that the object stays but is no longer managed. If
+    /// `may_return`, a later `Create` takes the object back.
+    Release { precondition: Precondition, may_return: bool },
+    /// Looks for the data of a stateful object, or for any application in a Namespace, regardless of who created it.
+    /// `claims` are the names of a StatefulSet's claims up to their ordinal, such as `data-db-`.
+    FindData { claims: Vec<String> },
     /// Counts the pods of a workload that the scheduler cannot place.
     CountUnschedulable { selector: String },
     /// Lists objects in a namespace that the federation did not create.
@@ -73,6 +79,16 @@ pub enum Response {
     Gone,
     Unschedulable(u32),
     ForeignObjects(NamespaceContent),
+    Data(Presence),
+}
+
+/// Result of the search for data in one member. Of several members, the one with the greatest value has the current data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Presence {
+    /// True if the member has the object, the claims of a deleted StatefulSet, or any claim in a Namespace.
+    pub has_data: bool,
+    /// True if the object exists and is not scaled to 0, or if a Namespace has pods or CronJobs.
+    pub is_running: bool,
 }
 
 /// Result of the search for objects that the federation did not create. Each list has at most a few entries.
@@ -121,6 +137,14 @@ pub enum Failure {
     /// The API server asks for a later retry, usually with 429 (Too Many Requests).
     #[error("the API server is too busy")]
     Throttled,
+}
+
+impl Failure {
+    /// Reports whether the API server says that a field can never be changed.
+    pub fn is_immutable(&self) -> bool {
+        let phrases = ["immutable", "may not change once set", "updates to statefulset spec"];
+        matches!(self, Failure::Rejected { reason: FailureReason::Invalid, message } if phrases.iter().any(|one| message.contains(one)))
+    }
 }
 
 /// Reason why an API server does not list the objects of a kind.

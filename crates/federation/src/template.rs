@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-pub use ownership::{adoption_patch, release_patch};
+pub use ownership::{adoption_patch, release_patch, scale_patch};
 pub use read::{for_each_observed_generation, read_federated, read_member};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
@@ -11,8 +11,8 @@ use serde_json_borrow::ObjectAsVec;
 
 use crate::annotations::PLACEMENT_ANNOTATIONS;
 use crate::model::{
-    ADOPTED_ANNOTATION, FEDERATION_LABEL, IntoJson, Json, Kind, Mark, MemberObject, SOURCE_REVISION_ANNOTATION,
-    SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
+    ADOPTED_ANNOTATION, FEDERATION_LABEL, IntoJson, Json, Kind, Mark, MemberObject, SOURCE_REPLICAS_ANNOTATION,
+    SOURCE_REVISION_ANNOTATION, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::request::Precondition;
 
@@ -21,14 +21,27 @@ mod ownership;
 mod read;
 
 /// Annotations that the controller sets on a copy in a member cluster, to link it to the original federated object.
-const MARKS: [&str; 4] =
-    [SOURCE_UID_ANNOTATION, SOURCE_REVISION_ANNOTATION, TEMPLATE_HASH_ANNOTATION, ADOPTED_ANNOTATION];
+const MARKS: [&str; 5] = [
+    SOURCE_UID_ANNOTATION,
+    SOURCE_REPLICAS_ANNOTATION,
+    SOURCE_REVISION_ANNOTATION,
+    TEMPLATE_HASH_ANNOTATION,
+    ADOPTED_ANNOTATION,
+];
 /// Annotations that are not copied to member clusters, because each cluster's own tools and controllers write them.
-const LOCAL_ANNOTATIONS: [&str; 4] = [
+const LOCAL_ANNOTATIONS: [&str; 5] = [
+    "argocd.argoproj.io/tracking-id",
     LAST_APPLIED_ANNOTATION,
     REVISION_ANNOTATION,
     "deprecated.daemonset.template.generation",
     "kubernetes.io/service-account.uid",
+];
+/// Annotations of every copy that keep Argo CD, Flux and `helm upgrade` in a member from deleting it. These tools take a copy
+/// for their own object if they created it before an adoption, or if it has their tracking labels.
+const PRUNING_ANNOTATIONS: [(&str, &str); 3] = [
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+    ("helm.sh/resource-policy", "keep"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
 ];
 /// Annotation in which `kubectl apply` stores the whole manifest.
 pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -40,6 +53,11 @@ const OTHER_FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "status"];
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 /// Node label that no node has. An idle DaemonSet selects it.
 const IDLE_LABEL: &str = "signpost.dev/unused-cluster";
+/// JSON pointers to the minimum, and to the maximum, of a HorizontalPodAutoscaler and a ScaledObject.
+const AUTOSCALER_LIMITS: [[&str; 2]; 2] =
+    [["/spec/minReplicas", "/spec/minReplicaCount"], ["/spec/maxReplicas", "/spec/maxReplicaCount"]];
+/// Annotation with which KEDA 2.13 and later leaves the replicas of a workload alone.
+const KEDA_PAUSED: &str = "autoscaling.keda.sh/paused";
 /// Labels that are not copied to members: the federation's own, and the one that API servers set on Namespaces.
 const LOCAL_LABELS: [&str; 2] = [FEDERATION_LABEL, "kubernetes.io/metadata.name"];
 
@@ -61,8 +79,8 @@ pub struct Variant {
     pub replicas: Option<u32>,
     /// True if the copy gets no fixed node ports, because other Services in this cluster already use those ports.
     pub omits_node_ports: bool,
-    /// True if the namespace does not use this cluster for the object. A CronJob or DaemonSet then starts no pods, and the
-    /// failure of a webhook, which has no server here, is ignored.
+    /// True if the namespace does not use this cluster for the object. A CronJob or DaemonSet then starts no pods, KEDA
+    /// pauses, and the failure of a webhook, which has no server here, is ignored.
     pub is_idle: bool,
     /// Part of an autoscaler's `minReplicas` and `maxReplicas` that this cluster gets; `None`: the whole.
     pub share: Option<Share>,
@@ -75,9 +93,11 @@ pub struct Variant {
 /// One of `count` parts of a number, which differ by at most one. The first parts are the larger ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// Position of the part, from 0. A cluster that should run no pods has `count`, and gets the lowest limits.
+    /// Position of the part, from 0. A cluster that should run no pods has `count`, and gets the lowest minimum.
     pub index: u64,
     pub count: u64,
+    /// False if the cluster gets the whole maximum.
+    pub divides_maximum: bool,
 }
 
 /// Field of a member object whose value differs from the template.
@@ -92,10 +112,14 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Reports whether this is the field with which [`Variant::is_idle`] stops the pods of an object.
-    pub fn is_about_idling(&self, kind: Kind) -> bool {
+    /// Reports whether the controller itself changes this field when a namespace moves.
+    pub fn follows_placement(&self, kind: Kind) -> bool {
         let has_label = |selector: &Value| !selector[IDLE_LABEL].is_null();
-        kind == Kind::CronJob && self.path == "/spec/suspend" || has_label(&self.desired) || has_label(&self.actual)
+        kind == Kind::CronJob && self.path == "/spec/suspend"
+            || kind.is_scaled_object() && self.path.ends_with("~1paused")
+            || kind.is_autoscaler() && AUTOSCALER_LIMITS.as_flattened().contains(&&*self.path)
+            || has_label(&self.desired)
+            || has_label(&self.actual)
     }
 }
 
@@ -113,6 +137,11 @@ impl Template {
             content[field] = if (kind, field) == (Kind::Service, "spec") { service_spec(object) } else { value.into() };
         }
         remove_local_fields(kind, &mut content);
+        prevent_deletions(kind, &mut content);
+        if kind.is_scaled_object() {
+            // With an explicit value, a copy that is still paused differs from the template.
+            fields(&mut content["metadata"], "annotations").entry(KEDA_PAUSED).or_insert("false".into());
+        }
         remove_nulls_of(kind, &mut content);
         remove_overridden_variables(kind, &mut content);
         // Has an effect only if a dependency enables the feature `preserve_order` of serde_json.
@@ -129,6 +158,14 @@ impl Template {
     /// Returns the hash of a workload's pod template. It is empty for other kinds.
     pub fn pod_hash(&self) -> &str {
         self.hash.split('-').nth(1).unwrap_or_default()
+    }
+
+    /// Returns the names of a StatefulSet's claims up to their ordinal, such as `data-db-`.
+    pub fn claim_prefixes(&self) -> Vec<String> {
+        let content: Value = serde_json::from_str(&self.content).expect("Template::new has written the JSON");
+        let name = |object: &Value| object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let claims = content["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
+        claims.map(|claim| format!("{}-{}-", name(claim), name(&content))).collect()
     }
 
     /// Reports whether a copy with this mark would replace its pods if it got this template.
@@ -162,9 +199,15 @@ impl Template {
         }
         fields(&mut object["metadata"], "labels").insert(FEDERATION_LABEL.into(), federation.into());
         let annotations = fields(&mut object["metadata"], "annotations");
+        for (name, value) in PRUNING_ANNOTATIONS {
+            annotations.entry(name).or_insert(value.into());
+        }
         annotations.insert(SOURCE_UID_ANNOTATION.into(), (*mark.source_uid).into());
         annotations.insert(SOURCE_REVISION_ANNOTATION.into(), mark.source_revision.to_string().into());
         annotations.insert(TEMPLATE_HASH_ANNOTATION.into(), (*mark.template_hash).into());
+        if let Some(replicas) = mark.source_replicas {
+            annotations.insert(SOURCE_REPLICAS_ANNOTATION.into(), replicas.to_string().into());
+        }
         if mark.is_adopted {
             annotations.insert(ADOPTED_ANNOTATION.into(), "true".into());
         }
@@ -200,8 +243,8 @@ impl Template {
                 *field = replace(yielded);
             }
         }
-        if let Some(Share { index, count }) = variant.share {
-            for path in ["/spec/minReplicas", "/spec/maxReplicas"] {
+        if let Some(Share { index, count, divides_maximum }) = variant.share {
+            for path in AUTOSCALER_LIMITS[..1 + usize::from(divides_maximum)].as_flattened() {
                 if let Some(limit) = content.pointer_mut(path)
                     && let Some(total) = limit.as_u64().filter(|total| *total > 0)
                 {
@@ -209,6 +252,9 @@ impl Template {
                     *limit = json!(if index < count { total.saturating_sub(index).div_ceil(count).max(1) } else { 1 });
                 }
             }
+        }
+        if variant.is_idle && self.kind.is_scaled_object() {
+            fields(&mut content["metadata"], "annotations").insert(KEDA_PAUSED.into(), "true".into());
         }
         if variant.is_idle && self.kind.is_webhook() {
             for webhook in content.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -247,6 +293,23 @@ fn content_fields<'a>(kind: Kind, object: &'a Json<'a>) -> impl Iterator<Item = 
     // The `spec` of a Namespace holds only the finalizers of its own cluster.
     let fields = object.as_object().filter(|_| kind != Kind::Namespace).into_iter().flat_map(ObjectAsVec::iter);
     fields.filter(|(name, value)| !OTHER_FIELDS.contains(name) && !value.is_null())
+}
+
+/// Keeps the tools and controllers of a member from deleting a copy or its claims.
+fn prevent_deletions(kind: Kind, content: &mut Value) {
+    // `render` adds these annotations. If the manifest has another value, a tool in the member may write that value back.
+    for (name, value) in PRUNING_ANNOTATIONS {
+        if let Some(annotation) = content["metadata"]["annotations"].get_mut(name) {
+            *annotation = value.into();
+        }
+    }
+    // Kubernetes cannot tell a user's scale-down from one for a move, an adoption or a reverted change.
+    if kind == Kind::StatefulSet
+        && let Some(policy) = content.pointer_mut("/spec/persistentVolumeClaimRetentionPolicy/whenScaled")
+        && !defect!(ScalingDeletesClaims)
+    {
+        *policy = "Retain".into();
+    }
 }
 
 /// Removes the fields that each cluster sets for itself. Services have their own function, [`service_spec`].

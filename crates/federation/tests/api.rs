@@ -226,7 +226,7 @@ async fn an_adopted_object_gets_the_content_and_is_released_with_it() {
     assert_eq!(adopted["spec"]["clusterIP"], local["spec"]["clusterIP"]);
     assert_eq!(adopted["metadata"]["labels"], json!({"team": "a", FEDERATION_LABEL: FEDERATION}));
 
-    let release = |object: &Value| MemberRequest::Release { precondition: precondition(object) };
+    let release = |object: &Value| MemberRequest::Release { precondition: precondition(object), may_return: false };
     assert_eq!(test.member(&key, release(&local)).await, Err(Failure::Stale));
     let released = object(test.member(&key, release(&adopted)).await);
     assert_eq!(released["spec"], adopted["spec"]);
@@ -247,7 +247,7 @@ async fn an_object_without_owners_of_its_fields_is_released() {
     test.kubectl(&["patch", "configmap", "settings", "--type=merge", no_owners]);
     let current = test.read(&key);
     assert_eq!(current["metadata"]["managedFields"], Value::Null);
-    let release = MemberRequest::Release { precondition: precondition(&current) };
+    let release = MemberRequest::Release { precondition: precondition(&current), may_return: false };
     let released = object(test.member(&key, release.clone()).await);
     assert_eq!((&released["metadata"]["labels"], &released["data"]["color"]), (&Value::Null, &json!("blue")));
     test.kubectl(&["delete", "configmap", "settings"]);

@@ -507,7 +507,7 @@ function showFederation(federation) {
         patchChildren(box, [el('p', {}, `Status unavailable: ${federation.unavailable}`)]);
         return;
     }
-    const { status: reported, moreObjects } = federation.reported;
+    const { status: reported, moreObjects, moreNamespaces } = federation.reported;
     const clusters = reported.clusters.map(cluster => [
         cluster.name,
         cluster.isDead ? 'dead' : !cluster.isReachable ? 'unreachable' : cluster.isSynced ? 'synced' : 'not synced',
@@ -523,9 +523,16 @@ function showFederation(federation) {
             .map(([cluster, state]) => `${cluster}: ${state}`)
             .join('; '),
     ]);
+    const namespaces = reported.namespaces.map(({ name, survives, reason }) => [
+        name,
+        survives === 'afterMove' ? 'after a move' : survives,
+        reason,
+    ]);
     const nodes = [
         reported.paused && el('p', {}, `Paused: ${reported.paused}`),
         table('Members of the federation', ['Cluster', 'State', 'Objects', 'Waiting', 'Orphans'], clusters),
+        namespaces.length > 0 && table('Namespaces', ['Namespace', 'Survives a cluster loss', 'Reason'], namespaces),
+        moreNamespaces > 0 && el('p.hint', {}, `And ${plural(moreNamespaces, 'more namespace')}.`),
         table('Federated objects, those with problems first', ['Object', 'Synced clusters', 'Other clusters'], objects),
         moreObjects > 0 && el('p.hint', {}, `And ${plural(moreObjects, 'more object')}.`),
     ];

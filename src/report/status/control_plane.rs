@@ -8,7 +8,7 @@ use signpost_federation::controller::{ClusterStatus, FederationStatus, ObjectSta
 
 use crate::report::columns;
 
-/// Maximum number of federated objects that the status shows.
+/// Maximum number of federated objects, and of namespaces, that the status shows.
 const MAX_OBJECTS: usize = 50;
 /// Maximum number of characters shown of the text that describes a federated object's state in one member cluster.
 const MAX_STATE: usize = 300;
@@ -23,6 +23,8 @@ pub enum ControlPlaneStatus {
         status: FederationStatus,
         /// Number of objects left out of `status` because it shows at most `MAX_OBJECTS`.
         more_objects: usize,
+        /// Number of namespaces left out in the same way. Those that would not survive the loss of a cluster come first.
+        more_namespaces: usize,
     },
 }
 
@@ -62,19 +64,25 @@ impl ControlPlaneStatus {
         status.objects.sort_by_key(|object| Reverse(Severity::of_object(object)));
         let more_objects = status.objects.len().saturating_sub(MAX_OBJECTS);
         status.objects.truncate(MAX_OBJECTS);
-        for (_, state) in status.objects.iter_mut().flat_map(|object| &mut object.clusters) {
+        status.namespaces.sort_by_key(|namespace| namespace.survives);
+        let more_namespaces = status.namespaces.len().saturating_sub(MAX_OBJECTS);
+        status.namespaces.truncate(MAX_OBJECTS);
+        let states = status.objects.iter_mut().flat_map(|object| &mut object.clusters).map(|(_, state)| state);
+        for state in states.chain(status.namespaces.iter_mut().map(|namespace| &mut namespace.reason)) {
             // The message of an API server could contain escape sequences for terminals.
             *state = state.chars().filter(|c| !c.is_control()).take(MAX_STATE).collect();
         }
-        Ok(ControlPlaneStatus::Reported { status, more_objects })
+        Ok(ControlPlaneStatus::Reported { status, more_objects, more_namespaces })
     }
 }
 
 impl fmt::Display for ControlPlaneStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (status, more_objects) = match self {
+        let (status, more_objects, more_namespaces) = match self {
             ControlPlaneStatus::Unavailable(reason) => return writeln!(f, "federation status unavailable: {reason}"),
-            ControlPlaneStatus::Reported { status, more_objects } => (status, *more_objects),
+            ControlPlaneStatus::Reported { status, more_objects, more_namespaces } => {
+                (status, *more_objects, *more_namespaces)
+            }
         };
         if !status.is_leader {
             writeln!(
@@ -92,18 +100,30 @@ impl fmt::Display for ControlPlaneStatus {
             [cluster.name.clone(), describe(cluster).to_owned(), objects, queued, orphans]
         }));
         columns(f, "", &rows)?;
-        if status.objects.is_empty() {
-            return Ok(());
-        }
-        writeln!(f)?;
-        let mut rows = vec![["FEDERATED OBJECT", "CLUSTERS"].map(str::to_owned)];
-        rows.extend(status.objects.iter().map(|object| [object_name(object), describe_clusters(object)]));
-        columns(f, "", &rows)?;
-        if more_objects > 0 {
-            writeln!(f, "and {more_objects} more")?;
-        }
-        Ok(())
+        let namespaces =
+            status.namespaces.iter().map(|one| [&one.name, one.survives.as_str(), &one.reason].map(str::to_owned));
+        table(f, ["NAMESPACE", "SURVIVES A CLUSTER LOSS", "REASON"], namespaces, more_namespaces)?;
+        let objects = status.objects.iter().map(|object| [object_name(object), describe_clusters(object)]);
+        table(f, ["FEDERATED OBJECT", "CLUSTERS"], objects, more_objects)
     }
+}
+
+/// Writes a table after an empty line, and the number of `more` rows that were left out. Writes nothing without rows.
+fn table<const N: usize>(
+    f: &mut fmt::Formatter<'_>,
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    more: usize,
+) -> fmt::Result {
+    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
+    if rows.len() > 1 {
+        writeln!(f)?;
+        columns(f, "", &rows)?;
+    }
+    if more > 0 {
+        writeln!(f, "and {more} more")?;
+    }
+    Ok(())
 }
 
 fn describe(cluster: &ClusterStatus) -> &'static str {
@@ -135,6 +155,9 @@ mod tests {
     const JSON: &str = r#"{"isLeader": true, "paused": null, "clusters": [
         {"name": "oslo", "isSynced": true, "isReachable": true, "isDead": false, "objects": 2, "queued": 0, "orphans": 0},
         {"name": "rome", "isSynced": true, "isReachable": false, "isDead": false, "objects": 1, "queued": 1, "orphans": 3}
+    ], "namespaces": [
+        {"name": "blog", "survives": "afterMove", "reason": "It moves."},
+        {"name": "shop", "survives": "no", "reason": "StatefulSet db has data."}
     ], "objects": [
         {"kind": "Namespace", "namespace": "", "name": "shop", "clusters": [["oslo", "synced"], ["rome", "synced"]]},
         {"kind": "Service", "namespace": "shop", "name": "cart", "clusters": [["oslo", "synced"], ["rome", "unreachable"]]},
@@ -148,6 +171,10 @@ mod tests {
 FEDERATION MEMBER  STATE        OBJECTS  WAITING  ORPHANS
 oslo               synced       2        0        0
 rome               unreachable  1        1        3
+
+NAMESPACE  SURVIVES A CLUSTER LOSS  REASON
+shop       no                       StatefulSet db has data.
+blog       after a move             It moves.
 
 FEDERATED OBJECT     CLUSTERS
 Deployment shop/web  oslo: QuotaExceeded: [2Jno quota; rome: pending

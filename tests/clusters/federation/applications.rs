@@ -7,7 +7,6 @@ use signpost_testkit::repository;
 
 use super::*;
 
-const IMAGE: &str = ".spec.template.spec.containers[0].image";
 /// All kinds of the chart in the directory `shop`, except for its hooks.
 const KINDS: &str = "serviceaccounts,roles,rolebindings,configmaps,secrets,deployments,services,ingresses,\
     horizontalpodautoscalers,poddisruptionbudgets,networkpolicies,daemonsets,cronjobs,statefulsets,persistentvolumeclaims";
@@ -21,13 +20,9 @@ fn helm(federation: &Federation, namespace: &str, command: &str) {
     federation.api.run_script(&program, &words).unwrap_or_else(|error| panic!("helm {command}: {error}"));
 }
 
-fn kubectl(cluster: &Cluster, namespace: &str, command: &str) -> String {
-    cluster.kubectl(&["-n", namespace].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
-}
-
 /// Returns the members in the order of a namespace, home first.
 fn in_order<'a>(federation: &'a Federation, namespace: &str) -> [&'a Cluster; 3] {
-    let path = r".metadata.annotations.signpost\.dev/cluster-order";
+    let path = r".metadata.annotations.signpost\.dev/recorded-order";
     wait_for("the order of the clusters", DEADLINE, || {
         let order = field(&federation.api, "", &format!("namespace/{namespace}"), path)?;
         let members = order.split(',').filter_map(|name| federation.members.iter().find(|member| member.name == name));
@@ -48,14 +43,6 @@ fn copies(member: &Cluster, namespace: &str) -> String {
         "-o",
         &format!("jsonpath={template}"),
     ])
-}
-
-fn wait_for_event(federation: &Federation, expected: &str) {
-    wait_for(&format!("the Event {expected:?}"), DEADLINE, || {
-        let path = r#"jsonpath={range .items[*]}{.reason} {.involvedObject.name}: {.message}{"\n"}{end}"#;
-        let events = federation.api.try_kubectl(&["get", "events", "-A", "-o", path])?;
-        if events.contains(expected) { Ok(()) } else { Err(events) }
-    });
 }
 
 fn assert_no_warnings(federation: &Federation, namespace: &str) {
@@ -188,27 +175,6 @@ fn a_chart_with_a_database_stays_in_one_cluster() {
     assert_no_warnings(&federation, namespace);
 }
 
-/// Returns an admission policy for one namespace. `body` contains its `mutations` or `validations`.
-fn policy(kind: &str, namespace: &str, resource: &str, body: &str) -> String {
-    let action = if kind == "Validating" { ", validationActions: [Deny]" } else { "" };
-    format!(
-        "apiVersion: admissionregistration.k8s.io/v1
-kind: {kind}AdmissionPolicy
-metadata: {{name: {namespace}}}
-spec:
-  matchConstraints:
-    namespaceSelector: {{matchLabels: {{kubernetes.io/metadata.name: {namespace}}}}}
-    resourceRules: [{{apiGroups: ['*'], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [{resource}]}}]
-{body}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: {kind}AdmissionPolicyBinding
-metadata: {{name: {namespace}}}
-spec: {{policyName: {namespace}{action}}}
-"
-    )
-}
-
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn a_broken_image_stops_no_more_pods_than_in_one_cluster() {
@@ -272,22 +238,6 @@ fn admission_in_a_member_is_no_conflict() {
     api.kubectl(&["delete", "namespace", namespace, "--timeout=60s"]);
 }
 
-const WIDGETS: &str = "
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: widgets.example.com}
-spec:
-  group: example.com
-  names: {kind: Widget, plural: widgets}
-  scope: Namespaced
-  versions:
-  - name: v1
-    served: true
-    storage: true
-    subresources: {status: {}}
-    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
-";
-
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn custom_resources_follow_their_definition_into_the_members() {
@@ -296,6 +246,7 @@ fn custom_resources_follow_their_definition_into_the_members() {
     let api = &federation.api;
     create_namespace(&federation, namespace);
     let [home, second, third] = in_order(&federation, namespace);
+    kubectl(api, "", "annotate --overwrite namespace signpost signpost.dev/configuration-kinds=widgets.example.com");
     [api, home, second].into_iter().for_each(|cluster| cluster.apply(WIDGETS));
     for (name, propagate) in [("local", "false"), ("shared", "true")] {
         let metadata =
@@ -330,10 +281,7 @@ fn custom_resources_follow_their_definition_into_the_members() {
     wait_for_field(api, namespace, "widget/shared", ".status.conditions[0].status", "False");
     wait_for_event(&federation, &format!("AlreadyExists widgets.example.com: {}", home.name));
 
-    // The subresource `scale` shows that an operator runs pods for each object.
-    api.apply(
-        &WIDGETS.replace("{status: {}}", "{scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size}}"),
-    );
+    kubectl(api, "", "annotate namespace signpost signpost.dev/configuration-kinds-");
     wait_for_event(&federation, "Widget shared limits it to one cluster");
 
     api.kubectl(&["delete", "customresourcedefinition", "widgets.example.com", "--timeout=60s"]);

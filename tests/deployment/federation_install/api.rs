@@ -113,6 +113,12 @@ fn check_warnings(terminal: &Terminal) {
     event["involvedObject"] = json!({"namespace": "kube-system"});
     let mut exempt = plain("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicyBinding");
     exempt["spec"] = json!({"policyName": "a", "validationActions": ["Warn"]});
+    let mut set = plain("apps/v1", "StatefulSet");
+    set["spec"] = json!({
+        "selector": {"matchLabels": {"a": "b"}},
+        "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "a", "image": "a"}]}},
+        "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
+    });
     terminal.federation("create namespace kept");
     terminal.federation("annotate namespace kept signpost.dev/propagate=false");
     let unlisted = "no member gets the ClusterRoleBinding a, because it is cluster-scoped: create it in each member, or \
@@ -126,6 +132,7 @@ fn check_warnings(terminal: &Terminal) {
         ("", &lease, "Leases are not copied"),
         ("", &object("v1", "ConfigMap", owned), "because it has an owner"),
         ("", &object("coordination.k8s.io/v1", "Lease", json!({"generateName": "a-"})), "Leases are not copied"),
+        ("", &set, "no member gets whenScaled: Delete"),
         ("", &settings, ""),
         ("", &plain("v1", "Namespace"), ""),
         // The documented annotation lists this kind.

@@ -17,7 +17,7 @@ fn an_object_without_annotations_belongs_into_all_clusters() {
         assert!(!placement.is_explicit() && !placement.is_local);
         assert_eq!(Spread::default().of("cluster-1"), ClusterSpread { weight: 1, min_replicas: 0, max_replicas: None });
         assert_eq!((placement.on_cluster_loss, placement.on_delete), (None, OnDelete::Delete));
-        assert!(!placement.adopt);
+        assert_eq!(placement.adopt, None);
     }
 }
 
@@ -38,10 +38,10 @@ fn words_are_parsed() {
         ),
         (ON_DELETE_ANNOTATION, "delete", default()),
         (ON_DELETE_ANNOTATION, "orphan", Placement { on_delete: OnDelete::Orphan, ..default() }),
-        (ADOPT_ANNOTATION, "true", Placement { adopt: true, ..default() }),
+        (ADOPT_ANNOTATION, "true", Placement { adopt: Some(true), ..default() }),
         (PROPAGATE_ANNOTATION, "false", Placement { is_local: true, ..default() }),
         (ORDER_ANNOTATION, "b,a", Placement { order: vec!["b".to_owned(), "a".to_owned()], ..default() }),
-        (ADOPT_ANNOTATION, "false", default()),
+        (ADOPT_ANNOTATION, "false", Placement { adopt: Some(false), ..default() }),
     ];
     for (annotation, value, expected) in cases {
         assert_eq!(parse(annotation, value), Ok(expected), "{annotation}: {value}");

@@ -11,7 +11,7 @@ use super::member::is_copy;
 use super::queue::WorkQueue;
 use crate::model::{ClusterLabels, FederatedObject, HashMap, Kind, MemberObject, ObjectKey, Revision, in_namespace};
 use crate::report::PropagationState;
-use crate::request::{NamespaceContent, Refusal};
+use crate::request::{NamespaceContent, Presence, Refusal};
 use crate::template::{Difference, Variant};
 
 /// Number of times that somebody in a member cluster may revert a field before the controller stops rewriting it.
@@ -37,6 +37,8 @@ pub struct Cluster {
     /// Objects in this cluster that the controller created or adopted (label `signpost.dev/federation`).
     pub objects: BTreeMap<ObjectKey, MemberObject>,
     pub queue: WorkQueue,
+    /// Objects that wait for other objects of their namespace, by namespace.
+    pub blocked: HashMap<Arc<str>, BTreeSet<ObjectKey>>,
     pub is_reachable: bool,
     /// Time at which the controller started to list the cluster.
     pub start: Timestamp,
@@ -90,6 +92,12 @@ pub struct Progress {
     /// Result of the search for foreign (not federated) objects in a namespace that the controller is about to delete. It
     /// is valid only for the controller's next step, because somebody can create objects there at any time.
     pub content: Option<NamespaceContent>,
+    /// Result of the search for the object's data. Once the location is recorded, it is valid only for the next step.
+    pub presence: Option<Presence>,
+    /// Time since which the copy of a custom resource waits for its first status.
+    pub unserved_since: Option<Timestamp>,
+    /// True if the cluster lacks the kind of a custom resource, or no operator has given the copy a status in time.
+    pub lacks_operator: bool,
 }
 
 /// Retry state of an object whose requests to a member cluster have failed.
@@ -189,6 +197,7 @@ impl Progress {
         self.needs_ownership = false;
         self.deletions = 0;
         self.exists = false;
+        self.presence = None;
     }
 
     /// Records a failed request, and delays the next attempt.

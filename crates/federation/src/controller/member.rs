@@ -3,12 +3,12 @@
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::Controller;
 use super::cluster::{Cluster, MAX_REVERTS, Progress};
 use super::placement::Unassigned;
-use crate::annotations::OnClusterLoss;
+use super::{CLUSTER_KINDS_ANNOTATION, Controller};
 use crate::layout::Assignment;
 use crate::model::{FEDERATION_LABEL, FederatedObject, Kind, Mark, MemberObject, ObjectKey};
+use crate::report::{DATA_LOST, PropagationState};
 use crate::request::{MemberRequest, Precondition, Refusal};
 use crate::template::{Difference, Variant};
 
@@ -24,6 +24,8 @@ pub enum Step {
     Wait,
     /// The copy of a workload keeps its old template until enough pods are available in other clusters.
     Held,
+    /// The copy has this state until another object of its namespace changes.
+    Blocked(PropagationState),
     Problem {
         reason: &'static str,
         message: String,
@@ -38,11 +40,15 @@ pub enum Step {
 }
 
 impl Step {
-    fn problem(reason: &'static str, message: impl Into<String>) -> Step {
+    pub fn blocked(reason: &str, message: String) -> Step {
+        Step::Blocked(PropagationState::Problem { reason: reason.to_owned(), message })
+    }
+
+    pub fn problem(reason: &'static str, message: impl Into<String>) -> Step {
         Step::Problem { reason, message: message.into() }
     }
 
-    fn send(request: MemberRequest) -> Step {
+    pub fn send(request: MemberRequest) -> Step {
         Step::Send { request, reverts: Vec::new(), reason_to_keep: None }
     }
 }
@@ -57,6 +63,13 @@ pub struct MemberCopy<'a> {
     pub assignment: &'a Assignment<'a>,
 }
 
+impl MemberCopy<'_> {
+    /// Returns the current value for [`Mark::source_replicas`].
+    pub fn source_replicas(&self) -> Option<u32> {
+        self.federated.replicas.filter(|_| self.assignment.min_replicas().is_none())
+    }
+}
+
 impl Controller {
     /// Decides what to do next with the object `key` in the member cluster `name`: send a request, wait, or nothing. `now`
     /// tells whether delays and temporary replica limits have expired.
@@ -68,6 +81,11 @@ impl Controller {
             return self.own_namespace_step(cluster);
         }
         let federated = self.federated.get(key);
+        if let Some(federated) = federated.filter(|one| !one.is_deleted)
+            && let Some(step) = self.omission_step(federated).or_else(|| self.search_step(name, federated))
+        {
+            return step;
+        }
         if let Some(refusal) = cluster.refused.get(&key.kind) {
             let is_wanted =
                 |one: &FederatedObject| !one.is_deleted && self.assignment(one).is_ok_and(|a| a.contains(name));
@@ -114,19 +132,60 @@ impl Controller {
                         federated,
                         assignment: &assignment,
                     };
-                    match object {
-                        None if assignment.contains(name) => self.creation_step(&copy),
-                        Some(object) if assignment.contains(name) => self.update_step(&copy, object),
-                        Some(object) if has_tombstone => self.removal_step(now, name, cluster, object),
-                        Some(object) if is_copy(object, federated) => match assignment.maintains(name) {
-                            true => self.update_step(&copy, object),
-                            false => self.exclusion_step(&copy, object),
-                        },
-                        Some(_) | None => Step::Settled,
-                    }
+                    self.copy_step(&copy, cluster)
                 }
             },
         }
+    }
+
+    /// Returns the step for a federated object that exists and has valid annotations.
+    fn copy_step(&self, copy: &MemberCopy, cluster: &Cluster) -> Step {
+        let MemberCopy { now, name, federated, assignment, .. } = *copy;
+        let (kind, is_assigned) = (federated.key.kind, assignment.contains(name));
+        let Some(object) = cluster.objects.get(&federated.key) else {
+            return if is_assigned { self.creation_step(copy) } else { Step::Settled };
+        };
+        let has_tombstone = self.matching_tombstone(name, Some(object)).is_some();
+        // A custom resource cannot be stopped, so one that has moved needs the attention of its user.
+        let is_maintained = assignment.maintains(name) && !(federated.is_stateful && kind.is_custom());
+        // After the loss of the federation API, idle copies have the marks of earlier objects.
+        let is_inherited =
+            || object.mark.is_some() && self.adopts(federated) && !federated.is_stateful && !kind.runs_once();
+        if has_tombstone && (!is_assigned || kind.runs_once()) {
+            self.removal_step(now, name, cluster, object)
+        } else if has_tombstone && kind == Kind::StatefulSet {
+            // Unlike an update, the creation that follows can change immutable fields.
+            Step::send(MemberRequest::Release { precondition: precondition(object), may_return: true })
+        } else if is_assigned || is_maintained && (is_copy(object, federated) || is_inherited()) {
+            self.update_step(copy, object)
+        } else if is_copy(object, federated) {
+            self.exclusion_step(copy, object)
+        } else {
+            Step::Settled
+        }
+    }
+
+    /// Returns the problem of an object that no member gets, although its user has not asked for that.
+    pub(super) fn omission_step(&self, federated: &FederatedObject) -> Option<Step> {
+        let key = &federated.key;
+        let is_kept = |one: &FederatedObject| one.placement.as_ref().is_ok_and(|placement| placement.is_local);
+        let cause = match federated.omission {
+            _ if federated.has_finalizer() => return None,
+            Some(cause) if !self.federated.get(&ObjectKey::namespace(&key.namespace)).is_some_and(is_kept) => cause,
+            None if self.is_unlisted(key.kind) && !is_kept(federated) => {
+                &format!("{} is not listed in {CLUSTER_KINDS_ANNOTATION}", key.kind.qualified_plural())
+            }
+            Some(_) | None => return None,
+        };
+        let remedy = "if the members have their own or need none, set signpost.dev/propagate: \"false\"";
+        Some(Step::problem("NotPropagated", format!("the object is not copied, because {cause}; {remedy}")))
+    }
+
+    /// Reports whether the object, or else its Namespace, has `signpost.dev/adopt: "true"`.
+    pub(super) fn adopts(&self, federated: &FederatedObject) -> bool {
+        let value = |one: &FederatedObject| one.placement.as_ref().ok()?.adopt;
+        let inherited = || value(self.federated.get(&ObjectKey::namespace(&federated.key.namespace))?);
+        value(federated).or_else(inherited).unwrap_or_default()
     }
 
     /// Returns the step that deletes a member object, or stops managing it, after its federated object was deleted.
@@ -142,7 +201,8 @@ impl Controller {
         let is_adopted = object.mark.as_ref().is_none_or(|mark| mark.is_adopted);
         // The deletion of a CustomResourceDefinition would also delete the member's own objects of that kind.
         if is_orphaned || is_adopted || key.kind.is_definition() {
-            return Step::send(MemberRequest::Release { precondition: precondition(object) });
+            let may_return = key.kind.is_definition() && !is_adopted || key.kind == Kind::StatefulSet && is_orphaned;
+            return Step::send(MemberRequest::Release { precondition: precondition(object), may_return });
         }
         if key.kind == Kind::Namespace {
             return self.namespace_removal_step(now, name, cluster, object);
@@ -153,7 +213,7 @@ impl Controller {
     /// Returns the step that deletes a member's Namespace, provided that it contains only objects of the federation.
     fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
         let keep = |reason| Step::Send {
-            request: MemberRequest::Release { precondition: precondition(object) },
+            request: MemberRequest::Release { precondition: precondition(object), may_return: false },
             reverts: Vec::new(),
             reason_to_keep: Some(reason),
         };
@@ -188,26 +248,19 @@ impl Controller {
 
     /// Returns the step that brings `object`, which has the name of `copy`, up to date.
     fn update_step(&self, copy: &MemberCopy, object: &MemberObject) -> Step {
-        let MemberCopy { name, progress, federated, assignment, .. } = *copy;
+        let MemberCopy { progress, federated, .. } = *copy;
         if let Some(step) = self.obstacle(copy, object) {
             return step;
         }
         let own_mark = object.mark.as_ref().filter(|_| is_copy(object, federated));
-        let current_mark = own_mark.filter(|mark| mark.template_hash == federated.template.hash);
-        let is_idle = !assignment.contains(name);
-        // A workload that is taken over keeps its replicas until others are ready elsewhere. A cluster that has just
-        // returned keeps them until the majority notices it. Kubernetes disables autoscaling at 0 replicas.
-        let keeps_replicas = own_mark.is_none()
-            || self.clusters[name].is_dead
-            || object.is_autoscaled
-            || assignment.on_cluster_loss == OnClusterLoss::Autoscaled && object.replicas != Some(0) && !is_idle;
-        let replicas =
-            if keeps_replicas && !defect!(AutoscalerOverwritten) { object.replicas } else { self.replicas_for(copy) };
-        if own_mark.is_some_and(|mark| federated.template.replaces_pods(mark))
-            && !self.may_replace_pods(federated, name)
-        {
-            return scaling_step(progress, object, replicas).unwrap_or(Step::Held);
+        let current_mark = own_mark.filter(|mark| {
+            mark.template_hash == federated.template.hash && mark.source_replicas == copy.source_replicas()
+        });
+        let new_replicas = self.new_replicas(copy, object);
+        if let Some(step) = self.delay_step(copy, object, new_replicas) {
+            return step;
         }
+        let replicas = new_replicas.or(object.replicas);
         let mut variant = self.variant(copy, replicas);
         let mut differences = federated.template.differences(object, &variant);
         if replicas != object.replicas {
@@ -230,17 +283,20 @@ impl Controller {
         let mark = match current_mark.filter(|_| variant.replicas == object.replicas) {
             // If admission control has caused the differences, the apply then changes nothing at all.
             Some(mark) => mark.clone(),
-            None => self.mark(federated, object.mark.as_ref().is_none_or(|mark| mark.is_adopted)),
+            None => self.mark(copy, object.mark.as_ref().is_none_or(|mark| mark.is_adopted)),
         };
+        // An autoscaler's 0 is recognised by having no owner, so the controller must not apply it.
+        variant.replicas.take_if(|count| *count == 0 && object.is_autoscaled && new_replicas.is_none());
         let federation = &self.settings.federation;
         let object_to_apply = federated.template.render(federation, &mark, &variant, Some(&precondition(object)));
         // The controller itself changes the replicas, and stops and starts idle copies.
         let is_revert = |difference: &Difference| match difference.path.as_str() {
             REPLICAS_PATH => progress.is_some_and(|progress| progress.written_replicas == replicas),
-            _ => !difference.is_about_idling(federated.key.kind),
+            _ => !difference.follows_placement(federated.key.kind),
         };
         let reverts = differences.into_iter().filter(|one| current_mark.is_some() && is_revert(one)).collect();
-        let request = if progress.is_some_and(|progress| progress.needs_ownership) {
+        let is_other_run = federated.key.kind.runs_once() && own_mark.is_none() && !federated.has_started();
+        let request = if is_other_run || progress.is_some_and(|progress| progress.needs_ownership) {
             MemberRequest::Adopt { object: object_to_apply }
         } else {
             MemberRequest::Update { object: object_to_apply }
@@ -248,16 +304,57 @@ impl Controller {
         Step::Send { request, reverts, reason_to_keep: None }
     }
 
+    /// Returns the step that must come before `object` gets the current template and the new `replicas`, if there is one.
+    fn delay_step(&self, copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
+        let MemberCopy { name, federated, assignment, .. } = *copy;
+        let (kind, cluster, is_idle) = (federated.key.kind, &self.clusters[name], !assignment.contains(name));
+        // A cluster that has just returned keeps serving. The majority will notice its return in a moment.
+        if is_idle && cluster.is_dead {
+            return Some(Step::Wait);
+        }
+        // A DaemonSet may serve the other pods, so it stops last.
+        let is_running = |one| cluster.copy_of(one).is_some_and(MemberObject::has_ready_pod);
+        if is_idle
+            && kind == Kind::DaemonSet
+            && !assignment.spare.is_empty()
+            && self.workloads_in(&federated.key.namespace).any(is_running)
+        {
+            return Some(Step::Blocked(PropagationState::Waiting));
+        }
+        if object.replicas == Some(0)
+            && replicas > Some(0)
+            && let Some(step) = self.start_step(copy)
+        {
+            return Some(step);
+        }
+        let own_mark = object.mark.as_ref().filter(|_| is_copy(object, federated));
+        let replaces_pods = own_mark.is_some_and(|mark| federated.template.replaces_pods(mark));
+        let has_new_pods = replaces_pods
+            || own_mark.is_none_or(|mark| kind == Kind::CronJob && mark.template_hash != federated.template.hash);
+        let runs_pods = replicas.or(object.replicas).map_or(!is_idle, |count| count > 0);
+        let delay = (has_new_pods && runs_pods).then(|| self.dependency_step(copy)).flatten();
+        let delay = delay.or_else(|| (replaces_pods && !self.may_replace_pods(federated, name)).then_some(Step::Held));
+        // A StatefulSet must stop even if the member refuses its template.
+        let scales_first = delay.is_some() || object.is_autoscaled || is_idle && federated.is_stateful;
+        scaling_step(copy, object, replicas.filter(|_| scales_first)).or(delay)
+    }
+
     /// Returns the step for an `object` that has the name of `copy`, but that the controller must not change.
     fn obstacle(&self, copy: &MemberCopy, object: &MemberObject) -> Option<Step> {
         let federated = copy.federated;
         if object.is_deleted {
-            return Some(Step::Wait);
+            let is_lost = federated.is_stateful
+                && object.has_data
+                && is_copy(object, federated)
+                && copy.assignment.contains(copy.name);
+            let message =
+                "somebody in the cluster has deleted the copy, and only its finalizers keep it; save its data now";
+            return Some(if is_lost { Step::problem(DATA_LOST, message) } else { Step::Wait });
         }
         let Some(mark) = object.mark.as_ref().filter(|_| is_copy(object, federated)) else {
             let is_earlier = self.matching_tombstone(copy.name, Some(object)).is_some();
             let reason = match &object.mark {
-                _ if is_earlier || adopts(federated) || defect!(ForeignObjectTaken) => return None,
+                _ if is_earlier || self.adopts(federated) || defect!(ForeignObjectTaken) => return None,
                 Some(mark) => format!("was created for an earlier object with UID {}", mark.source_uid),
                 None => "has lost the annotations of the federation".to_owned(),
             };
@@ -281,18 +378,21 @@ impl Controller {
             let message = "it has already started, and its copy is gone; to run it again, delete and create it";
             return Step::problem("AlreadyStarted", message);
         }
+        if let Some(step) = self.start_step(copy).or_else(|| self.empty_start_step(copy)) {
+            return step;
+        }
         if progress.is_some_and(|progress| progress.deletions >= MAX_REVERTS) {
             let message = format!("somebody in the cluster has deleted the object {MAX_REVERTS} times");
             return Step::problem("Conflict", message);
         }
         let exists =
             progress.is_some_and(|progress| progress.exists) || federated.key == ObjectKey::namespace("default");
-        if exists && federated.key.kind == Kind::Namespace && !adopts(federated) {
+        if exists && federated.key.kind == Kind::Namespace && !self.adopts(federated) {
             // Objects can be created in any existing namespace.
             return Step::Settled;
         }
-        let is_adopted = exists && (adopts(federated) || defect!(ForeignObjectTaken));
-        let mark = self.mark(federated, is_adopted);
+        let is_adopted = exists && (self.adopts(federated) || defect!(ForeignObjectTaken));
+        let mark = self.mark(copy, is_adopted);
         // An adopted workload keeps its replicas until others are ready elsewhere, or forever if an autoscaler owns them.
         let variant = self.variant(copy, self.replicas_for(copy).filter(|_| !is_adopted));
         let object = federated.template.render(&self.settings.federation, &mark, &variant, None);
@@ -302,13 +402,16 @@ impl Controller {
     /// Decides what to do with an existing copy in a member that the annotations no longer select. The controller does not
     /// delete the copy. It only stops the copy's pods, and then reports `NotSelected`.
     fn exclusion_step(&self, copy: &MemberCopy, object: &MemberObject) -> Step {
-        let MemberCopy { progress, federated, assignment, .. } = *copy;
-        let replicas = self.replicas_for(copy).filter(|_| !object.is_autoscaled && !object.is_deleted);
-        if let Some(step) = scaling_step(progress, object, replicas) {
+        let MemberCopy { federated, assignment, .. } = *copy;
+        if let Some(step) = scaling_step(copy, object, self.new_replicas(copy, object).filter(|_| !object.is_deleted)) {
             return step;
         }
         // Without any selected cluster, the annotations probably contain a mistake.
-        if (matches!(federated.key.kind, Kind::CronJob | Kind::DaemonSet) || federated.key.kind.is_webhook())
+        let kind = federated.key.kind;
+        if (matches!(kind, Kind::CronJob | Kind::DaemonSet)
+            || kind.is_webhook()
+            || kind.is_scaled_object()
+            || kind == Kind::StatefulSet && object.deletes_claims)
             && !assignment.clusters.is_empty()
             && let step @ Step::Send { .. } = self.update_step(copy, object)
         {
@@ -322,18 +425,21 @@ impl Controller {
 
     /// Returns the differences between the template and `copy`, if the copy gets these `replicas`.
     pub(super) fn variant(&self, copy: &MemberCopy, replicas: Option<u32>) -> Variant {
+        let share = self.autoscaler_share(copy);
         Variant {
             replicas,
             omits_node_ports: copy.progress.is_some_and(|progress| progress.omits_node_ports),
-            is_idle: !copy.assignment.contains(copy.name),
-            share: self.autoscaler_share(copy),
+            is_idle: !copy.assignment.contains(copy.name) || share.is_some_and(|share| share.index == share.count),
+            share,
             yielded: Vec::new(),
         }
     }
 
-    /// Returns the annotations for a member's copy of `federated`: the original's UID, revision and template hash.
-    fn mark(&self, federated: &FederatedObject, is_adopted: bool) -> Mark {
+    /// Returns the annotations for `copy`: the original's UID, revision and template hash.
+    fn mark(&self, copy: &MemberCopy, is_adopted: bool) -> Mark {
+        let federated = copy.federated;
         Mark {
+            source_replicas: copy.source_replicas(),
             source_uid: federated.uid.clone(),
             source_revision: self.guard.stamp(federated.revision),
             template_hash: federated.template.hash.clone(),
@@ -402,19 +508,16 @@ fn refusal_step(kind: Kind, refusal: Refusal) -> Step {
     }
 }
 
-/// Returns the step that changes only the replicas of `object`, or `None` if they stay.
-fn scaling_step(progress: Option<&Progress>, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
-    let difference = replicas_difference(replicas, object);
+/// Returns the step that changes only the replicas of `object` or takes them from an autoscaler, or `None` if they stay.
+fn scaling_step(copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
+    let is_needed = |count: &u32| replicas != object.replicas || object.is_autoscaled && *count > 0;
+    let count = replicas.filter(is_needed)?;
+    let (progress, difference) = (copy.progress, replicas_difference(replicas, object));
     let is_accepted = progress.is_some_and(|one| one.has_yielded(&difference) || one.admitted.contains(&difference));
-    let replicas = replicas.filter(|_| replicas != object.replicas && !is_accepted)?;
+    let replicas = (!is_accepted).then_some(count)?;
     let is_revert = progress.is_some_and(|progress| progress.written_replicas == Some(replicas));
-    let request = MemberRequest::Scale { precondition: precondition(object), replicas };
+    let request = MemberRequest::Scale { precondition: precondition(object), replicas, source: copy.source_replicas() };
     Some(Step::Send { request, reverts: Vec::from_iter(is_revert.then_some(difference)), reason_to_keep: None })
-}
-
-/// Reports whether the object has `signpost.dev/adopt: "true"`.
-pub fn adopts(federated: &FederatedObject) -> bool {
-    federated.placement.as_ref().is_ok_and(|placement| placement.adopt)
 }
 
 /// Reports whether the controller made the member object for this federated object.

@@ -2,7 +2,6 @@
 //! gets. This module gives the controller's state to [`layout`](crate::layout), [`planner`](crate::planner) and
 //! [`rollout`](crate::rollout).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,14 +9,15 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::member::MemberCopy;
+use super::member::{MemberCopy, is_copy};
 use super::queue::Priority;
 use super::{Controller, UNREADY_TIME};
-use crate::annotations::{ORDER_ANNOTATION, OnClusterLoss, SETTLED_WIDTHS_ANNOTATION};
+use crate::annotations::{OnClusterLoss, RECORDED_ORDER_ANNOTATION, SETTLED_WIDTHS_ANNOTATION};
 use crate::layout::{Assignment, Layout, LayoutCluster, affects_layout, selects, width_key};
-use crate::model::{FederatedObject, Kind, MemberObject, ObjectKey, in_namespace, keys_of};
+use crate::model::{ClusterName, FederatedObject, Kind, MemberObject, ObjectKey, in_namespace, keys_of};
 use crate::planner::{ClusterReplicas, limit_decreases};
 use crate::report::PropagationState;
+use crate::request::Presence;
 use crate::rollout::{RolloutCluster, TemplateState};
 use crate::template::Share;
 
@@ -73,20 +73,32 @@ impl Controller {
                 assignment.clusters = std::slice::from_ref(name).into();
             }
         }
+        if let Some(target) = self.scale_target(federated).filter(|_| !assignment.spare.is_empty()) {
+            // An autoscaler without pods would report a failure.
+            let running: Vec<ClusterName> =
+                layout.assign(target, self.layout_clusters()).clusters_with_pods(target).into_iter().cloned().collect();
+            if !running.is_empty() {
+                assignment.clusters = running.into();
+            }
+        }
         Ok(assignment)
+    }
+
+    /// Returns the workload that an autoscaler scales, or `None` for any other object.
+    fn scale_target(&self, federated: &FederatedObject) -> Option<&FederatedObject> {
+        self.federated.get(federated.dependencies.first().filter(|_| federated.key.kind.is_autoscaler())?)
     }
 
     /// Returns the part of an autoscaler's limits for `copy`, or `None` if each cluster gets the whole.
     pub(super) fn autoscaler_share(&self, copy: &MemberCopy) -> Option<Share> {
-        let target = copy.federated.dependencies.first().filter(|_| copy.federated.key.kind.is_autoscaler())?;
-        let target = self.federated.get(target)?;
-        // With `autoscaled`, each cluster must be able to take over the whole load.
-        let assignment = self.assignment(target).ok();
-        let assignment =
-            assignment.filter(|one| !one.is_complete && one.on_cluster_loss != OnClusterLoss::Autoscaled)?;
+        let target = self.scale_target(copy.federated)?;
+        let assignment = self.assignment(target).ok().filter(|one| !one.is_complete || !one.contains(copy.name))?;
         let running = assignment.clusters_with_pods(target);
-        let index = running.iter().position(|name| ***name == *copy.name).unwrap_or(running.len());
-        (!running.is_empty()).then_some(Share { index: index as u64, count: running.len() as u64 })
+        let index = running.iter().position(|name| ***name == *copy.name);
+        // With `autoscaled`, each cluster must be able to take over the whole load. So must one that the workload is leaving.
+        let divides_maximum = index.is_some() && assignment.on_cluster_loss != OnClusterLoss::Autoscaled;
+        let [index, count] = [index.unwrap_or(running.len()), running.len()].map(|number| number as u64);
+        (count > 0).then_some(Share { index, count, divides_maximum })
     }
 
     /// Queues the objects of matching kinds that have a matching [dependency](FederatedObject::dependencies).
@@ -104,7 +116,7 @@ impl Controller {
     }
 
     /// Reports whether this is a cluster-scoped kind that the operator has not listed in `signpost.dev/cluster-kinds`.
-    fn is_unlisted(&self, kind: Kind) -> bool {
+    pub(super) fn is_unlisted(&self, kind: Kind) -> bool {
         !kind.resource().is_namespaced
             && kind != Kind::Namespace
             && !self.cluster_kinds.contains(&kind.qualified_plural())
@@ -113,7 +125,7 @@ impl Controller {
     /// Reports whether the copy of `key` in the member `name` would cost something, and the next objects of the application
     /// may still show that the namespace cannot use this cluster.
     pub(super) fn is_tentative(&self, name: &str, key: &ObjectKey) -> bool {
-        let Some(federated) = self.federated.get(key) else { return false };
+        let Some(federated) = self.federated.get(key).filter(|one| !one.is_stateful) else { return false };
         let is_free = matches!(key.kind, Kind::ConfigMap | Kind::Secret | Kind::Service) && !federated.is_load_balancer;
         let follows_layout =
             || key.kind.is_webhook() || self.assignment(federated).is_ok_and(|one| !one.spare.is_empty());
@@ -127,9 +139,24 @@ impl Controller {
         self.clusters.iter().map(|(name, cluster)| LayoutCluster {
             name,
             labels: &cluster.labels,
-            is_reachable: cluster.is_reachable,
             is_lost: self.is_lost(cluster),
+            unserved: None,
         })
+    }
+
+    /// Returns the members for the layout of a namespace. They have the order of the namespace `default`, so that operators and
+    /// their resources get the same home, even after further members have joined.
+    fn clusters_for<'a>(&'a self, namespace: &'a str) -> Vec<LayoutCluster<'a>> {
+        let default = self.federated.get(&ObjectKey::namespace("default")).and_then(|one| one.placement.as_ref().ok());
+        let position = |name: &str| default?.recorded_order.iter().position(|one| one == name);
+        let mut clusters: Vec<LayoutCluster> = self.layout_clusters().collect();
+        clusters.sort_by_key(|cluster| position(cluster.name).unwrap_or(usize::MAX));
+        for cluster in &mut clusters {
+            let progress = &self.clusters[cluster.name].progress;
+            let mut resources = self.served_resources(namespace).map(|resource| &resource.key);
+            cluster.unserved = resources.find(|key| progress.get(key).is_some_and(|progress| progress.lacks_operator));
+        }
+        clusters
     }
 
     /// Reports whether the pods of a cluster may be replaced elsewhere. They may not if more than half of the clusters are
@@ -150,7 +177,7 @@ impl Controller {
         }
     }
 
-    fn workloads_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a FederatedObject> {
+    pub(super) fn workloads_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a FederatedObject> {
         let kinds = Kind::KNOWN.into_iter().filter(|kind| kind.is_workload());
         kinds.flat_map(move |kind| in_namespace(&self.federated, kind, namespace))
     }
@@ -163,17 +190,16 @@ impl Controller {
     pub(super) fn update_layouts(&mut self) {
         while let Some(name) = self.outdated_layouts.pop_first() {
             let namespace = ObjectKey::namespace(&name);
-            let defaults = self.federated.get(&namespace).and_then(|namespace| namespace.placement.as_ref().ok());
-            let layout = defaults.map(|defaults| {
-                let kinds = self.kinds.iter().flat_map(BTreeMap::keys).filter(|kind| affects_layout(**kind));
+            let layout = self.federated.get(&namespace).filter(|one| one.placement.is_ok()).map(|namespace| {
+                let kinds = self.watched.iter().filter(|kind| affects_layout(**kind));
                 let objects: Vec<_> = kinds.flat_map(|kind| in_namespace(&self.federated, *kind, &name)).collect();
                 let exists = |key: &ObjectKey| self.federated.contains_key(key);
-                Layout::new(&name, defaults, &objects, exists, &self.layout_clusters().collect::<Vec<_>>())
+                Layout::new(namespace, &objects, exists, &self.clusters_for(&name))
             });
             if layout.is_some() && self.layouts.get(&name) == layout.as_ref() {
                 continue;
             }
-            let objects = self.watched.iter().flat_map(|kind| in_namespace(&self.federated, *kind, &name));
+            let objects = self.discovered_kinds().flat_map(|kind| in_namespace(&self.federated, kind, &name));
             let keys: Vec<ObjectKey> = objects.map(|object| object.key.clone()).collect();
             self.push_dependents(|service| service.namespace == name, Kind::is_webhook);
             match layout {
@@ -185,16 +211,24 @@ impl Controller {
         }
     }
 
-    /// Acts as if the order of each namespace's clusters were recorded, for a dry run.
-    pub(super) fn assume_recorded_layouts(&mut self) {
-        for (name, layout) in &self.layouts {
-            let namespace = self.federated.get_mut(&ObjectKey::namespace(name));
-            if let Some(Ok(placement)) = namespace.map(|namespace| namespace.placement.as_mut()) {
-                placement.order = layout.order.iter().map(ToString::to_string).collect();
+    /// Acts as if the orders of clusters and the locations of data were recorded, for a dry run. Of the members' objects, it
+    /// knows only the copies.
+    pub(super) fn assume_records(&mut self) {
+        let keys = self.federated.values().filter(|one| one.key.kind == Kind::Namespace || one.is_stateful);
+        for key in keys.map(|one| one.key.clone()).collect::<Vec<_>>() {
+            for cluster in self.clusters.values_mut() {
+                cluster.progress.entry(key.clone()).or_default().presence = Some(Presence::default());
             }
+            let annotations = self.layout_annotations(Timestamp::MIN, &self.federated[&key]);
+            let data = self.new_data_record(&self.federated[&key]);
+            let federated = self.federated.get_mut(&key).expect("the key is from this map");
+            federated.data = data.or(federated.data.take());
+            if let Ok(placement) = &mut federated.placement {
+                annotations.iter().for_each(|(name, value)| _ = placement.read(name, value));
+            }
+            self.outdate_layout(&key);
+            self.update_layouts();
         }
-        self.outdate_all_layouts();
-        self.update_layouts();
     }
 
     /// Returns the annotations that must be written to a Namespace to record its layout.
@@ -208,9 +242,9 @@ impl Controller {
             return Vec::new();
         };
         let mut annotations = Vec::new();
-        if !layout.order.iter().map(|name| &**name).eq(&recorded.order) {
-            let earlier = recorded.order.is_empty().then(|| self.order_in_members(&namespace.key)).flatten();
-            annotations.push((ORDER_ANNOTATION, earlier.unwrap_or_else(|| layout.order.join(","))));
+        if !layout.order.iter().map(|name| &**name).eq(&recorded.recorded_order) {
+            let earlier = recorded.recorded_order.is_empty().then(|| self.order_in_members(&namespace.key)).flatten();
+            annotations.push((RECORDED_ORDER_ANNOTATION, earlier.unwrap_or_else(|| layout.order.join(","))));
         }
         let mut widths = layout.settled_widths.clone();
         for workload in self.workloads_in(&namespace.key.name).filter(|_| !defect!(SettledWidthIgnored)) {
@@ -218,9 +252,11 @@ impl Controller {
                 let progress = self.clusters.get(name).and_then(|cluster| cluster.progress.get(&workload.key));
                 progress.and_then(|progress| progress.ready_since).is_some_and(|since| since + SETTLED_AFTER <= now)
             };
-            let planned = layout.width.min(layout.usable.len()).min(workload.replicas.unwrap_or_default() as usize);
+            let assignment = layout.assign(workload, self.layout_clusters());
+            let planned =
+                layout.width.min(layout.usable.len()).min(assignment.replicas(workload).unwrap_or_default() as usize);
             let width = layout.usable[..planned].iter().rposition(is_settled).map_or(0, |last| last + 1);
-            if width > 1 && workload.placement.as_ref().is_ok_and(|own| !own.is_explicit() && !own.is_local) {
+            if width > 1 && workload.placement.is_ok() && !assignment.spare.is_empty() {
                 let settled = widths.entry(width_key(&workload.key)).or_default();
                 *settled = width.max(*settled);
             }
@@ -236,16 +272,43 @@ impl Controller {
     fn order_in_members(&self, namespace: &ObjectKey) -> Option<String> {
         self.clusters.values().find_map(|cluster| {
             let content: Value = serde_json::from_str(&cluster.objects.get(namespace)?.content).ok()?;
-            let order = content["metadata"]["annotations"][ORDER_ANNOTATION].as_str()?;
+            let order = content["metadata"]["annotations"][RECORDED_ORDER_ANNOTATION].as_str()?;
             let members: Vec<&str> = order.split(',').filter(|name| self.clusters.contains_key(*name)).collect();
             (!members.is_empty()).then(|| members.join(","))
         })
     }
 
+    /// Returns the replicas to write to `object`, which has the name of `copy`. Returns `None` if it keeps its own number.
+    pub(super) fn new_replicas(&self, copy: &MemberCopy, object: &MemberObject) -> Option<u32> {
+        let MemberCopy { name, federated, assignment, .. } = *copy;
+        // A workload that is taken over keeps its replicas until others are ready elsewhere. A cluster that has just
+        // returned keeps them until the majority notices it.
+        let mark = object.mark.as_ref().filter(|_| is_copy(object, federated) && !self.clusters[name].is_dead)?;
+        let planned = self.replicas_for(copy)?;
+        if object.deletes_claims && Some(planned) < object.replicas && !defect!(ScalingDeletesClaims) {
+            return None;
+        }
+        // Kubernetes disables autoscaling at 0 replicas.
+        let is_autoscaled = object.is_autoscaled
+            || assignment.on_cluster_loss == OnClusterLoss::Autoscaled && object.replicas != Some(0);
+        if !is_autoscaled || defect!(AutoscalerOverwritten) {
+            return Some(planned);
+        }
+        let source = copy.source_replicas();
+        let runs_here = match source {
+            Some(_) => assignment.contains(name),
+            None => assignment.clusters_with_pods(federated).iter().any(|one| ***one == *name),
+        };
+        // An autoscaler would undo a partial decrease, so the workload leaves a cluster in one step.
+        let applies = if runs_here { source.is_some() && source != mark.source_replicas } else { planned == 0 };
+        applies.then_some(planned)
+    }
+
     /// Returns how many of a workload's replicas `copy` should have now; `None` if the kind has no replicas.
     pub(super) fn replicas_for(&self, copy: &MemberCopy) -> Option<u32> {
         let replicas = self.own_replicas(copy)?;
-        Some(if replicas == 0 && self.has_callers(copy) && !defect!(BackendLeavesFirst) { 1 } else { replicas })
+        let is_needed = replicas == 0 && !copy.federated.is_stateful && self.has_callers(copy);
+        Some(if is_needed && !defect!(BackendLeavesFirst) { 1 } else { replicas })
     }
 
     /// Reports whether `copy` serves a Service in a cluster that its namespace is leaving, while another workload must still
@@ -255,7 +318,10 @@ impl Controller {
         let is_leaving = |federated: &FederatedObject, assignment: &Assignment| {
             let object = self.clusters[name].copy_of(federated);
             let has_pods = object.is_some_and(MemberObject::has_ready_pod);
-            has_pods && federated.replicas > Some(0) && !assignment.contains(name) && !assignment.clusters.is_empty()
+            has_pods
+                && assignment.replicas(federated) > Some(0)
+                && !assignment.contains(name)
+                && !assignment.clusters.is_empty()
         };
         let must_stay = |federated: &FederatedObject| {
             let Ok(assignment) = &self.assignment(federated) else { return false };
@@ -278,9 +344,18 @@ impl Controller {
     /// Returns the replicas of `copy` without regard to other workloads.
     fn own_replicas(&self, copy: &MemberCopy) -> Option<u32> {
         let MemberCopy { now, name, federated, assignment, .. } = *copy;
-        let total = federated.replicas?;
+        let total = assignment.replicas(federated)?;
         if assignment.is_complete && assignment.contains(name) {
             return Some(total);
+        }
+        // A StatefulSet never runs twice, so it stops as soon as its new clusters can start it.
+        let can_start = |name: &ClusterName| {
+            self.clusters.get(name).is_some_and(|cluster| cluster.is_available(federated.key.kind))
+                && self.awaited_resource(name, federated).is_none()
+                && self.dependency_step(&MemberCopy { name, ..*copy }).is_none()
+        };
+        if federated.is_stateful && !assignment.clusters.is_empty() && assignment.clusters.iter().all(can_start) {
+            return Some(0);
         }
         let replaces = assignment.on_cluster_loss == OnClusterLoss::Replace;
         let usable = |name: &str| self.clusters.get(name).filter(|cluster| !(replaces && self.is_lost(cluster)));
@@ -288,8 +363,17 @@ impl Controller {
         // Limits of the user can reduce the number, but a lack of capacity must not stop replicas that work. Without any
         // selected cluster, the annotations probably contain a mistake.
         let unlimited = assignment.divide(federated, |name| usable(name).map(|_| u32::MAX));
-        let needed = unlimited.iter().map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
-        let needed = if needed == 0 { total } else { needed.min(total) };
+        // A cluster needs no more ready replicas than its autoscaler asks for.
+        let demand = |(name, share): &(&ClusterName, u32)| {
+            let cluster = self.clusters.get(*name).filter(|cluster| cluster.is_reachable && cluster.is_settled(now));
+            let object = cluster.and_then(|cluster| cluster.copy_of(federated)).filter(|object| object.is_autoscaled);
+            let is_leaving = !assignment.contains(copy.name);
+            object.and_then(|object| object.replicas).filter(|_| is_leaving).unwrap_or(*share).min(*share)
+        };
+        let needed = match unlimited.iter().all(|(_, share)| *share == 0) {
+            true => total,
+            false => unlimited.iter().map(demand).fold(0, u32::saturating_add).min(total),
+        };
         let target_of =
             |name: &str| targets.iter().find(|(one, _)| ***one == *name).map_or(0, |(_, replicas)| *replicas);
         let replicas: Vec<ClusterReplicas> =

@@ -41,7 +41,6 @@ pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
         plural: text("plural")?,
         is_namespaced: !namespace.is_empty(),
         has_status: text("hasStatus") == Some("true"),
-        has_scale: text("hasScale") == Some("true"),
     })?;
     let key = ObjectKey::new(kind, namespace, text("name")?);
     let is_orphaned = text("orphan") == Some("true");

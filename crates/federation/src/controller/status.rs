@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::layout::Survives;
+
 /// Change that the controller would make, for `signpost federate plan`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedChange {
@@ -21,6 +23,8 @@ pub struct FederationStatus {
     /// Reason why writes to member clusters are paused, such as a federation API restored from backup; `None`: not paused.
     pub paused: Option<String>,
     pub clusters: Vec<ClusterStatus>,
+    /// Namespaces that run something, ordered by name.
+    pub namespaces: Vec<NamespaceStatus>,
     pub objects: Vec<ObjectStatus>,
 }
 
@@ -37,6 +41,15 @@ pub struct ClusterStatus {
     pub queued: usize,
     /// Number of managed objects in this cluster whose original in the federation API is gone. They are never deleted.
     pub orphans: usize,
+}
+
+/// Effect that the loss of a cluster would have on a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespaceStatus {
+    pub name: String,
+    pub survives: Survives,
+    /// Message of the condition `signpost.dev/SurvivesClusterLoss`.
+    pub reason: String,
 }
 
 /// Federated object with its state in each cluster.

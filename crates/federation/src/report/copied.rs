@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{ClusterReport, has_current_template};
+use super::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
 use crate::model::{FederatedObject, Kind, is_final};
 use crate::template::for_each_observed_generation;
 
@@ -16,6 +16,11 @@ pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&ClusterRepo
     let (kind, current) = (federated.key.kind, &federated.status);
     if federated.has_finished() {
         return None;
+    }
+    let is_lost = |report: &&ClusterReport| matches!(&report.state, PropagationState::Problem { reason, .. } if reason == DATA_LOST);
+    if kind == Kind::PersistentVolumeClaim && clusters.iter().any(is_lost) {
+        // Argo CD shows this phase as Degraded.
+        return merge_patch(current, &json!({"phase": "Lost"}));
     }
     let read = |report: &&ClusterReport| serde_json::from_str(report.object?.status.text.as_ref()?).ok();
     let mut statuses: Vec<Value> = clusters.iter().filter_map(read).collect();

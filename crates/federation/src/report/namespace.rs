@@ -1,25 +1,74 @@
-//! Condition of a Namespace that explains its [layout](Layout).
+//! Conditions of a Namespace that explain its [layout](Layout).
 
 use serde_json::Value;
 
-use super::conditions::Condition;
+use super::conditions::{Condition, Conditions};
 use super::join;
-use crate::layout::{Layout, Limit};
-use crate::model::{ClusterName, Kind};
+use crate::layout::{Layout, Limit, Obstacle, Survival, Survives};
+use crate::model::{ClusterName, Kind, ObjectKey};
 
 /// Condition that shows which clusters a namespace uses, and why.
 const PLACED: &str = "signpost.dev/Placed";
+/// Condition that shows whether a namespace survives the loss of a cluster.
+const SURVIVES: &str = "signpost.dev/SurvivesClusterLoss";
 
 /// Returns the condition `signpost.dev/Placed` from the `status` of a Namespace.
 pub fn placed_condition(status: &Value) -> Option<&Value> {
     status["conditions"].as_array()?.iter().find(|condition| condition["type"] == PLACED)
 }
 
+pub(super) fn set_conditions(layout: &Layout, conditions: &mut Conditions) {
+    if let Some(condition) = placed(layout) {
+        conditions.set(condition);
+    }
+    let Some(survival) = &layout.survival else { return conditions.remove(SURVIVES) };
+    let (status, reason) = match survival.survives {
+        Survives::Yes => ("True", "SeveralClusters"),
+        Survives::AfterMove => ("True", "AfterMove"),
+        Survives::No => ("False", "CannotMove"),
+    };
+    let message = describe_survival(survival);
+    conditions.set(Condition { name: SURVIVES, status, reason: reason.to_owned(), message });
+}
+
+/// Returns the sentences that explain why a namespace survives the loss of a cluster, or why not.
+pub fn describe_survival(survival: &Survival) -> String {
+    if let Some((object, obstacle)) = &survival.obstacle {
+        let cause = match obstacle {
+            Obstacle::Data if object.kind.is_custom() => "may have data, which cannot move to another cluster",
+            Obstacle::Data => "has data, which cannot move to another cluster",
+            Obstacle::Policy => "does not have signpost.dev/on-cluster-loss: replace",
+            Obstacle::Dependency(key) => &format!("needs {}, which the federation API does not have", short_name(key)),
+            Obstacle::BarePod => "is not started a second time; use a Deployment",
+            Obstacle::Operator => "has no operator in the other clusters",
+            Obstacle::NoMajority => "would not move, because more than half of the clusters would be dead",
+            Obstacle::NoCluster => "has no other working cluster to use",
+        };
+        return format!("{} {cause}.", short_name(object));
+    }
+    let outcome = match survival.survives == Survives::Yes {
+        true => "Each workload runs in several clusters.",
+        false => "Its workloads start in another cluster, if the federation's control plane survives.",
+    };
+    match &*join(survival.cron_jobs.iter().map(short_name), ", ") {
+        "" => outcome.to_owned(),
+        list => format!("{outcome} These stay in a lost cluster, so that they cannot run twice: {list}."),
+    }
+}
+
+/// Returns the kind and name of an object.
+fn short_name(key: &ObjectKey) -> String {
+    format!("{} {}", key.kind.name(), key.name)
+}
+
 /// Returns the condition for a layout, or `None` if the namespace has no clusters.
-pub(super) fn placed(layout: &Layout) -> Option<Condition> {
+fn placed(layout: &Layout) -> Option<Condition> {
     let list = |clusters: &[ClusterName]| join(clusters.iter().map(ToString::to_string), ", ");
-    let home = layout.usable.first()?;
-    let mut message = format!("The namespace uses {}; its home is {home}.", list(&layout.used));
+    let home = layout.order.first()?;
+    let used: Vec<ClusterName> = layout.used.iter().filter(|name| layout.usable.contains(name)).cloned().collect();
+    let used = if used.is_empty() { "no cluster".to_owned() } else { list(&used) };
+    let lost = if layout.usable.contains(home) { "" } else { ", which is lost" };
+    let mut message = format!("The namespace uses {used}; its home is {home}{lost}.");
     let (mut status, mut reason) = ("True", "AllClusters");
     if let Some((object, limit)) = &layout.limit {
         let clusters = if layout.width == 1 { "one cluster".to_owned() } else { format!("{} clusters", layout.width) };
@@ -29,19 +78,22 @@ pub(super) fn placed(layout: &Layout) -> Option<Condition> {
             Limit::Dependency(key) => format!("it needs {key}, which the federation API does not have"),
         };
         let remedy = match limit {
+            Limit::Data if object.kind.is_custom() => &format!(
+                "add {} to signpost.dev/configuration-kinds if this kind has no data",
+                object.kind.qualified_plural()
+            ),
             Limit::Data => "move it to another namespace",
             Limit::Replicas if object.kind == Kind::Pod => "replace it by a Deployment",
-            Limit::Replicas => "give it more replicas",
+            Limit::Replicas => "give it more replicas or its autoscaler a higher minimum",
             Limit::Dependency(_) => {
                 "create that object (with the annotation signpost.dev/propagate: \"false\" if each member has its own)"
             }
         };
         reason = "WidthLimited";
         message += &format!(
-            " {} {} limits it to {clusters}, because {cause}. To use more clusters, {remedy}, or run a separate copy in each \
+            " {} limits it to {clusters}, because {cause}. To use more clusters, {remedy}, or run a separate copy in each \
              cluster with the annotation signpost.dev/spread: each.",
-            object.kind.name(),
-            object.name
+            short_name(object)
         );
     }
     if !layout.gaps.is_empty() {
@@ -54,6 +106,15 @@ pub(super) fn placed(layout: &Layout) -> Option<Condition> {
             "{}, where other pods of the namespace run. If these pods need it, select only the clusters that have endpoints, \
              with the annotation signpost.dev/clusters of the Namespace. {message}",
             join(gaps, "; ")
+        );
+    }
+    if let Some((_, target)) = layout.unconfirmed.first() {
+        let objects = layout.unconfirmed.iter().filter(|(_, cluster)| cluster == target);
+        (status, reason) = ("False", "ConfirmationNeeded");
+        message = format!(
+            "The move to {target} waits, because data does not move: {} would start empty there. To accept this, annotate \
+             the Namespace with signpost.dev/start-empty={target}. {message}",
+            join(objects.map(|(key, _)| short_name(key)), ", ")
         );
     }
     Some(Condition { name: PLACED, status, reason: reason.to_owned(), message })

@@ -22,6 +22,14 @@ fn federated(kind: Kind, status: Value) -> FederatedObject {
         pod_selector: None,
         pod_labels: Default::default(),
         dependencies: Vec::new(),
+        optional_dependencies: Vec::new(),
+        accounts: Vec::new(),
+        min_replicas: None,
+        is_stateful: false,
+        has_operator: false,
+        data: None,
+        is_data_stored: false,
+        omission: None,
         budget: None,
         is_load_balancer: kind == Kind::Service,
         status,
@@ -40,11 +48,15 @@ fn member(federated: &FederatedObject, status: MemberStatus) -> MemberObject {
             source_uid: federated.uid.clone(),
             source_revision: federated.revision,
             template_hash: federated.template.hash.clone(),
+            source_replicas: federated.replicas,
             is_adopted: false,
         }),
         content: "{}".into(),
         replicas: Some(status.replicas),
         is_autoscaled: false,
+        has_data: false,
+        deletes_claims: false,
+        has_operator: false,
         status,
     }
 }
@@ -62,7 +74,14 @@ fn running(replicas: u32, available: u32) -> MemberStatus {
 }
 
 fn in_cluster<'a>(cluster: &'a str, state: PropagationState, object: Option<&'a MemberObject>) -> ClusterReport<'a> {
-    ClusterReport { cluster, is_reachable: state != PropagationState::Unreachable, state, object, planned: 0 }
+    ClusterReport {
+        cluster,
+        is_reachable: state != PropagationState::Unreachable,
+        state,
+        object,
+        planned: 0,
+        min_replicas: None,
+    }
 }
 
 fn problem(reason: &str) -> PropagationState {
@@ -250,21 +269,27 @@ fn synced(objects: &[MemberObject]) -> Vec<ClusterReport<'_>> {
 
 #[test]
 fn counts_equal_the_desired_replicas_once_all_pods_of_the_members_are_ready() {
-    // Replicas and available replicas in two members, whether autoscalers own them, and the result for 6 replicas.
+    // Replicas and available replicas in two members, whether autoscalers own them, the minimum of the federated
+    // autoscaler, and the result for 6 replicas.
     let cases = [
-        ([(10, 10), (7, 7)], true, "complete"),
-        ([(10, 10), (7, 6)], true, "5 of 6 available"),
-        ([(1, 1), (1, 1)], true, "complete"),
-        ([(0, 0), (0, 0)], true, "complete"),
-        ([(6, 6), (6, 6)], false, "complete"),
-        ([(6, 6), (6, 0)], false, "3 of 6 available"),
-        ([(1, 1), (1, 1)], false, "2 of 6 updated"),
+        ([(10, 10), (7, 7)], true, None, "complete"),
+        ([(10, 10), (7, 6)], true, None, "5 of 6 available"),
+        ([(1, 1), (1, 1)], true, Some(2), "complete"),
+        ([(1, 1), (0, 0)], true, Some(2), "3 of 6 updated"),
+        ([(1, 1), (1, 1)], true, None, "2 of 6 updated"),
+        ([(0, 0), (0, 0)], true, Some(0), "complete"),
+        ([(6, 6), (6, 6)], false, None, "complete"),
+        ([(6, 6), (6, 0)], false, None, "3 of 6 available"),
+        ([(1, 1), (1, 1)], false, Some(2), "2 of 6 updated"),
     ];
-    for (members, is_autoscaled, expected) in cases {
+    for (members, is_autoscaled, min_replicas, expected) in cases {
         let mut federated = federated(Kind::Deployment, Value::Null);
         let objects =
             members.map(|(all, ready)| MemberObject { is_autoscaled, ..member(&federated, running(all, ready)) });
-        update(&mut federated, &synced(&objects), 0);
+        let reports: Vec<_> = synced(&objects).into_iter().map(|one| ClusterReport { min_replicas, ..one }).collect();
+        update(&mut federated, &reports, 0);
+        let actual = format!(": {} of {} ready", members[1].1, members[1].0);
+        assert_eq!(condition(&federated, "signpost.dev/Autoscaled").ends_with(&actual), is_autoscaled);
         assert_eq!(rollout_status(&federated), expected, "{members:?}");
         assert!(federated.status["replicas"].as_u64() <= Some(6), "{}", federated.status);
     }
@@ -283,8 +308,7 @@ fn copied_status(kind: Kind, before: Value, statuses: &[Value]) -> Value {
 }
 
 fn other_kind(api_version: &str, name: &str) -> Kind {
-    Kind::of(Resource { api_version, name, plural: "others", is_namespaced: true, has_status: true, has_scale: false })
-        .unwrap()
+    Kind::of(Resource { api_version, name, plural: "others", is_namespaced: true, has_status: true }).unwrap()
 }
 
 #[test]

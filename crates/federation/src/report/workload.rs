@@ -14,6 +14,8 @@ use crate::model::{FederatedObject, Kind};
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
+/// Condition with the actual numbers of pods, while autoscalers set them.
+const AUTOSCALED: &str = "signpost.dev/Autoscaled";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 /// Reason in a Deployment's condition `Progressing` after a complete rollout. Deployment tools wait for this value.
 const COMPLETE: &str = "NewReplicaSetAvailable";
@@ -84,6 +86,10 @@ pub fn set_status(
         let is_complete = totals.replicas == totals.updated && (was_complete || is_available);
         conditions.set(progressing(is_complete, timeouts));
     }
+    match autoscaled(clusters) {
+        Some(condition) => conditions.set(condition),
+        None => conditions.remove(AUTOSCALED),
+    }
     if failures.is_empty() {
         conditions.remove(REPLICA_FAILURE);
     } else {
@@ -151,9 +157,10 @@ impl Scale {
         let replicas =
             |report: &&ClusterReport| report.object.and_then(|object| object.replicas).unwrap_or(report.planned);
         let actual = clusters.iter().map(replicas).map(u64::from).sum();
-        // Only an autoscaler may decide that fewer replicas are enough.
-        let is_autoscaled = clusters.iter().filter_map(|report| report.object).any(|object| object.is_autoscaled);
-        Scale { desired, actual: if is_autoscaled { actual } else { desired.max(actual) } }
+        // Only an autoscaler may decide that fewer replicas are enough. One in a member may have been deleted long ago.
+        let autoscaled = clusters.iter().find(|report| report.object.is_some_and(|object| object.is_autoscaled));
+        let needed = autoscaled.and_then(|report| report.min_replicas).map_or(desired, u64::from);
+        Scale { desired, actual: needed.max(actual) }
     }
 
     /// Converts a count and rounds down, so that it reaches `spec.replicas` only with the last pod. If an autoscaler wants no
@@ -189,6 +196,21 @@ fn failures(federated: &FederatedObject, clusters: &[&ClusterReport]) -> (Vec<St
         Some(format!("{}: {}", report.cluster, object.status.failure.as_ref()?))
     });
     failures.partition(|message| message.ends_with(TIMED_OUT))
+}
+
+/// Returns the condition [`AUTOSCALED`], or `None` if no autoscaler has set replicas.
+fn autoscaled(clusters: &[&ClusterReport]) -> Option<Condition> {
+    clusters.iter().filter_map(|report| report.object).find(|object| object.is_autoscaled)?;
+    let counts = clusters.iter().filter_map(|report| {
+        let object = report.object.filter(|_| report.is_reachable)?;
+        Some(format!("{}: {} of {} ready", report.cluster, object.status.ready_replicas, object.replicas?))
+    });
+    Some(Condition {
+        name: AUTOSCALED,
+        status: "True",
+        reason: "ScaledInMembers".to_owned(),
+        message: join(counts, "; "),
+    })
 }
 
 /// Returns the condition `Available` of a Deployment. It is true if at most `maxUnavailable` replicas are missing.

@@ -1,5 +1,6 @@
 //! Sends requests of the controller to an API server.
 
+mod data;
 mod failure;
 mod foreign;
 mod history;
@@ -13,13 +14,12 @@ use serde_json::{Value, json};
 
 use self::failure::{Operation, classify};
 use crate::model::{
-    ADOPTED_ANNOTATION, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Kind, ObjectKey, SOURCE_UID_ANNOTATION,
+    FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Kind, ObjectKey, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION,
+    is_final,
 };
 use crate::request::{Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Request, Response};
-use crate::template::{adoption_patch, release_patch};
+use crate::template::{adoption_patch, release_patch, scale_patch};
 
-/// Annotation of a CustomResourceDefinition that a federation has created in a member and left there: its name.
-const RELEASED_ANNOTATION: &str = "signpost.dev/released-by";
 /// Time limit of [`ApiServer::execute`].
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of objects in one page of a list response.
@@ -67,14 +67,17 @@ impl ApiServer {
         match request {
             MemberRequest::Create { object } => self.create(key, object).await,
             MemberRequest::Update { object } => self.apply(key, object, true).await.map(stored).map_err(change_failure),
-            MemberRequest::Scale { precondition, replicas } => {
-                let mut patch = json!({"spec": {"replicas": replicas}});
+            MemberRequest::Scale { precondition, replicas, source } => {
+                let mut patch = scale_patch(&self.get(key).await.map_err(change_failure)?, *replicas, *source);
                 require(&mut patch, precondition);
                 self.merge(key, &patch).await.map(stored).map_err(change_failure)
             }
             MemberRequest::Adopt { object } => self.adopt(key, object).await,
             MemberRequest::Delete { precondition } => self.delete(key, Some(precondition)).await,
-            MemberRequest::Release { precondition } => self.release(key, precondition).await,
+            MemberRequest::Release { precondition, may_return } => self.release(key, precondition, *may_return).await,
+            MemberRequest::FindData { claims } => {
+                self.find_data(key, claims).await.map(Response::Data).map_err(change_failure)
+            }
             MemberRequest::CountUnschedulable { selector } => {
                 self.count_unschedulable(&key.namespace, selector).await.map(Response::Unschedulable)
             }
@@ -110,18 +113,37 @@ impl ApiServer {
         }
     }
 
-    /// Creates an object in a member, or takes back a CustomResourceDefinition that this federation has left there.
+    /// Creates an object in a member, or takes back one that this federation has left there.
     async fn create(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
         let result = self.apply(key, object, false).await.map(stored).map_err(|e| classify(&e, Operation::Create));
-        if key.kind.is_definition() && result == Err(Failure::Exists) {
-            let existing = self.get(key).await.map_err(change_failure)?;
-            if existing["metadata"]["annotations"][RELEASED_ANNOTATION] == *self.federation {
-                let mut object = object.clone();
-                copy_version(&existing, &mut object);
-                return self.adopt(key, &object).await;
-            }
+        if result != Err(Failure::Exists) || !key.kind.is_definition() && key.kind != Kind::StatefulSet {
+            return result;
         }
-        result
+        let existing = self.get(key).await.map_err(change_failure)?;
+        let metadata = &existing["metadata"];
+        if metadata["annotations"][RELEASED_ANNOTATION] != *self.federation {
+            return result;
+        }
+        if !metadata["deletionTimestamp"].is_null() || !metadata["labels"][FEDERATION_LABEL].is_null() {
+            return Err(Failure::Stale);
+        }
+        let mut update = object.clone();
+        copy_version(&existing, &mut update);
+        match self.adopt(key, &update).await {
+            // This is the purpose of `kubectl delete --cascade=orphan`. The new StatefulSet takes over the pods and claims.
+            Err(failure) if failure.is_immutable() && key.kind == Kind::StatefulSet => {
+                Err(self.make_room(key, &existing).await)
+            }
+            result => result,
+        }
+    }
+
+    /// Deletes `existing` but nothing that it owns. Returns the failure after which the controller creates its own object.
+    async fn make_room(&self, key: &ObjectKey, existing: &Value) -> Failure {
+        let [uid, resource_version] =
+            ["uid", "resourceVersion"].map(|field| existing["metadata"][field].as_str().map(str::to_owned));
+        let parameters = DeleteParams::orphan().preconditions(Preconditions { uid, resource_version });
+        self.send(objects(key).delete(&key.name, &parameters)).await.map_or_else(change_failure, |_| Failure::Stale)
     }
 
     /// Takes over an object that already exists in a member cluster: marks it as the federation's copy and writes `object`
@@ -147,6 +169,9 @@ impl ApiServer {
         } else if ["uid", "resourceVersion"].iter().any(|field| expected[field] != metadata[field]) {
             return Err(Failure::Stale);
         }
+        if key.kind.runs_once() && is_final(&existing["status"]) && source(&existing) != source(object) {
+            return Err(self.make_room(key, &existing).await);
+        }
         if let Some(mut patch) = adoption_patch(&existing) {
             copy_version(&existing, &mut patch);
             existing = self.merge(key, &patch).await.map_err(change_failure)?;
@@ -160,15 +185,17 @@ impl ApiServer {
         self.apply(key, &object, true).await.map(stored).map_err(change_failure)
     }
 
-    async fn release(&self, key: &ObjectKey, precondition: &Precondition) -> Result<Response, Failure> {
+    async fn release(
+        &self,
+        key: &ObjectKey,
+        precondition: &Precondition,
+        may_return: bool,
+    ) -> Result<Response, Failure> {
         let existing = match self.get(key).await {
             Err(error) if failure::is_missing(&error) => return Ok(Response::Gone),
             result => result.map_err(change_failure)?,
         };
-        let mut patch = release_patch(&existing);
-        if key.kind.is_definition() && existing["metadata"]["annotations"][ADOPTED_ANNOTATION].is_null() {
-            patch["metadata"]["annotations"][RELEASED_ANNOTATION] = json!(*self.federation);
-        }
+        let mut patch = release_patch(&existing, may_return.then_some(&self.federation));
         require(&mut patch, precondition);
         self.merge(key, &patch).await.map(|object| changed(key.kind, object)).map_err(change_failure)
     }

@@ -42,7 +42,6 @@ fn kind_of(resource: &ApiResource, capabilities: &ApiCapabilities) -> Option<Kin
         plural: &resource.plural,
         is_namespaced: capabilities.scope == Scope::Namespaced,
         has_status: has("status"),
-        has_scale: has("scale"),
     })
 }
 

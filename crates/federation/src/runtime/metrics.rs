@@ -173,6 +173,13 @@ fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
         "cluster",
         clusters(&|c| c.orphans as f64),
     )?;
+    let help = "1 for the answer to whether the namespace survives the loss of a cluster: yes, after a move, or no.";
+    let options = Opts::new("signpost_federate_namespace_survival", help);
+    let survival = GaugeVec::new(options, &["federated_namespace", "survives"])?;
+    for namespace in &status.namespaces {
+        survival.get_metric_with_label_values(&[&namespace.name, namespace.survives.as_str()])?.set(1.0);
+    }
+    registry.register(Box::new(survival))?;
     Ok(registry)
 }
 
@@ -199,6 +206,7 @@ fn verb(request: &Request) -> &'static str {
         Request::Member(MemberRequest::Delete { .. }) => "delete",
         Request::Member(MemberRequest::Release { .. }) => "release",
         Request::Member(MemberRequest::CountUnschedulable { .. }) => "count_unschedulable",
+        Request::Member(MemberRequest::FindData { .. }) => "find_data",
         Request::Member(MemberRequest::FindForeignObjects) => "find_foreign_objects",
         Request::Federation(FederationRequest::SetMetadata { .. }) => "set_metadata",
         Request::Federation(FederationRequest::SetStatus { .. }) => "set_status",
@@ -242,7 +250,13 @@ mod tests {
             queued: 2,
             orphans: 1,
         };
-        FederationStatus { is_leader: true, paused: None, clusters: vec![cluster], objects: vec![object] }
+        FederationStatus {
+            is_leader: true,
+            paused: None,
+            clusters: vec![cluster],
+            namespaces: Vec::new(),
+            objects: vec![object],
+        }
     }
 
     #[test]

@@ -14,7 +14,9 @@ use super::discovery::{self, for_each_kind};
 use super::shared::SharedController;
 use super::watches::{Change, Listed, Source};
 use super::{balancers, server_name};
-use crate::controller::{CLUSTER_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings};
+use crate::controller::{
+    CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings,
+};
 use crate::model::{ClusterName, FederatedObject, Json, Kind, MemberObject, ObjectKey};
 use crate::request::Target;
 use crate::template::{read_federated, read_member};
@@ -66,7 +68,7 @@ async fn watch_federated(client: &Client, kind: Kind, settings: &Settings, contr
 pub fn federated_event(kind: Kind, change: Change<FederatedObject>) -> Option<Event> {
     Some(match change {
         Change::Listed(Listed { revision, objects }) => Event::FederatedListed { kind, revision, objects },
-        Change::Stored(object) => Event::FederatedStored(object),
+        Change::Stored(object) => Event::FederatedStored(Box::new(object)),
         Change::Removed(key, uid) => Event::FederatedRemoved { key, uid },
         Change::Refused(_) => return None,
     })
@@ -130,12 +132,12 @@ async fn watch_own_namespace(client: &Client, settings: &Settings, controller: &
 }
 
 /// Returns the events for the annotations of the controller's Namespace, which is `null` if it does not exist.
-pub fn own_namespace_events(namespace: &Value) -> [Event; 2] {
+pub fn own_namespace_events(namespace: &Value) -> [Event; 3] {
     let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str().unwrap_or_default();
+    let list = |name| annotation(name).split(',').map(|entry| entry.trim().to_owned()).collect();
     [
-        Event::ClusterKindsListed(
-            annotation(CLUSTER_KINDS_ANNOTATION).split(',').map(|name| name.trim().to_owned()).collect(),
-        ),
+        Event::ClusterKindsListed(list(CLUSTER_KINDS_ANNOTATION)),
+        Event::ConfigurationKindsListed(list(CONFIGURATION_KINDS_ANNOTATION)),
         Event::RestoreConfirmed(annotation(CONFIRMATION_ANNOTATION).trim().parse().unwrap_or_default()),
     ]
 }

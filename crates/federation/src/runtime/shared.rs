@@ -113,6 +113,7 @@ impl SharedController {
                 Event::KindsDiscovered(_)
                 | Event::ListOverdue(_)
                 | Event::ClusterKindsListed(_)
+                | Event::ConfigurationKindsListed(_)
                 | Event::FederatedStored(_)
                 | Event::FederatedRemoved { .. }
                 | Event::MemberRefused { .. }

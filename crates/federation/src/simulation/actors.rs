@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::api_server::set_replicas_owner;
-use super::{ACTIVE_TIME, BROKEN, MINUTE, PROGRESS_TIME, SECOND, Simulation, Step, WIDGET};
-use crate::annotations::ORDER_ANNOTATION;
+use super::{ACTIVE_TIME, BROKEN, DATABASE, MINUTE, PROGRESS_TIME, SECOND, Simulation, Step, WIDGET};
+use crate::annotations::{ORDER_ANNOTATION, RECORDED_DATA_ANNOTATION, START_EMPTY_ANNOTATION};
 use crate::model::{FEDERATION_LABEL, Kind, ObjectKey};
 
 /// Namespaces of the users. `default` exists in all clusters.
@@ -27,13 +27,15 @@ impl Simulation {
             (Kind::Service, "cache"),
         ];
         // A stateful object confines its namespace to one cluster, so only one namespace gets such objects.
-        let others = match namespace {
-            "blog" => [Kind::StatefulSet, Kind::PersistentVolumeClaim, Kind::Job, Kind::Secret],
-            _ => [Kind::ConfigMap, Kind::Job, Kind::CronJob, WIDGET],
+        let others: &[Kind] = match namespace {
+            "blog" => {
+                &[Kind::StatefulSet, Kind::StatefulSet, Kind::PersistentVolumeClaim, DATABASE, Kind::Job, Kind::Secret]
+            }
+            _ => &[Kind::ConfigMap, Kind::Job, Kind::CronJob, WIDGET],
         };
         let (kind, name) = match self.random.percent(60) {
             true => self.random.choose(&application),
-            false => (self.random.choose(&others), "other"),
+            false => (self.random.choose(others), "other"),
         };
         ObjectKey::new(kind, namespace, name)
     }
@@ -67,7 +69,12 @@ impl Simulation {
             }
             0..20 if !is_namespace || self.random.percent(30) => self.delete_as_user(&key),
             20..35 => {
-                let annotations = self.random_annotations(key.kind);
+                let mut annotations = self.random_annotations(key.kind);
+                if let Some(record) =
+                    self.servers[0].get(&key).and_then(|stored| stored.federated.as_ref()?.data.as_ref())
+                {
+                    annotations[RECORDED_DATA_ANNOTATION] = json!(json!(record).to_string());
+                }
                 self.servers[0].change(&key, |object| object["metadata"]["annotations"] = annotations);
             }
             35..60 if key.kind.has_replicas() => {
@@ -84,17 +91,36 @@ impl Simulation {
         self.push(self.now + PROGRESS_TIME, Step::CheckProgress { key, since: self.now });
     }
 
-    /// Reverses the order of a namespace's clusters.
+    /// Reverses the order of a namespace's clusters. Half of the users accept an empty start, there and after a loss.
     fn change_home(&mut self) {
         let key = ObjectKey::namespace(self.random.choose(&NAMESPACES));
+        let recorded = self.namespace_placement(&key.name).into_iter().flat_map(|one| &one.recorded_order);
+        let order: Vec<String> = recorded.rev().cloned().collect();
+        let Some(home) = order.first() else { return };
+        let copies = self
+            .objects_in(&key.name)
+            .filter_map(|one| one.data.as_ref())
+            .flat_map(|one| one.copies.values().flatten());
+        let confirmation = copies.chain([home]).cloned().collect::<Vec<_>>().join(",");
+        let is_confirmed = self.random.percent(50);
         self.servers[0].change(&key, |object| {
-            let order =
-                Value::as_str(&object.pointer("/metadata/annotations").unwrap_or(&Value::Null)[ORDER_ANNOTATION]);
-            if let Some(order) = order.map(|order| order.rsplit(',').collect::<Vec<_>>().join(",")) {
-                object["metadata"]["annotations"][ORDER_ANNOTATION] = json!(order);
+            object["metadata"]["annotations"][ORDER_ANNOTATION] = json!(order.join(","));
+            if is_confirmed {
+                object["metadata"]["annotations"][START_EMPTY_ANNOTATION] = json!(confirmation);
             }
         });
         self.changed.insert(key, self.now);
+    }
+
+    /// Gives some runs a member that has a database before the federation does.
+    pub(super) fn install_local_database(&mut self) {
+        if self.random.percent(25) {
+            let key = ObjectKey::new(self.random.choose(&[Kind::StatefulSet, DATABASE]), "blog", "other");
+            for (key, object) in [(ObjectKey::namespace("blog"), json!({})), (key.clone(), self.random_object(&key))] {
+                self.servers[2].create(&key, object).expect("the server is empty");
+                self.rules.record_local_change(2, &key, self.now);
+            }
+        }
     }
 
     fn delete_as_user(&mut self, key: &ObjectKey) {
@@ -132,12 +158,12 @@ impl Simulation {
             let names = if self.random.percent(60) { all } else { vec!["c1".to_owned(), "c2".to_owned()] };
             annotations["signpost.dev/clusters"] = json!(names.join(","));
         }
-        if self.random.percent(50) {
-            annotations["signpost.dev/on-cluster-loss"] = json!("replace");
+        if self.random.percent(40) {
+            annotations["signpost.dev/on-cluster-loss"] = json!(self.random.choose(&["replace", "replace", "keep"]));
         } else if self.random.percent(20) {
             annotations["signpost.dev/on-cluster-loss"] = json!("autoscaled");
         }
-        if self.random.percent(15) && !kind.stays_at_home() {
+        if self.random.percent(15) && !kind.refuses_weights() {
             annotations["signpost.dev/spread"] =
                 json!(r#"{"*": {"weight": 1}, "c1": {"weight": 2, "minReplicas": 1}}"#);
         } else if self.random.percent(5) {
@@ -180,6 +206,11 @@ impl Simulation {
                 if kind == Kind::Deployment && self.random.percent(50) {
                     let limits = json!({"maxUnavailable": 1, "maxSurge": 0});
                     object["spec"]["strategy"] = json!({"type": "RollingUpdate", "rollingUpdate": limits});
+                }
+                if kind == Kind::StatefulSet {
+                    let policy = self.random.choose(&["Delete", "Retain"]);
+                    object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] = json!(policy);
+                    object["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
                 }
                 object["spec"]["replicas"] = json!(self.random.below(9));
                 object["spec"]["selector"] =

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
+use super::data::Volumes;
 use super::{BROKEN, MIRROR, NAMESPACE, OTHER_FINALIZER};
 use crate::model::{FIELD_MANAGER, FederatedObject, Kind, MemberObject, ObjectKey, Revision, is_final};
 use crate::request::Failure;
@@ -23,6 +24,7 @@ pub struct ApiServer {
     pub objects: BTreeMap<ObjectKey, Arc<StoredObject>>,
     /// All changes, for watches.
     pub changes: Vec<Change>,
+    pub volumes: Volumes,
 }
 
 /// Object in the form of the API and as the controller reads it.
@@ -55,6 +57,13 @@ pub struct Backup {
 impl StoredObject {
     pub fn uid(&self) -> &str {
         self.value["metadata"]["uid"].as_str().expect("stored objects have a UID")
+    }
+
+    pub fn is_copy_of(&self, federated: &FederatedObject) -> bool {
+        self.member
+            .as_ref()
+            .and_then(|member| member.mark.as_ref())
+            .is_some_and(|mark| mark.source_uid == federated.uid)
     }
 
     pub fn is_deleted(&self) -> bool {
@@ -115,8 +124,8 @@ impl ApiServer {
     pub fn new(number: usize, has_mirror: bool) -> ApiServer {
         // The revisions of all API servers differ, so that they cannot be confused.
         let revision = 1_000 * number as Revision;
-        let (objects, changes) = Default::default();
-        let mut server = ApiServer { number, revision, created: 0, has_mirror, objects, changes };
+        let (objects, changes, volumes) = Default::default();
+        let mut server = ApiServer { number, revision, created: 0, has_mirror, objects, changes, volumes };
         for name in ["default", NAMESPACE] {
             server.create(&ObjectKey::new(Kind::Namespace, "", name), json!({})).expect("the server is empty");
         }
@@ -220,7 +229,11 @@ impl ApiServer {
         }
         let mut new = Value::clone(&stored.value);
         merge(&mut new, &applied, &stored.applied);
-        if new["spec"]["replicas"] != stored.value["spec"]["replicas"] {
+        let replicas = &stored.value["spec"]["replicas"];
+        if applied["spec"]["replicas"].is_null() && stored.member.as_ref().is_some_and(|one| one.is_autoscaled) {
+            // The controller does not own the field, so it stays.
+            new["spec"]["replicas"] = replicas.clone();
+        } else if new["spec"]["replicas"] != *replicas || *replicas == 0 {
             set_replicas_owner(&mut new, None);
         }
         Ok(self.write(key, new, Some(applied)).unwrap_or(stored))
@@ -256,6 +269,9 @@ impl ApiServer {
         match &after {
             Some(after) => drop(self.objects.insert(key.clone(), after.clone())),
             None => drop(self.objects.remove(key)),
+        }
+        if self.number > 0 {
+            self.update_volumes(key, after.as_ref().map(|after| &*after.value));
         }
         self.changes.push(Change { key: key.clone(), before, after: after.clone() });
         if is_removed && !key.namespace.is_empty() {
@@ -325,7 +341,11 @@ pub fn set_replicas_owner(object: &mut Value, autoscaler: Option<&str>) {
         "manager": FIELD_MANAGER, "operation": "Apply", "fieldsType": "FieldsV1",
         "fieldsV1": {"f:spec": {"f:template": {}}},
     })];
-    if let Some(manager) = autoscaler {
+    if autoscaler.is_none() {
+        entries[0]["fieldsV1"]["f:spec"]["f:replicas"] = json!({});
+    }
+    // Nobody owns a 0 that was written to the subresource.
+    if let Some(manager) = autoscaler.filter(|_| object["spec"]["replicas"] != 0) {
         entries.push(json!({
             "manager": manager, "operation": "Update", "subresource": "scale", "fieldsType": "FieldsV1",
             "fieldsV1": {"f:spec": {"f:replicas": {}}},

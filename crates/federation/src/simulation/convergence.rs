@@ -24,6 +24,7 @@ impl Simulation {
         // A rollout may reach one cluster after the other, and a namespace may have moved or be moving.
         let is_delayed = federated.budget.is_some()
             || self.is_any_dead()
+            || self.waits_for_all_members(federated) && self.plan.has_fault(since, self.now, |_| true)
             || !self.history.is_unchanged(&key.namespace, self.now + 5_000 - PROGRESS_TIME);
         if federated.is_deleted || is_delayed || self.has_leader_fault(since) {
             return Ok(());
@@ -43,6 +44,12 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+
+    /// Reports whether the object waits for a search for data in all members.
+    fn waits_for_all_members(&self, federated: &FederatedObject) -> bool {
+        let adopts = federated.placement.as_ref().is_ok_and(|own| own.adopt == Some(true));
+        federated.is_stateful || federated.key.kind == Kind::Namespace && adopts
     }
 
     /// Checks that a deletion is complete, although clusters may be dead.
@@ -114,9 +121,15 @@ impl Simulation {
         // Someone in the cluster has changed the object so often that the controller leaves it.
         let is_left =
             self.rules.local_changes(server, key) >= MAX_LOCAL_CHANGES || self.held.contains(&(server, key.clone()));
-        let is_wanted = self.planned_replicas(server, federated).is_some()
-            && !(key.kind == WIDGET && self.plan.without_widgets == Some(server))
-            && !(key.kind == Kind::Job && self.has_run(federated));
+        // State waits for a confirmation if a local user has deleted it, or if a restore has undone its deletion.
+        let is_lost = federated.is_stateful
+            && self.servers[server].get(key).is_none()
+            && (self.rules.local_changes(server, key) > 0 || self.rules.was_deleted(&federated.uid));
+        let is_withheld = is_lost
+            || key.kind == WIDGET && self.plan.without_widgets == Some(server)
+            || key.kind.has_replicas() && self.lacks_custom_resource(server, &key.namespace)
+            || key.kind == Kind::Job && self.has_run(federated);
+        let is_wanted = self.planned_replicas(server, federated).is_some() && !is_withheld;
         if !is_wanted || (key.kind != Kind::Namespace && !has_namespace) || is_left {
             return Ok(());
         }
@@ -130,10 +143,18 @@ impl Simulation {
             Some(_) if source_uid(stored).is_some_and(|uid| self.rules.is_obsolete(uid)) => {
                 Err(format!("{name} still has the deleted predecessor"))
             }
-            Some(_) | None if placement.adopt => Err(format!("is not adopted in {name}")),
+            Some(_) | None if placement.adopt == Some(true) => Err(format!("is not adopted in {name}")),
             // The user sees the condition `AlreadyExists`.
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Reports whether a member lacks a custom resource of the namespace, so that no workload may move there.
+    fn lacks_custom_resource(&self, server: usize, namespace: &str) -> bool {
+        let has_copy = |one: &FederatedObject| {
+            self.servers[server].get(&one.key).is_some_and(|copy| copy.is_marked() && copy.is_copy_of(one))
+        };
+        self.objects_in(namespace).any(|one| one.has_operator && !has_copy(one))
     }
 
     /// Reports whether a Job has started in any member, even if the federation API does not show it.
@@ -154,7 +175,8 @@ impl Simulation {
     fn has_unfinished_move(&self, federated: &FederatedObject) -> bool {
         let lacks_copy = |one: &FederatedObject, server: usize| {
             let copy = self.servers[server].get(&one.key).and_then(|stored| source_uid(stored));
-            self.planned_replicas(server, one).is_some() && copy != Some(&*one.uid)
+            self.planned_replicas(server, one).is_some()
+                && (copy != Some(&*one.uid) || self.lacks_custom_resource(server, &one.key.namespace))
         };
         let mut workloads = self.objects_in(&federated.key.namespace).filter(|one| one.key.kind.has_replicas());
         workloads.any(|one| self.is_disturbed(one) || (1..self.servers.len()).any(|server| lacks_copy(one, server)))

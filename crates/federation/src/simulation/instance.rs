@@ -8,7 +8,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::api_server::{Change, StoredObject};
-use super::{Fault, Flight, MINUTE, Millis, NAMESPACE, Rule, SECOND, Simulation, Step, Violation, WIDGET, violation};
+use super::{
+    DATABASE, Fault, Flight, MINUTE, Millis, NAMESPACE, Rule, SECOND, Simulation, Step, Violation, WIDGET, violation,
+};
 use crate::controller::{CONFIRMATION_ANNOTATION, Controller, Event, Settings};
 use crate::model::{ClusterLabels, Kind, ObjectKey, Revision};
 use crate::request::{Failure, FailureReason, MemberRequest, Refusal, Request, Response, Target};
@@ -66,7 +68,7 @@ impl Instance {
 }
 
 fn all_kinds() -> BTreeSet<Kind> {
-    Kind::KNOWN.into_iter().chain([WIDGET]).collect()
+    Kind::KNOWN.into_iter().chain([WIDGET, DATABASE]).collect()
 }
 
 fn settings() -> Settings {
@@ -377,6 +379,7 @@ impl Simulation {
         } else {
             let before = self.servers[server].get(key).cloned();
             let contained = self.check_contained(&flight);
+            let volumes = self.servers[server].volumes.clone();
             let result = self.servers[server].execute(key, request, self.plan.capacity(server));
             let after = self.servers[server].get(key).cloned();
             let is_same = match (&before, &after) {
@@ -390,6 +393,7 @@ impl Simulation {
             }
             if server > 0 && !is_same {
                 contained?;
+                self.check_data(&flight, &volumes, before.as_deref())?;
                 self.check_effect(&flight, before.as_deref(), after.as_deref())?;
             }
             result
@@ -422,7 +426,7 @@ fn watch_event(target: &Target, change: &Change) -> Option<Event> {
     let key = key.clone();
     match target {
         Target::Federation => match (after, before) {
-            (Some(after), _) => after.federated.clone().map(Event::FederatedStored),
+            (Some(after), _) => after.federated.clone().map(Box::new).map(Event::FederatedStored),
             (None, before) => {
                 let uid = before.as_ref()?.federated.as_ref()?.uid.clone();
                 Some(Event::FederatedRemoved { key, uid })

@@ -14,6 +14,7 @@
 mod actors;
 mod api_server;
 mod convergence;
+mod data;
 mod faults;
 mod instance;
 mod placement;
@@ -55,14 +56,21 @@ const LEASE_RENEWAL: Millis = 5 * SECOND;
 const NAMESPACE: &str = "signpost";
 /// Finalizer of another controller in the members.
 const OTHER_FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
-/// Custom resource. Some members lack its definition.
+/// Custom resource that only configures something. Some members lack its definition.
 const WIDGET: Kind = Kind::Other(&Resource {
-    api_version: "example.com/v1",
+    api_version: "example.signpost.dev/v1",
     name: "Widget",
     plural: "widgets",
     is_namespaced: true,
     has_status: true,
-    has_scale: false,
+});
+/// Custom resource of an unknown kind, whose operator keeps a volume for it.
+const DATABASE: Kind = Kind::Other(&Resource {
+    api_version: "example.com/v1",
+    name: "Database",
+    plural: "databases",
+    is_namespaced: true,
+    has_status: true,
 });
 /// Prefix that the admission control of some members adds to each image.
 const MIRROR: &str = "mirror/";
@@ -180,6 +188,7 @@ struct Simulation {
     held: BTreeSet<(usize, ObjectKey)>,
     rules: Rules,
     history: placement::History,
+    data: data::DataHistory,
     /// Last events.
     trace: VecDeque<String>,
     /// Maximum length of `trace`; 0 if nobody reads it.
@@ -208,6 +217,7 @@ impl Simulation {
             held: BTreeSet::new(),
             rules: Rules::new(),
             history: placement::History::default(),
+            data: data::DataHistory::default(),
             trace: VecDeque::new(),
             trace_length,
             plan,
@@ -218,6 +228,7 @@ impl Simulation {
             simulation.push(from, Step::FaultStart(n));
             simulation.push(until, Step::FaultEnd(n));
         }
+        simulation.install_local_database();
         simulation.push(0, Step::UserAction);
         simulation.push(MINUTE, Step::LocalAction);
         simulation.push(0, Step::ElectLeader);
@@ -324,6 +335,7 @@ impl Simulation {
                     self.announce(instance, server, key.kind, position);
                 }
                 self.record_for_placement(server, position - 1);
+                self.record_for_data(server, &key);
                 if server == 0 {
                     if let Some(object) = after.as_ref().and_then(|after| after.federated.as_ref())
                         && self.rules.record_federated(object)

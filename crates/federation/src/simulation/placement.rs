@@ -60,7 +60,7 @@ impl Simulation {
         all.filter(move |one| *one.key.namespace == *namespace && one.placement.as_ref().is_ok_and(|p| !p.is_local))
     }
 
-    fn namespace_placement(&self, name: &str) -> Option<&Placement> {
+    pub(super) fn namespace_placement(&self, name: &str) -> Option<&Placement> {
         self.servers[0].get(&ObjectKey::namespace(name))?.federated.as_ref()?.placement.as_ref().ok()
     }
 
@@ -70,7 +70,7 @@ impl Simulation {
         let names =
             self.targets.iter().filter_map(|target| if let Target::Member(name) = target { Some(name) } else { None });
         let clusters: Vec<LayoutCluster> =
-            names.map(|name| LayoutCluster { name, labels: &labels, is_reachable: true, is_lost: false }).collect();
+            names.map(|name| LayoutCluster { name, labels: &labels, is_lost: false, unserved: None }).collect();
         let name = clusters[server - 1].name;
         if namespace.is_empty() {
             return Assignment::selected_by(federated.placement.as_ref().ok()?, clusters.into_iter())
@@ -78,7 +78,12 @@ impl Simulation {
                 .then_some(0);
         }
         let objects: Vec<&FederatedObject> = self.objects_in(namespace).collect();
-        let layout = Layout::new(namespace, self.namespace_placement(namespace)?, &objects, |_| true, &clusters);
+        let layout = Layout::new(
+            self.servers[0].get(&ObjectKey::namespace(namespace))?.federated.as_ref()?,
+            &objects,
+            |_| true,
+            &clusters,
+        );
         let assignment = layout.assign(federated, clusters.iter().copied());
         assignment
             .divide(federated, |_| Some(u32::MAX))
@@ -132,13 +137,27 @@ impl Simulation {
         else {
             return Ok(());
         };
-        let position =
-            namespace.order.iter().position(|name| self.targets[server] == Target::Member(name.as_str().into()));
+        // The home follows the data, or the user's choice, a moment before the Namespace shows it.
+        let cluster = format!("c{server}");
+        if self
+            .objects_in(&key.namespace)
+            .filter_map(|one| one.data.as_ref())
+            .any(|one| one.copies.keys().eq([&cluster]))
+            || namespace.order.first() == Some(&cluster)
+        {
+            return Ok(());
+        }
+        let position = namespace
+            .recorded_order
+            .iter()
+            .position(|name| self.targets[server] == Target::Member(name.as_str().into()));
         let is_each = namespace.spread.as_ref().is_some_and(|spread| spread.is_each);
         let Some(position) = position.filter(|position| *position > 0 && !own.is_explicit() && !is_each) else {
             return Ok(());
         };
-        let is_pinned = key.kind.is_stateful() || key.kind == Kind::CronJob && !self.is_any_dead();
+        let may_move =
+            own.on_cluster_loss.or(namespace.on_cluster_loss) == Some(OnClusterLoss::Replace) && self.is_any_dead();
+        let is_pinned = source.is_stateful || key.kind == Kind::CronJob && !may_move;
         if before.is_none() && is_pinned {
             return violation(Rule::RunsOnce, format!("{key}: is created outside its home"));
         }
@@ -191,7 +210,7 @@ impl Simulation {
         let is_short =
             |object: &FederatedObject| object.replicas.is_some_and(|count| (1..=position).contains(&(count as usize)));
         let mut followers = old().filter(|object| object.placement.as_ref().is_ok_and(|own| !own.is_explicit()));
-        followers.find(|one| one.key.kind.is_stateful() || is_short(one) && has_service(one)).map(|object| &object.key)
+        followers.find(|one| one.is_stateful || is_short(one) && has_service(one)).map(|object| &object.key)
     }
 
     /// Checks that a workload does not leave a cluster in which it has long been ready, merely because of other objects.

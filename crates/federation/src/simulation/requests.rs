@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::api_server::{ApiServer, StoredObject, set_replicas_owner};
-use crate::model::{FEDERATION_LABEL, IntoJson, Kind, ObjectKey, SOURCE_UID_ANNOTATION};
+use crate::model::{FEDERATION_LABEL, IntoJson, Kind, ObjectKey, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION, is_final};
 use crate::request::{
     Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Request, Response,
 };
-use crate::template::release_patch;
+use crate::template::{release_patch, scale_patch};
 
 impl ApiServer {
     /// Executes a request. `capacity` is the number of pods of each workload that the cluster can run.
@@ -22,12 +22,16 @@ impl ApiServer {
 
     fn execute_member(&mut self, key: &ObjectKey, request: &MemberRequest, capacity: u32) -> Result<Response, Failure> {
         match request {
+            MemberRequest::Create { object } if self.get(key).is_some_and(|one| one.may_return()) => {
+                self.adopt(key, object)
+            }
             MemberRequest::Create { object } | MemberRequest::Update { object } => {
                 self.apply(key, object).map(response)
             }
-            MemberRequest::Scale { precondition, replicas } => {
+            MemberRequest::Scale { precondition, replicas, source } => {
                 let mut object = Value::clone(&self.find(key, precondition)?.ok_or(Failure::Stale)?.value);
-                object["spec"]["replicas"] = json!(replicas);
+                let patch = scale_patch(&object, *replicas, *source);
+                merge_patch(&mut object, &patch);
                 set_replicas_owner(&mut object, None);
                 Ok(self.write(key, object, None).map_or(Response::Gone, response))
             }
@@ -39,10 +43,11 @@ impl ApiServer {
                 self.delete(key);
                 Ok(self.get(key).cloned().map_or(Response::Gone, response))
             }
-            MemberRequest::Release { precondition } => {
+            MemberRequest::FindData { .. } => Ok(Response::Data(self.find_data(key))),
+            MemberRequest::Release { precondition, may_return } => {
                 let Some(stored) = self.find(key, precondition)? else { return Ok(Response::Gone) };
                 let mut object = Value::clone(&stored.value);
-                merge_patch(&mut object, &release_patch(&stored.value));
+                merge_patch(&mut object, &release_patch(&stored.value, may_return.then_some("test")));
                 Ok(self.write(key, object, Some(Value::Null)).map_or(Response::Gone, response))
             }
             MemberRequest::CountUnschedulable { .. } => {
@@ -70,6 +75,10 @@ impl ApiServer {
             }
             object["metadata"].as_object_mut().expect("the controller sends metadata").remove("resourceVersion");
         }
+        if key.kind.runs_once() && is_final(&stored.value["status"]) && source(&object) != source(&stored.value) {
+            self.delete(key);
+            return Err(Failure::Stale);
+        }
         if key.kind.has_replicas() && object["spec"]["replicas"].is_null() {
             object["spec"]["replicas"] = stored.value["spec"]["replicas"].clone();
         }
@@ -79,7 +88,13 @@ impl ApiServer {
     /// Returns the names of the objects in a namespace that do not belong to the federation.
     pub fn foreign_objects(&self, namespace: &str) -> Vec<String> {
         let inside = self.objects.iter().filter(|(key, _)| *key.namespace == *namespace);
-        inside.filter(|(_, stored)| !stored.is_marked()).map(|(key, _)| key.to_string()).collect()
+        let claims = self.volumes.keys().filter(|key| key.kind == Kind::StatefulSet && *key.namespace == *namespace);
+        inside
+            .filter(|(_, stored)| !stored.is_marked())
+            .map(|(key, _)| key)
+            .chain(claims)
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Returns the object, `None` if it is missing, or an error if it has another identity or version.
@@ -109,6 +124,7 @@ impl ApiServer {
                 let stored = self.find(key, precondition)?.ok_or(Failure::Stale)?;
                 let mut object = Value::clone(&stored.value);
                 merge_patch(&mut object["status"], status);
+                set_status_owner(key.kind, &mut object);
                 Ok(self.write(key, object, None).map_or(Response::Gone, response))
             }
             FederationRequest::Store { object } => {
@@ -158,15 +174,30 @@ impl ApiServer {
                 object["status"]["loadBalancer"]["ingress"] = json!([{"ip": format!("192.0.2.{number}")}]);
             }
             Kind::Namespace | Kind::ConfigMap | Kind::Secret | Kind::Service => {}
-            _ => object["status"] = json!({"observedGeneration": object["metadata"]["generation"]}),
+            kind => {
+                object["status"] = json!({"observedGeneration": object["metadata"]["generation"], "phase": "Bound"});
+                set_status_owner(kind, object);
+            }
         });
     }
 }
 
 impl StoredObject {
+    /// Reports whether the federation has released the object, and may take it back.
+    pub fn may_return(&self) -> bool {
+        !self.is_marked() && !self.value["metadata"]["annotations"][RELEASED_ANNOTATION].is_null()
+    }
+
     /// Reports whether the object carries the label of the federation.
     pub fn is_marked(&self) -> bool {
         !self.value["metadata"]["labels"][FEDERATION_LABEL].is_null()
+    }
+}
+
+/// Records that the status of a custom resource was written.
+fn set_status_owner(kind: Kind, object: &mut Value) {
+    if kind.is_custom() {
+        object["metadata"]["managedFields"] = json!([{"manager": "operator", "subresource": "status"}]);
     }
 }
 

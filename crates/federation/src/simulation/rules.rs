@@ -30,7 +30,7 @@ pub enum Rule {
     ForeignIsKept,
     /// 5: fields that the federation API has allocated do not reach the members.
     AllocatedStays,
-    /// 6: replicas of autoscalers are not overwritten.
+    /// 6: replicas of autoscalers are overwritten only by a new federated number, or when the workload leaves the cluster.
     AutoscalerDecides,
     /// 7: deletions complete without a dead cluster, and spare newer objects.
     DeletionCompletes,
@@ -42,6 +42,10 @@ pub enum Rule {
     NewerIsKept,
     /// Nothing runs more often than its author asked for, and volumes stay in the home of their namespace.
     RunsOnce,
+    /// No contents are lost without a user's deletion, and no state starts empty again without a user's confirmation.
+    DataIsKept,
+    /// State with a single instance is not started while another member runs it.
+    StateRunsOnce,
     /// No workload goes to a cluster in which a Service can have no endpoints. If some are missing, the user is warned.
     PartsStayTogether,
     /// Replicas that have been ready for five minutes stay if another object limits the width.
@@ -143,6 +147,11 @@ impl Rules {
         self.deleted.get(source_uid).is_some_and(|deletion| !deletion.is_orphaned && !deletion.is_lost)
     }
 
+    /// Reports whether a user has ever deleted the federated object.
+    pub fn was_deleted(&self, uid: &str) -> bool {
+        self.deleted.contains_key(uid)
+    }
+
     /// Records that the federation API has lost data.
     pub fn record_restore(&mut self, servers: &[ApiServer]) {
         self.is_restored = true;
@@ -197,12 +206,16 @@ impl Rules {
         let (old, new) = (mark(before).filter(|_| before.is_marked()), mark(after));
         let Some(new) = new.filter(|_| after.is_marked()) else { return Ok(()) };
         let is_own = old.as_ref().is_some_and(|old| old.source_uid == new.source_uid);
-        if is_own {
+        if is_own || before.may_return() {
             return Ok(());
         }
-        let may_adopt = self.source(after).is_some_and(|source| source.placement.as_ref().is_ok_and(|p| p.adopt));
+        let namespace = ObjectKey::namespace(&key.namespace);
+        let mut sources =
+            self.source(after).into_iter().chain(self.versions.values().filter(|one| one.key == namespace));
+        let may_adopt = sources.any(|source| source.placement.as_ref().is_ok_and(|p| p.adopt == Some(true)));
         let is_successor = old.as_ref().is_some_and(|old| self.deleted.contains_key(&old.source_uid));
-        if !may_adopt && !is_successor {
+        // The federation API may have lost the source while the request was under way.
+        if !may_adopt && !is_successor && self.source(after).is_some() {
             return violation(Rule::ForeignIsKept, format!("{key}: takes an object with the mark {old:?}"));
         }
         if !before.is_marked() {
@@ -229,7 +242,8 @@ impl Rules {
             let (old, new) = (old_mark.source_revision, new_mark.source_revision);
             return violation(Rule::NewerIsKept, format!("{key}: overwrites revision {old} with {new}"));
         }
-        if old.is_autoscaled && old.replicas != new.replicas {
+        let is_overruled = old_mark.source_replicas != new_mark.source_replicas || new.replicas == Some(0);
+        if old.is_autoscaled && old.replicas != new.replicas && !is_overruled {
             return violation(Rule::AutoscalerDecides, format!("{key}: overwrites {:?} replicas", old.replicas));
         }
         if is_held && old_mark.template_hash == new_mark.template_hash && old.replicas == new.replicas {
@@ -255,7 +269,12 @@ impl Simulation {
         request: &Request,
     ) -> Result<(), Violation> {
         let Request::Member(request) = request else { return Ok(()) };
-        let is_read = matches!(request, MemberRequest::CountUnschedulable { .. } | MemberRequest::FindForeignObjects);
+        let is_read = matches!(
+            request,
+            MemberRequest::CountUnschedulable { .. }
+                | MemberRequest::FindData { .. }
+                | MemberRequest::FindForeignObjects
+        );
         if !is_read && self.instances[instance].knows_federation() && self.is_loss_visible(instance) {
             return violation(Rule::MissingIsNotDeleted, format!("{key}: write after a restore: {request:?}"));
         }
@@ -264,7 +283,10 @@ impl Simulation {
         {
             return violation(Rule::NewerIsKept, format!("{key}: update without UID and resourceVersion"));
         }
-        if matches!(request, MemberRequest::Delete { .. }) && instance == self.leader && self.has_successor(server, key)
+        if matches!(request, MemberRequest::Delete { .. })
+            && instance == self.leader
+            && !key.kind.runs_once()
+            && self.has_successor(server, key)
         {
             return violation(Rule::DeletionCompletes, format!("{key}: deletes what a new object takes over"));
         }
@@ -337,6 +359,7 @@ impl Simulation {
             }
             MemberRequest::Release { .. }
             | MemberRequest::CountUnschedulable { .. }
+            | MemberRequest::FindData { .. }
             | MemberRequest::FindForeignObjects => return Ok(()),
             MemberRequest::Create { object } | MemberRequest::Update { object } | MemberRequest::Adopt { object } => {
                 object
@@ -387,8 +410,10 @@ impl Simulation {
     fn may_replace(&self, federated: &FederatedObject) -> bool {
         let namespace = self.servers[0].get(&ObjectKey::namespace(&federated.key.namespace));
         let mut objects = [federated].into_iter().chain(namespace.and_then(|stored| stored.federated.as_ref()));
-        let is_wanted =
-            objects.any(|one| one.placement.as_ref().is_ok_and(|p| p.on_cluster_loss == Some(OnClusterLoss::Replace)));
+        let is_wanted = match objects.find_map(|one| one.placement.as_ref().ok()?.on_cluster_loss) {
+            Some(policy) => policy == OnClusterLoss::Replace,
+            None => self.objects_in(&federated.key.namespace).all(|one| !one.is_stateful),
+        };
         let dead = self.verdicts.iter().filter(|(is_dead, since)| *is_dead && since + NOTICE_TIME <= self.now).count();
         is_wanted && self.is_any_dead() && dead * 2 <= self.plan.capacities.len()
     }
@@ -396,6 +421,11 @@ impl Simulation {
     /// Reports whether an instance may consider a cluster dead. The instances learn the verdicts of the majority with a delay.
     pub(super) fn is_any_dead(&self) -> bool {
         self.verdicts.iter().any(|(is_dead, since)| *is_dead || *since > 0 && since + NOTICE_TIME > self.now)
+    }
+
+    /// Reports whether an autoscaler decides how many replicas a member needs.
+    fn has_autoscaler(&self, server: usize, key: &ObjectKey) -> bool {
+        self.servers[server].get(key).and_then(|stored| stored.member.as_ref()).is_some_and(|one| one.is_autoscaled)
     }
 
     /// Checks that a decrease leaves enough ready replicas.
@@ -406,10 +436,13 @@ impl Simulation {
         before: Option<&StoredObject>,
         after: &StoredObject,
     ) -> Result<(), Violation> {
-        let Some(before) = before.filter(|before| before.ready() > after.ready()) else { return Ok(()) };
+        // A StatefulSet stops before it starts elsewhere.
+        let is_stop = key.kind == Kind::StatefulSet && after.replicas() == 0;
+        let Some(before) = before.filter(|before| before.ready() > after.ready() && !is_stop) else { return Ok(()) };
         let since = self.now.saturating_sub(NOTICE_TIME);
         let is_disturbed = |server: usize| {
             self.rules.has_local_change(server, key, since)
+                || self.has_autoscaler(server, key)
                 || self.plan.has_fault(since, self.now, |fault| {
                     matches!(fault, Fault::MemberDown { cluster } | Fault::MemberSlow { cluster } if *cluster == server)
                         || matches!(fault, Fault::Deposed)

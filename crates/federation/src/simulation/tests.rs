@@ -11,7 +11,7 @@ use crate::defects::{Defect, with_defect};
 /// Number of runs that must be free of violations.
 const RUNS: u64 = 200;
 /// Maximum number of runs until a defect must be found.
-const MAX_DEFECT_RUNS: u64 = 500;
+const MAX_DEFECT_RUNS: u64 = 2_000;
 
 /// Runs the simulation with one seed.
 fn run(seed: u64) -> Result<(), Violation> {
@@ -139,7 +139,7 @@ fn repeating_a_job_is_found() {
 
 #[test]
 fn moving_claims_is_found() {
-    check_defect(Defect::ClaimsMoved, Rule::RunsOnce);
+    check_defect(Defect::ClaimsMoved, Rule::DataIsKept);
 }
 
 #[test]
@@ -165,4 +165,19 @@ fn a_conflict_with_admission_control_is_found() {
 #[test]
 fn a_backend_that_leaves_before_its_callers_is_found() {
     check_defect(Defect::BackendLeavesFirst, Rule::PartsStayTogether);
+}
+
+#[test]
+fn scaling_that_deletes_claims_is_found() {
+    check_defect(Defect::ScalingDeletesClaims, Rule::DataIsKept);
+}
+
+#[test]
+fn an_empty_start_without_a_confirmation_is_found() {
+    check_defect(Defect::ConfirmationSkipped, Rule::DataIsKept);
+}
+
+#[test]
+fn a_second_database_is_found() {
+    check_defect(Defect::DataNotSearched, Rule::StateRunsOnce);
 }

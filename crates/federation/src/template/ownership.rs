@@ -6,7 +6,9 @@
 use serde_json::{Map, Value, json};
 
 use super::MARKS;
-use crate::model::{FEDERATION_LABEL, FIELD_MANAGER, Json};
+use crate::model::{
+    ADOPTED_ANNOTATION, FEDERATION_LABEL, FIELD_MANAGER, Json, RELEASED_ANNOTATION, SOURCE_REPLICAS_ANNOTATION,
+};
 
 /// Fields of `spec` that are specific to a member cluster. They keep their values when the federation adopts an object.
 const CLUSTER_FIELDS: [&str; 14] = [
@@ -41,12 +43,30 @@ pub fn has_user_set(object: &Json<'_>, path: &[&str]) -> bool {
 /// Reports whether an autoscaler wrote `spec.replicas` last. Autoscalers and `kubectl scale` use the subresource
 /// `scale`.
 pub fn is_autoscaled(object: &Json<'_>) -> bool {
-    managed_spec_fields(object).any(|(manager, subresource, spec)| {
-        subresource == "scale"
-            && !spec.get("f:replicas").is_null()
-            && !manager.starts_with("kubectl")
-            && manager != FIELD_MANAGER
+    let mut owners = managed_spec_fields(object).filter(|(_, _, spec)| !spec.get("f:replicas").is_null()).peekable();
+    if owners.peek().is_none() {
+        // A Scale object omits the number 0, so a write of 0 leaves the field without an owner.
+        return object.get("spec").get("replicas").as_u64() == Some(0) && has_manager(object, FIELD_MANAGER);
+    }
+    owners.any(|(manager, subresource, _)| {
+        subresource == "scale" && !manager.starts_with("kubectl") && manager != FIELD_MANAGER
     })
+}
+
+/// Reports whether anybody has written the subresource `status`.
+pub fn has_written_status(object: &Json<'_>) -> bool {
+    managed_spec_fields(object).any(|(_, subresource, _)| subresource == "status")
+}
+
+/// Reports whether the object has field managers, and none of them is a part of Kubernetes.
+pub fn is_from_user(object: &Json<'_>) -> bool {
+    managed_spec_fields(object).next().is_some() && !is_from_kubernetes(object)
+}
+
+/// Reports whether the API server or the controller manager has created the object.
+pub fn is_from_kubernetes(object: &Json<'_>) -> bool {
+    let managers = ["kube-apiserver", "kube-controller-manager", "api-priority-and-fairness-config-producer-v1"];
+    managers.into_iter().any(|manager| has_manager(object, manager))
 }
 
 /// Reports whether `manager` has written to the object itself, as opposed to a subresource.
@@ -91,9 +111,13 @@ pub fn adoption_patch(object: &Value) -> Option<Value> {
 }
 
 /// Returns the merge patch that detaches a member's object from the federation. It removes the federation's label,
-/// annotations and field ownership, and changes nothing else.
-pub fn release_patch(object: &Value) -> Value {
-    let marks: Map<String, Value> = MARKS.iter().map(|name| (name.to_string(), Value::Null)).collect();
+/// marks and field ownership. With `federation`, it notes that this federation may take the object back.
+pub fn release_patch(object: &Value, federation: Option<&str>) -> Value {
+    let mut marks: Map<String, Value> = MARKS.iter().map(|name| (name.to_string(), Value::Null)).collect();
+    marks.insert(RELEASED_ANNOTATION.to_owned(), json!(federation));
+    if federation.is_some() {
+        marks.remove(ADOPTED_ANNOTATION);
+    }
     let mut metadata = json!({"labels": {FEDERATION_LABEL: null}, "annotations": marks});
     let (ours, mut others): (Vec<Value>, Vec<Value>) =
         managed_fields(object).iter().cloned().partition(|entry| entry["manager"] == FIELD_MANAGER);
@@ -112,6 +136,15 @@ pub fn release_patch(object: &Value) -> Value {
         metadata["managedFields"] = without_empty(others);
     }
     json!({"metadata": metadata})
+}
+
+/// Returns the merge patch that sets the replicas of `object` and their [source](crate::model::Mark::source_replicas). It also
+/// ends an autoscaler's ownership, which would otherwise remain if the number stays the same.
+pub fn scale_patch(object: &Value, replicas: u32, source: Option<u32>) -> Value {
+    let entries = managed_fields(object).iter().filter(|entry| entry["subresource"] != "scale").cloned().collect();
+    let annotations = json!({SOURCE_REPLICAS_ANNOTATION: source.map(|number| number.to_string())});
+    let metadata = json!({"annotations": annotations, "managedFields": without_empty(entries)});
+    json!({"metadata": metadata, "spec": {"replicas": replicas}})
 }
 
 fn managed_fields(object: &Value) -> &[Value] {

@@ -7,11 +7,14 @@ use serde_json::Value;
 use serde_json_borrow::ObjectAsVec;
 
 use super::{Template, content_fields, ownership, user_metadata};
-use crate::annotations::{AnnotationError, ON_DELETE_ANNOTATION, Placement, SPREAD_ANNOTATION};
+use crate::annotations::{
+    AnnotationError, DataRecord, ON_DELETE_ANNOTATION, PROPAGATE_ANNOTATION, Placement, RECORDED_DATA_ANNOTATION,
+    SPREAD_ANNOTATION,
+};
 use crate::model::{
     ADOPTED_ANNOTATION, Balancer, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, FederatedObject,
-    IntoJson, Json, Kind, Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REVISION_ANNOTATION,
-    SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
+    IntoJson, Json, Kind, Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REPLICAS_ANNOTATION,
+    SOURCE_REVISION_ANNOTATION, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::rollout::Budget;
 
@@ -25,8 +28,8 @@ const CLUSTER_SECRET_LABEL: &str = "signpost.dev/cluster";
 /// Parses an object of the federation API. Returns `None` for objects that are never copied to member clusters: those of
 /// Kubernetes and Helm, and all in `own_namespaces`.
 ///
-/// If such an object has a finalizer that the controller must remove, it is returned anyway, with a
-/// [local](Placement::is_local) placement.
+/// If such an object has a finalizer that the controller must remove, or a user may expect a copy of it, it is returned
+/// anyway, with a [local](Placement::is_local) placement.
 pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces: &[&str]) -> Option<FederatedObject> {
     let object = object.into_json();
     let key = ObjectKey::of(kind, &object)?;
@@ -36,13 +39,27 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
     let finalizers: Vec<String> = finalizers.iter().filter_map(|f| f.as_str().map(str::to_owned)).collect();
     let is_deleted = !metadata.get("deletionTimestamp").is_null();
     let needs_change = |name: &str| name == FINALIZER || is_deleted && CASCADE_FINALIZERS.contains(&name);
-    let placement = match is_system_object(&key, &object, own_namespaces) {
-        true if !finalizers.iter().any(|finalizer| needs_change(finalizer)) => return None,
-        true => Ok(Placement { is_local: true, ..Placement::default() }),
-        false => read_placement(kind, annotations),
+    let uid = text(metadata.get("uid"))?;
+    let is_kept = annotations.get(PROPAGATE_ANNOTATION).as_str() == Some("false");
+    let (is_system, omission) = (is_system_object(&key, &object, own_namespaces), omission(&key, &object));
+    let is_copied = !is_system && omission.is_none();
+    let omission = omission.filter(|_| !is_system && !is_kept && ownership::is_from_user(&object));
+    // The annotation of a Namespace such as kube-system applies to the omitted objects in it.
+    let is_needed = omission.is_some()
+        || kind == Kind::Namespace && is_kept && SYSTEM_NAMESPACES.contains(&&*key.name)
+        || finalizers.iter().any(|finalizer| needs_change(finalizer));
+    let placement = match is_copied {
+        true => read_placement(kind, annotations),
+        false if is_needed => Ok(Placement { is_local: true, ..Placement::default() }),
+        false => return None,
     };
+    let [dependencies, optional_dependencies] = dependencies(&key, &object);
+    let data = annotations.get(RECORDED_DATA_ANNOTATION).as_str().and_then(|text| serde_json::from_str(text).ok());
+    let data = data.filter(|record: &DataRecord| *record.uid == *uid);
     Some(FederatedObject {
-        uid: text(metadata.get("uid"))?,
+        is_data_stored: data.is_some(),
+        data,
+        uid,
         revision: revision(metadata.get("resourceVersion"))?,
         generation: metadata.get("generation").as_i64(),
         is_deleted,
@@ -54,7 +71,16 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
         replicas: kind.has_replicas().then(|| replicas(spec).unwrap_or(1)),
         pod_selector: kind.is_divisible().then(|| pod_selector(spec.get("selector"))),
         pod_labels: pod_labels(kind, &object),
-        dependencies: dependencies(&key, &object),
+        dependencies,
+        optional_dependencies,
+        accounts: accounts(&key, &object),
+        min_replicas: kind.is_autoscaler().then(|| {
+            let fields = ["minReplicas", "idleReplicaCount", "minReplicaCount"];
+            fields.into_iter().find_map(|field| count(spec.get(field))).unwrap_or_default()
+        }),
+        is_stateful: kind.is_stateful(&[]),
+        has_operator: kind.is_custom() && ownership::has_written_status(&object),
+        omission,
         budget: Budget::read(kind, spec),
         is_load_balancer: kind == Kind::Service && spec.get("type").as_str() == Some("LoadBalancer"),
         status: object.get("status").into(),
@@ -65,7 +91,7 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
 
 fn read_placement(kind: Kind, annotations: &Json<'_>) -> Result<Placement, AnnotationError> {
     let placement = Placement::parse(texts(annotations))?;
-    if kind.stays_at_home() && placement.spread.as_ref().is_some_and(|spread| !spread.is_each) {
+    if kind.refuses_weights() && placement.spread.as_ref().is_some_and(|spread| !spread.is_each) {
         let kind = kind.name();
         return Err(AnnotationError(format!("{SPREAD_ANNOTATION}: a {kind} cannot be divided; valid value: each")));
     }
@@ -85,18 +111,19 @@ fn pod_labels(kind: Kind, object: &Json<'_>) -> Labels {
     texts(labels).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Returns [`FederatedObject::dependencies`].
-fn dependencies(key: &ObjectKey, object: &Json<'_>) -> Vec<ObjectKey> {
-    let (mut found, spec) = (Vec::new(), object.get("spec"));
-    if key.kind.is_workload() {
-        find_configuration(spec.get("template").get("spec"), &key.namespace, &mut found);
+/// Returns [`FederatedObject::dependencies`] and [`FederatedObject::optional_dependencies`].
+fn dependencies(key: &ObjectKey, object: &Json<'_>) -> [Vec<ObjectKey>; 2] {
+    let (mut found, spec) = ([Vec::new(), Vec::new()], object.get("spec"));
+    if let Some(path) = key.kind.pod_template_path() {
+        let pod = path.split('/').skip(1).fold(object, |value, field| value.get(field));
+        find_references(pod.get("spec"), &key.namespace, &mut found);
     } else if key.kind.is_autoscaler() {
-        let [kind, name] =
-            ["kind", "name"].map(|field| spec.get("scaleTargetRef").get(field).as_str().unwrap_or_default());
-        let kind = Kind::KNOWN.into_iter().find(|known| known.name() == kind);
-        found.extend(kind.map(|kind| ObjectKey::new(kind, &key.namespace, name)));
+        let [kind, name] = ["kind", "name"].map(|field| spec.get("scaleTargetRef").get(field).as_str());
+        // Only a ScaledObject may omit the kind.
+        let kind = Kind::KNOWN.into_iter().find(|known| known.name() == kind.unwrap_or("Deployment"));
+        found[0].extend(kind.zip(name).map(|(kind, name)| ObjectKey::new(kind, &key.namespace, name)));
     } else if key.kind.is_webhook() {
-        found.extend(object.get("webhooks").as_array().unwrap_or_default().iter().filter_map(|webhook| {
+        found[0].extend(elements(object.get("webhooks")).filter_map(|webhook| {
             let service = webhook.get("clientConfig").get("service");
             Some(ObjectKey::new(Kind::Service, service.get("namespace").as_str()?, service.get("name").as_str()?))
         }));
@@ -104,24 +131,37 @@ fn dependencies(key: &ObjectKey, object: &Json<'_>) -> Vec<ObjectKey> {
     found
 }
 
-/// Adds the ConfigMaps and Secrets to `found` without which a pod cannot start. `value` is any part of the pod's `spec`.
-fn find_configuration(value: &Json<'_>, namespace: &str, found: &mut Vec<ObjectKey>) {
-    for element in value.as_array().unwrap_or_default() {
-        find_configuration(element, namespace, found);
+/// Adds the required and the optional ConfigMaps, Secrets and claims of a pod to `found`. `value` is any part of its `spec`.
+fn find_references(value: &Json<'_>, namespace: &str, found: &mut [Vec<ObjectKey>; 2]) {
+    for element in elements(value) {
+        find_references(element, namespace, found);
     }
     for (field, value) in value.as_object().into_iter().flat_map(ObjectAsVec::iter) {
         let kind = match field {
             "configMap" | "configMapRef" | "configMapKeyRef" => Kind::ConfigMap,
             "secret" | "secretRef" | "secretKeyRef" => Kind::Secret,
+            "persistentVolumeClaim" => Kind::PersistentVolumeClaim,
             _ => {
-                find_configuration(value, namespace, found);
+                find_references(value, namespace, found);
                 continue;
             }
         };
-        let name = value.get("name").as_str().or(value.get("secretName").as_str());
-        let name = name.filter(|name| *name != ROOT_CERTIFICATES && value.get("optional").as_bool() != Some(true));
-        found.extend(name.map(|name| ObjectKey::new(kind, namespace, name)));
+        let name = ["name", "secretName", "claimName"].into_iter().find_map(|field| value.get(field).as_str());
+        let key = name.filter(|name| *name != ROOT_CERTIFICATES).map(|name| ObjectKey::new(kind, namespace, name));
+        found[usize::from(value.get("optional").as_bool() == Some(true))].extend(key);
     }
+}
+
+/// Returns [`FederatedObject::accounts`].
+fn accounts(key: &ObjectKey, object: &Json<'_>) -> Vec<String> {
+    if key.kind.is_workload() {
+        let name = object.get("spec").get("template").get("spec").get("serviceAccountName").as_str();
+        return vec![format!("{}/{}", key.namespace, name.unwrap_or("default"))];
+    }
+    let subjects = elements(object.get("subjects")).filter(|_| key.kind.is_cluster_role_binding());
+    subjects
+        .filter_map(|one| Some(format!("{}/{}", one.get("namespace").as_str()?, one.get("name").as_str()?)))
+        .collect()
 }
 
 /// Returns the names and values of labels or annotations.
@@ -149,11 +189,23 @@ fn pod_selector(selector: &Json<'_>) -> String {
     labels.map(|(key, value)| format!("{key}={}", text(value))).chain(expressions).collect::<Vec<_>>().join(",")
 }
 
-/// Reports whether the object belongs to Kubernetes, Helm, Signpost or another object, and so is never copied.
+/// Returns the reason why an object like this is never copied, if there is one.
+fn omission(key: &ObjectKey, object: &Json<'_>) -> Option<&'static str> {
+    if SYSTEM_NAMESPACES.contains(&&*key.namespace) {
+        Some("each member has its own namespace with this name")
+    } else if key.kind.group_and_name().0 == "coordination.k8s.io" {
+        Some("Leases are not copied")
+    } else {
+        (is_owned(object) && !is_manual_job(key.kind, object)).then_some("it has ownerReferences")
+    }
+}
+
+/// Reports whether the object belongs to Kubernetes, Helm or Signpost, and so is never copied.
 fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespaces: &[&str]) -> bool {
     let is_system = |namespace: &str| SYSTEM_NAMESPACES.contains(&namespace) || own_namespaces.contains(&namespace);
-    is_system(&key.namespace)
-        || is_owned(object) && !is_manual_job(key.kind, object)
+    let is_rollout_history = object.get("metadata").get("labels").get(SOURCE_UID_ANNOTATION).is_string();
+    own_namespaces.contains(&&*key.namespace)
+        || is_rollout_history
         || match key.kind.group_and_name() {
             ("", "Namespace") => is_system(&key.name),
             ("", "ConfigMap") => &*key.name == ROOT_CERTIFICATES,
@@ -164,9 +216,8 @@ fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespaces: &[&str])
             ("", "Service" | "Endpoints") | ("discovery.k8s.io", "EndpointSlice") => {
                 &*key.namespace == "default" && &*key.name == "kubernetes"
             }
-            ("coordination.k8s.io", _) => true,
             // Each API server creates its own, such as the ClusterRole `admin`.
-            _ => key.namespace.is_empty() && ownership::has_manager(object, "kube-apiserver"),
+            _ => key.namespace.is_empty() && ownership::is_from_kubernetes(object),
         }
 }
 
@@ -187,7 +238,7 @@ pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberOb
     if is_derived && !ownership::has_manager(object, FIELD_MANAGER) {
         return None;
     }
-    let metadata = object.get("metadata");
+    let (metadata, spec) = (object.get("metadata"), object.get("spec"));
     let user_metadata = user_metadata(metadata);
     let content: BTreeMap<&str, &Json<'_>> =
         content_fields(kind, object).chain([("metadata", &user_metadata)]).collect();
@@ -200,8 +251,15 @@ pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberOb
         is_federated: metadata.get("labels").get(FEDERATION_LABEL).is_string(),
         mark: read_mark(metadata.get("annotations")),
         content: content.into(),
-        replicas: replicas(object.get("spec")).filter(|_| kind.has_replicas()),
-        is_autoscaled: ownership::is_autoscaled(object),
+        replicas: replicas(spec).filter(|_| kind.has_replicas()),
+        is_autoscaled: kind.has_replicas() && ownership::is_autoscaled(object),
+        has_data: match kind {
+            Kind::PersistentVolumeClaim => matches!(object.get("status").get("phase").as_str(), Some("Bound" | "Lost")),
+            Kind::StatefulSet => elements(spec.get("volumeClaimTemplates")).next().is_some(),
+            _ => kind.is_custom(),
+        },
+        deletes_claims: spec.get("persistentVolumeClaimRetentionPolicy").get("whenScaled").as_str() == Some("Delete"),
+        has_operator: kind.is_custom() && ownership::has_written_status(object),
         status: read_status(kind, object),
     })
 }
@@ -211,6 +269,7 @@ fn read_mark(annotations: &Json<'_>) -> Option<Mark> {
         source_uid: text(annotations.get(SOURCE_UID_ANNOTATION))?,
         source_revision: revision(annotations.get(SOURCE_REVISION_ANNOTATION))?,
         template_hash: text(annotations.get(TEMPLATE_HASH_ANNOTATION))?,
+        source_replicas: annotations.get(SOURCE_REPLICAS_ANNOTATION).as_str().and_then(|text| text.parse().ok()),
         is_adopted: annotations.get(ADOPTED_ANNOTATION).as_str() == Some("true"),
     })
 }

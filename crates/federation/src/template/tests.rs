@@ -75,15 +75,7 @@ fn deployment(patch: Value) -> Value {
 fn other_kind(text: &str) -> Kind {
     let (api_version, name) = text.split_once(' ').unwrap();
     let is_namespaced = !name.starts_with("Cluster");
-    Kind::of(crate::kind::Resource {
-        api_version,
-        name,
-        plural: "others",
-        is_namespaced,
-        has_status: true,
-        has_scale: false,
-    })
-    .unwrap()
+    Kind::of(crate::kind::Resource { api_version, name, plural: "others", is_namespaced, has_status: true }).unwrap()
 }
 
 fn content(kind: Kind, object: &Value) -> Value {
@@ -95,7 +87,13 @@ fn member(kind: Kind, object: &Value) -> MemberObject {
 }
 
 fn mark(template: &Template) -> Mark {
-    Mark { source_uid: UID.into(), source_revision: 12, template_hash: template.hash.clone(), is_adopted: false }
+    Mark {
+        source_uid: UID.into(),
+        source_revision: 12,
+        template_hash: template.hash.clone(),
+        source_replicas: None,
+        is_adopted: false,
+    }
 }
 
 /// Returns the objects of testdata/round_trip.jsonl: each was read from a federation API, rendered, applied to a
@@ -239,7 +237,7 @@ fn the_limits_of_an_autoscaler_are_divided() {
     let kind = other_kind("autoscaling/v2 HorizontalPodAutoscaler");
     let template = Template::new(kind, &json!({"spec": {"minReplicas": 2, "maxReplicas": 8}}));
     let limits = [0, 1, 2, 3].map(|index| {
-        let variant = Variant { share: Some(Share { index, count: 3 }), ..Variant::default() };
+        let variant = Variant { share: Some(Share { index, count: 3, divides_maximum: true }), ..Variant::default() };
         let spec = template.render("world", &mark(&template), &variant, None)["spec"].take();
         format!("{} to {}", spec["minReplicas"], spec["maxReplicas"])
     });
@@ -265,7 +263,7 @@ fn idle_copies_start_no_pods_until_they_are_needed_again() {
             let copy = member(kind, &template.render("world", &mark(&template), &variants[written], Some(&version)));
             let differences = template.differences(&copy, &variants[wanted]);
             assert_eq!(differences.len(), usize::from(written != wanted), "{kind:?} {differences:?}");
-            assert!(differences.iter().all(|difference| difference.is_about_idling(kind)), "{differences:?}");
+            assert!(differences.iter().all(|difference| difference.follows_placement(kind)), "{differences:?}");
         }
     }
 }
@@ -313,6 +311,9 @@ fn the_rendered_object_carries_marks_replicas_and_a_precondition() {
             "signpost.dev/source-revision": "12",
             "signpost.dev/template-hash": *template.hash,
             "signpost.dev/adopted": "true",
+            "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+            "helm.sh/resource-policy": "keep",
+            "kustomize.toolkit.fluxcd.io/prune": "disabled",
         },
     });
     assert_eq!(created["metadata"], metadata);
@@ -459,7 +460,7 @@ fn malformed_objects_cause_no_panic() {
                     template.render("world", &mark(&template), &variant, None);
                 }
                 adoption_patch(&object);
-                release_patch(&object);
+                release_patch(&object, None);
             }
         }
     }

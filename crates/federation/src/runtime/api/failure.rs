@@ -8,6 +8,8 @@ use crate::request::{Failure, FailureReason};
 
 /// Longest text in a [`Failure`], in bytes. Conditions and Events contain it, and Events allow 1024 bytes.
 const MAX_MESSAGE: usize = 800;
+/// Number of bytes that are kept from the end of a longer text.
+const MESSAGE_END: usize = 100;
 /// Parts of API server error messages that identify a problem with a Service's node port or health-check node port. Source:
 /// pkg/registry/core/service in Kubernetes.
 const NODE_PORT_MESSAGES: [&str; 4] = [
@@ -101,7 +103,11 @@ fn classify_status(status: &Status, operation: Operation) -> Failure {
 fn shorten(message: &str) -> String {
     match message.len() {
         ..=MAX_MESSAGE => message.to_string(),
-        _ => format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE - 3)]),
+        // A validation error quotes the whole value before it gives the reason.
+        length => {
+            let end = &message[message.ceil_char_boundary(length - MESSAGE_END)..];
+            format!("{}...{end}", &message[..message.floor_char_boundary(MAX_MESSAGE - MESSAGE_END - 3)])
+        }
     }
 }
 

@@ -20,7 +20,6 @@ const CONTROLLER_REVISION: Kind = Kind::Other(&Resource {
     plural: "controllerrevisions",
     is_namespaced: true,
     has_status: false,
-    has_scale: false,
 });
 /// Label of the objects of a history. Its value is the UID of the workload.
 const OWNER_LABEL: &str = SOURCE_UID_ANNOTATION;

@@ -60,6 +60,8 @@ fn release_transfers_our_fields_to_local_users() {
             "signpost.dev/source-revision": null,
             "signpost.dev/template-hash": null,
             "signpost.dev/adopted": null,
+            "signpost.dev/source-replicas": null,
+            "signpost.dev/released-by": null,
         },
     });
     let other = entry("helm", "Apply", json!({"f:spec": {"f:type": {}}}));
@@ -83,6 +85,6 @@ fn release_transfers_our_fields_to_local_users() {
         if !expected.is_null() {
             metadata["managedFields"] = expected;
         }
-        assert_eq!(release_patch(&owned_by(entries.clone())), json!({"metadata": metadata}), "{entries}");
+        assert_eq!(release_patch(&owned_by(entries.clone()), None), json!({"metadata": metadata}), "{entries}");
     }
 }

@@ -55,6 +55,6 @@ fn long_messages_are_cut_between_characters() {
     assert_eq!(shorten(&"x".repeat(MAX_MESSAGE)), "x".repeat(MAX_MESSAGE));
     for prefix in ["", "x", "xx"] {
         let short = shorten(&format!("{prefix}{}", "€".repeat(MAX_MESSAGE)));
-        assert!(short.len() <= MAX_MESSAGE && short.ends_with("€..."), "{short}");
+        assert!(short.len() <= MAX_MESSAGE && short.contains("€...€"), "{short}");
     }
 }

@@ -1,0 +1,51 @@
+//! Search for data in a member. Watches show only the federation's own copies, so they cannot find it.
+
+use kube::api::ListParams;
+use serde_json::Value;
+
+use super::{ApiServer, PAGE_SIZE, objects};
+use crate::model::{Kind, ObjectKey};
+use crate::request::Presence;
+
+impl ApiServer {
+    /// Executes [`MemberRequest::FindData`](crate::request::MemberRequest::FindData).
+    pub(super) async fn find_data(&self, key: &ObjectKey, claims: &[String]) -> kube::Result<Presence> {
+        if key.kind == Kind::Namespace {
+            let has = |kind| self.has_object(kind, &key.name, |_| true);
+            let is_running = has(Kind::Pod).await? || has(Kind::CronJob).await?;
+            return Ok(Presence { has_data: has(Kind::PersistentVolumeClaim).await?, is_running });
+        }
+        match self.get(key).await {
+            Ok(object) if object["metadata"]["deletionTimestamp"].is_null() => {
+                return Ok(Presence { has_data: true, is_running: object["spec"]["replicas"] != 0 });
+            }
+            Ok(_) => {}
+            // A member without the kind answers in plain text.
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            Err(error) => return Err(error),
+        }
+        // A claim that still has an owner is about to be deleted.
+        let is_left = |metadata: &Value| {
+            let name = metadata["name"].as_str().unwrap_or_default().trim_end_matches(|c: char| c.is_ascii_digit());
+            claims.iter().any(|claim| claim == name) && metadata["ownerReferences"][0].is_null()
+        };
+        let has_data =
+            !claims.is_empty() && self.has_object(Kind::PersistentVolumeClaim, &key.namespace, is_left).await?;
+        Ok(Presence { has_data, is_running: false })
+    }
+
+    /// Reports whether the namespace has an object of `kind` that is not being deleted, and whose metadata match.
+    async fn has_object(&self, kind: Kind, namespace: &str, matches: impl Fn(&Value) -> bool) -> kube::Result<bool> {
+        let collection = objects(&ObjectKey::new(kind, namespace, ""));
+        let mut parameters = ListParams::default().limit(PAGE_SIZE);
+        loop {
+            let page = self.list(collection.list_metadata(&parameters)).await?;
+            let mut all = page.items.iter().map(|object| &object["metadata"]);
+            let is_found = all.any(|metadata| metadata["deletionTimestamp"].is_null() && matches(metadata));
+            match page.next {
+                Some(next) if !is_found => parameters = parameters.continue_token(&next),
+                Some(_) | None => return Ok(is_found),
+            }
+        }
+    }
+}
