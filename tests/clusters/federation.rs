@@ -1,6 +1,7 @@
 //! `signpost federate` with a federation API and three member clusters: real API servers, kubectl and dig.
 
 mod applications;
+mod cases;
 
 use std::fs;
 use std::path::Path;

@@ -69,7 +69,7 @@ impl Federate {
     }
 
     /// Returns the body of a successful response.
-    fn get(&self, path: &str) -> Result<String, String> {
+    pub fn get(&self, path: &str) -> Result<String, String> {
         let response = http_get(self.admin, path).map_err(|error| error.to_string())?;
         match response.split_once("\r\n\r\n") {
             Some((head, body)) if head.starts_with("HTTP/1.1 200 ") => Ok(body.to_owned()),
