@@ -207,9 +207,6 @@ enum Command {
     Undrain {
         #[command(flatten)]
         target: DirectiveTarget,
-        /// Delete the directive that `signpost release` wrote, not the one of `drain`, `force-up` or `force-down`.
-        #[arg(long)]
-        release: bool,
     },
     /// Treat endpoints as up, regardless of probes and votes.
     ForceUp {
@@ -222,16 +219,6 @@ enum Command {
     ///
     /// If all addresses of a service are down, all of them are returned.
     ForceDown {
-        #[command(flatten)]
-        target: DirectiveTarget,
-        #[command(flatten)]
-        options: DirectiveOptions,
-    },
-    /// Release the circuit breaker: remove all endpoints that are down, even if too many failed at once.
-    ///
-    /// Applies to the instances in this cluster, and to instances that decide alone (`quorum: local`). Ends
-    /// after 10 minutes, unless --until is given. To undo it: signpost undrain CLUSTER --release
-    Release {
         #[command(flatten)]
         target: DirectiveTarget,
         #[command(flatten)]
@@ -396,8 +383,7 @@ fn run(command: Command) -> Result<ExitCode, String> {
             output.text(&explain::run(&server, ExplainRequest { name, rtype, client, cluster, subnet }, offline)?)
         }
         Command::Drain { target, options, over } => run_directive(target, DirectiveCommand::Drain { options, over }),
-        Command::Undrain { target, release } => run_directive(target, DirectiveCommand::Delete { release }),
-        Command::Release { target, options } => run_directive(target, DirectiveCommand::Release(options)),
+        Command::Undrain { target } => run_directive(target, DirectiveCommand::Delete),
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
         Command::ForceDown { target, options } => run_directive(target, DirectiveCommand::ForceDown(options)),
         Command::Keys(arguments) => keys::run(&arguments),

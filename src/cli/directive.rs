@@ -1,4 +1,4 @@
-//! `signpost drain`, `undrain`, `force-up`, `force-down` and `release`: write or delete a directive.
+//! `signpost drain`, `undrain`, `force-up` and `force-down`: write or delete a directive.
 //!
 //! A directive is an object in the cluster that it is about, so all instances read it. The commands ask the
 //! running server before and after they write it, so that a directive without effect is an error.
@@ -14,7 +14,6 @@ use clap::Args;
 use confirmation::Confirmation;
 use identity::ClusterAccess;
 use jiff::{SignedDuration, Timestamp};
-use signpost_core::model::directive::DirectiveAction;
 use signpost_core::model::{FederatedKey, HostName, Label, ServiceKey, parse_duration};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
 use store::DirectiveStore;
@@ -52,7 +51,7 @@ pub struct DirectiveOptions {
     /// Start: a time such as 2026-01-31T18:00:00Z, or a duration from now such as 30m or 1h30m. Default: now.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// End, in the same format. Default: no end, or 10m for `release`.
+    /// End, in the same format. Default: no end.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Free text that is shown with the directive.
@@ -66,12 +65,9 @@ pub enum DirectiveCommand {
     Drain { options: DirectiveOptions, over: Option<String> },
     ForceUp(DirectiveOptions),
     ForceDown(DirectiveOptions),
-    Release(DirectiveOptions),
-    Delete { release: bool },
+    Delete,
 }
 
-/// Default duration of `signpost release`, which suspends the circuit breaker that limits removals of failed endpoints.
-const RELEASE_DURATION: &str = "10m";
 /// Maximum length of an object's name. Kubernetes allows 253 octets, but the name of a temporary manifest file adds up to
 /// 26, and must not exceed 255.
 const MAX_OBJECT_NAME: usize = 220;
@@ -84,12 +80,12 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
     let config = crate::config::load(&target.config.path()?).map_err(|errors| errors.to_string())?;
     let (cluster, service) = find(&config, &target.target, target.access.is_given())?;
-    let name = object_name(&command, service.as_ref());
+    let name = object_name(service.as_ref());
     let data = data(&command, service.as_ref(), Timestamp::now())?;
     let confirmation = Confirmation { config: &config, cluster: &cluster, service: service.as_ref() };
     let state = execute(&target, &confirmation, &name, data.as_ref());
     let state = state.map_err(|error| format!("{}: {error}", target.target))?;
-    let undo = data.is_some().then(|| undo_command(&target, &command, &config));
+    let undo = data.is_some().then(|| undo_command(&target, &config));
     if let OutputFormat::Json = target.output.format {
         return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
     }
@@ -106,11 +102,10 @@ pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String,
 }
 
 /// Returns the command that deletes the directive again. It repeats all options that it needs, so that it can be pasted.
-fn undo_command(target: &DirectiveTarget, command: &DirectiveCommand, config: &Config) -> String {
-    let release = if matches!(command, DirectiveCommand::Release(_)) { " --release" } else { "" };
+fn undo_command(target: &DirectiveTarget, config: &Config) -> String {
     let no_wait = if target.no_wait { " --no-wait" } else { "" };
     let (config, access) = (config_option(&config.path), target.access.options());
-    format!("signpost undrain {}{release}{config}{access}{no_wait}", shell_word(&target.target))
+    format!("signpost undrain {}{config}{access}{no_wait}", shell_word(&target.target))
 }
 
 /// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
@@ -127,7 +122,9 @@ fn execute(
         // A server that happens to run is still the best source for the identity of the cluster.
         (None, confirmation.ask().map(|known| known.uids).unwrap_or_default())
     } else {
-        directive.map_or(Ok(()), |directive| check_effect(directive.action, config, cluster))?;
+        if directive.is_some() {
+            check_effect(cluster)?;
+        }
         let known = confirmation.ask()?;
         confirmation.check_cluster(&known)?;
         let uids = known.uids.clone();
@@ -154,20 +151,9 @@ fn execute(
 }
 
 /// Returns an error if an operator's override would do nothing, such as a drain of a cluster that exports no Services.
-fn check_effect(action: DirectiveAction, config: &Config, cluster: &ClusterConfig) -> Result<(), String> {
-    match action {
-        DirectiveAction::Release if config.health.is_none() => {
-            return Err(
-                "probes are off, because the configuration has no key `health`, so `release` would have no effect"
-                    .to_owned(),
-            );
-        }
-        DirectiveAction::Drain { .. } | DirectiveAction::ForceUp | DirectiveAction::ForceDown
-            if cluster.export == ExportRule::Nothing =>
-        {
-            return Err("the cluster is configured with `export: none`, so no answer can change".to_owned());
-        }
-        _ => {}
+fn check_effect(cluster: &ClusterConfig) -> Result<(), String> {
+    if cluster.export == ExportRule::Nothing {
+        return Err("the cluster is configured with `export: none`, so no answer can change".to_owned());
     }
     if cluster.source.is_api_server() {
         store::namespace(cluster)?;
@@ -239,11 +225,8 @@ fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterC
 }
 
 /// Returns the name of the directive's ConfigMap. Each target has one name, so a new directive replaces the previous one.
-fn object_name(command: &DirectiveCommand, service: Option<&FederatedKey>) -> String {
+fn object_name(service: Option<&FederatedKey>) -> String {
     match service {
-        None if matches!(command, DirectiveCommand::Release(_) | DirectiveCommand::Delete { release: true }) => {
-            "directive.release".to_owned()
-        }
         None => "directive".to_owned(),
         Some(FederatedKey::Service(ServiceKey { namespace, name })) => format!("directive.{namespace}.{name}"),
         Some(FederatedKey::Host(host)) => host_object_name(host),
@@ -275,12 +258,10 @@ fn data(
         DirectiveCommand::Drain { options, over } => ("drain", options, over.clone()),
         DirectiveCommand::ForceUp(options) => ("force-up", options, None),
         DirectiveCommand::ForceDown(options) => ("force-down", options, None),
-        DirectiveCommand::Release(options) => ("release", options, None),
-        DirectiveCommand::Delete { .. } => return Ok(None),
+        DirectiveCommand::Delete => return Ok(None),
     };
     let from = options.from.as_deref().map_or(Ok(now), |text| parse_time("--from", text, now))?;
-    let default = matches!(command, DirectiveCommand::Release(_)).then_some(RELEASE_DURATION);
-    let until = options.until.as_deref().or(default).map(|text| parse_time("--until", text, now)).transpose()?;
+    let until = options.until.as_deref().map(|text| parse_time("--until", text, now)).transpose()?;
     if until.is_some_and(|until| until <= now) {
         return Err(format!("--until {}: is in the past", options.until.as_deref().unwrap_or_default()));
     }
@@ -335,8 +316,7 @@ mod tests {
 
     #[test]
     fn each_target_has_its_own_valid_object_name() {
-        let name =
-            |target: &str| object_name(&DirectiveCommand::Delete { release: false }, Some(&target.parse().unwrap()));
+        let name = |target: &str| object_name(Some(&target.parse().unwrap()));
         assert_eq!(name("Shop.Example.com."), "directive.host.shop.example.com");
         let long = ["x".repeat(61).as_str(); 4].join(".");
         let (long_host, long_wildcard) = (format!("a.{long}"), format!("*.{long}"));
@@ -376,7 +356,7 @@ mod tests {
             text(&DirectiveCommand::ForceUp(options(Some("2026-02-01T00:00:00+01:00"), None))).unwrap(),
             r#"{"action":"force-up","from":"2026-01-31T23:00:00Z","service":"shop/cart"}"#
         );
-        assert_eq!(text(&DirectiveCommand::Delete { release: false }).unwrap(), "null");
+        assert_eq!(text(&DirectiveCommand::Delete).unwrap(), "null");
         for (command, error) in [
             (drain(None, Some("2026-01-31T17:00:00Z"), None), "--until 2026-01-31T17:00:00Z: is in the past"),
             (drain(None, Some("tomorrow"), None), "--until tomorrow: is neither a time"),

@@ -81,7 +81,7 @@ pub struct DirectiveStatus {
     pub cluster: String,
     /// `NAMESPACE/SERVICE` or a host name. `None`: all services of the cluster.
     pub service: Option<String>,
-    /// `drain`, `force-up`, `force-down` or `release`.
+    /// `drain`, `force-up` or `force-down`.
     pub action: String,
     /// Progress: `scheduled` (not begun), `shifting` (traffic moves gradually), `active` or `over` (ended).
     pub phase: String,

@@ -81,11 +81,7 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
         (Some("drain"), duration) => DirectiveAction::Drain { duration: duration.unwrap_or_default() },
         (Some("force-up"), None) => DirectiveAction::ForceUp,
         (Some("force-down"), None) => DirectiveAction::ForceDown,
-        (Some("release"), None) if data.contains_key("service") => {
-            return Err(field("service", Fault::SERVICE_WITH_RELEASE));
-        }
-        (Some("release"), None) => DirectiveAction::Release,
-        (Some("force-up" | "force-down" | "release"), Some(_)) => {
+        (Some("force-up" | "force-down"), Some(_)) => {
             return Err(field("over", Fault::DURATION_WITHOUT_DRAIN));
         }
         _ => return Err(field("action", Fault::NOT_AN_ACTION)),

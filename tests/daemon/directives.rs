@@ -244,16 +244,10 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
         (&["drain", "cluster-1", "--from", "2h", "--until", "1h"], "data.until"),
         (&["drain", "cluster-1", "--over", "2d"], "data.over: \"2d\" is not a duration from 1s to 24h"),
         (&["force-up", "cluster-1", "--over", "1m"], "unexpected argument '--over'"),
-        (&["release", "cluster-1/n/web"], "data.service: \"n/web\" cannot be combined with the action release"),
         (&["drain", "cluster-1/n/wbe"], "no cluster exports a Service n/wbe, only n/web, n/rare, n/shop"),
         (&["drain", "cluster-1/m/web"], "no cluster exports a Service in the namespace m, only in n"),
         (&["drain", "cluster-1/n/rare"], "cluster-1 exports no Service n/rare, only cluster-2"),
         (&["force-down", "cluster-2/n/inside"], "cluster-2 has the Service n/inside, but does not export it: its type"),
-        (
-            &["release", "cluster-1"],
-            "probes are off, because the configuration has no key `health`, so `release` would have no effect",
-        ),
-        (&["undrain", "cluster-1", "--release"], "there is no directive to delete"),
         (&["undrain", "cluster-1/n/web"], "there is no directive to delete"),
     ] {
         let error = test_bed.signpost.run_command(words).expect_err("the command is invalid");
@@ -306,14 +300,10 @@ fn a_directive_without_a_server_needs_an_option() {
 }
 
 #[test]
-fn a_cluster_without_services_can_be_released() {
+fn a_cluster_without_services_cannot_be_drained() {
     let test_bed = DirectiveTestBed::with_setup(|setup| {
         setup.clusters[1].export = "none";
-        setup.sections = "health: {quorum: local}\n".to_owned();
     });
-    let released = test_bed.signpost.run_command(&["release", "cluster-2"]).expect("a successful release");
-    assert!(released.contains(" (active); to undo: signpost undrain cluster-2 --release"), "{released}");
     let error = test_bed.signpost.run_command(&["drain", "cluster-2"]).expect_err("there is nothing to drain");
     assert!(error.contains("is configured with `export: none`"), "{error}");
-    test_bed.run_command(&["undrain", "cluster-2", "--release"]);
 }

@@ -291,12 +291,10 @@ const OPERATIONS: &[Step] = &[
         .check_output(|_, output| check_equal(output.trim(), "ok")),
     Step::command("signpost explain NAME")
         .run_as("SIGNPOST_CONFIG=/etc/signpost/signpost.yaml signpost explain cart.shop.my-federation.my-domain.com"),
-    // The demo's clusters are directories, so these commands need no further permission.
+    // The demo's clusters are directories, so this command needs no further permission.
     Step::command("signpost force-up CLUSTER/NAMESPACE/SERVICE --until 1h").run_as(
         "SIGNPOST_CONFIG=config/demo.yaml signpost force-up cluster-2/my-namespace/my-service --until 1h --no-wait",
     ),
-    Step::command("signpost release CLUSTER")
-        .run_as("SIGNPOST_CONFIG=config/demo.yaml signpost release cluster-2 --no-wait"),
     Step::command("signpost check --config FILE").run_as("signpost check --config /etc/signpost/signpost.yaml"),
 ];
 

@@ -531,21 +531,6 @@ impl Control {
             warn!(service = %first, services = failing_open.len(), "all clusters drained, failing open");
         }
         self.queue_services(services, None);
-        self.update_breaker_release();
-    }
-
-    /// Tells the health monitor whether an operator's `release` directive lifts the limit on removing failed addresses from
-    /// answers. If clusters vote on health, only directives in this instance's own cluster count; otherwise all do.
-    fn update_breaker_release(&mut self) {
-        let config = self.publisher.config();
-        let own = config.health.as_ref().and_then(|health| match &health.quorum {
-            QuorumConfig::Local => None,
-            QuorumConfig::Majority(majority) => Some(majority.own_cluster),
-        });
-        let is_obeyed = |id: &ClusterId| own.is_none_or(|own| own == Some(*id));
-        let clusters = config.clusters_with_ids().map(|(id, _)| id).filter(is_obeyed);
-        let (released, now) = (self.overrides.directives.is_released(clusters), self.now);
-        self.update_health(|health| health.set_released(released, now));
     }
 
     fn log_directive_effect(&mut self, subject: &LoadSubject) {
@@ -553,12 +538,8 @@ impl Control {
             LoadSubject::Cluster(cluster) => (*cluster, None),
             LoadSubject::Service(cluster, key) => (*cluster, Some(key)),
         };
-        let DirectiveEffect { drained, forced_health, short_ttl, breaker_released, .. } =
-            self.overrides.directives.effect(subject);
+        let DirectiveEffect { drained, forced_health, short_ttl, .. } = self.overrides.directives.effect(subject);
         let effect = match (forced_health, drained, short_ttl) {
-            _ if breaker_released => {
-                "has a `release` directive: answers omit all addresses that are down, even if many failed at once"
-            }
             (Some(Health::Down), ..) => "is forced down",
             (Some(_), ..) => "is forced up",
             (None, true, _) => "is drained",
@@ -845,7 +826,6 @@ impl Control {
         }
         self.replace_table(config, &zones, geo_map);
         self.update_health(|health| health.remove_unused(now));
-        self.update_breaker_release();
         self.compile_all();
         self.forget_hostnames();
         let text = "a new configuration is in use".to_owned();

@@ -160,7 +160,7 @@ mod tests {
         assert!(state(json!({"failsOpen": true})).unwrap().starts_with("active, but no other cluster is ready"));
         for (changes, part) in [
             (json!({"pending": true}), "computing answers"),
-            (json!({"name": "directive.release"}), "has not read"),
+            (json!({"name": "directive.shop.cart"}), "has not read"),
             (json!({"reason": "an earlier version"}), "has not read"),
             (json!({"until": "2026-01-31T19:00:00Z"}), "has not read"),
             (json!({"phase": "scheduled"}), "clock is behind"),

@@ -1,7 +1,6 @@
 //! Checks of a directive's target, with errors that name what exists instead.
 
 use signpost_core::index::{Object, ObjectKind};
-use signpost_core::model::directive::DirectiveAction;
 use signpost_core::model::{HostName, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, Schema};
 
@@ -118,10 +117,9 @@ pub fn nearest_names(written: &str, names: &[String]) -> String {
 /// Returns the end of a "no such directive" error: a list of what the existing directives (such as drains) apply to.
 pub fn other_targets(known: ClusterDirectives) -> String {
     let target = |directive: NamedDirective| {
-        let DirectiveStatus { cluster, service, action, .. } = directive.status;
+        let DirectiveStatus { cluster, service, .. } = directive.status;
         let service = service.map(|service| format!("/{service}")).unwrap_or_default();
-        let option = if action == DirectiveAction::Release.as_str() { " --release" } else { "" };
-        format!("{cluster}{service}{option}")
+        format!("{cluster}{service}")
     };
     let targets: Vec<String> = known.directives.into_iter().map(target).collect();
     if targets.is_empty() { String::new() } else { format!(", only for {}", nearest_names("", &targets)) }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use signpost_testkit::cluster::{Cluster, User};
 use signpost_testkit::dig::Dig;
-use signpost_testkit::signpost::{Setup, Signpost, ZONE, http_get, metric};
-use signpost_testkit::{check_equal, wait_for};
+use signpost_testkit::signpost::{Setup, Signpost, ZONE};
+use signpost_testkit::wait_for;
 
 use super::{DEADLINE, INGRESS, direct, federation, publish, wait_for_answer};
 
@@ -65,17 +65,6 @@ fn directives_apply_at_all_instances() {
     expect_everywhere(&instances, "shifted", &INGRESS[..2]);
     assert!(begun.elapsed() > Duration::from_secs(9), "the shift was too fast: {:?}", begun.elapsed());
     run(&instances, &["undrain", "cluster-3/steered/cart"]);
-    // `release` affects the circuit breakers in this cluster only. All instances show the directive. They have no
-    // probes, so the command must not check whether the directive has an effect.
-    run(&instances, &["release", "cluster-1", "--until", "1h", "--no-wait"]);
-    let released = "signpost_directives{action=\"release\",cluster=\"cluster-1\",phase=\"active\"}";
-    for instance in &instances {
-        wait_for("the directive's metric", DIRECTIVE_DEADLINE, || {
-            let metrics = http_get(instance.ports.admin, "/metrics").map_err(|error| error.to_string())?;
-            check_equal(metric(&metrics, released), Some(1.0))
-        });
-    }
-    run(&instances, &["undrain", "cluster-1", "--release"]);
     expect_everywhere(&instances, "without directives again", &INGRESS);
     check_refused_commands(&clusters, &instances[0]);
     // A misspelt directive is reported and has no effect.
@@ -116,7 +105,7 @@ data: {action: drian}
 ";
     cluster.apply(misspelt);
     wait_for("a warning", DEADLINE, || match signpost.log() {
-        log if log.contains(r#"data.action: \"drian\" is not drain, force-up, force-down or release"#) => Ok(()),
+        log if log.contains(r#"data.action: \"drian\" is not drain, force-up or force-down"#) => Ok(()),
         log => Err(log),
     });
 }

@@ -3,7 +3,6 @@
 //!
 //! * A drain acts like `weight: 0`. Before that, it can move the traffic gradually to other clusters.
 //! * `force-up` and `force-down` override the health that probes and votes determine.
-//! * `release` lets the instances of a cluster remove endpoints even if too many are down at the same time.
 //!
 //! Answers have a short TTL for one normal TTL before a backend is removed. Afterwards, no client uses a
 //! cached answer with this backend for long.
@@ -44,8 +43,6 @@ pub struct DirectiveEffect {
     pub forced_health: Option<Health>,
     /// Answers have the shortest TTL, because the backend will be removed soon.
     pub short_ttl: bool,
-    /// True if a `release` directive overrides the circuit breaker that keeps endpoints in answers when too many are down.
-    pub breaker_released: bool,
 }
 
 impl DirectiveEffect {
@@ -61,7 +58,6 @@ impl DirectiveEffect {
             shifted_share: self.shifted_share.max(cluster.shifted_share),
             forced_health: self.forced_health.or(cluster.forced_health),
             short_ttl: self.short_ttl || cluster.short_ttl,
-            breaker_released: self.breaker_released || cluster.breaker_released,
         }
     }
 }
@@ -208,7 +204,7 @@ impl ScheduledDirective {
         let (phase, next) = self.phase(now);
         let removes_backend = match self.directive.action {
             DirectiveAction::Drain { .. } | DirectiveAction::ForceDown => true,
-            DirectiveAction::ForceUp | DirectiveAction::Release => false,
+            DirectiveAction::ForceUp => false,
         };
         let none = DirectiveEffect::default();
         match (phase, self.directive.action) {
@@ -224,9 +220,6 @@ impl ScheduledDirective {
             }
             (DirectivePhase::Active, DirectiveAction::Drain { .. }) => {
                 (DirectiveEffect { drained: true, ..none }, next)
-            }
-            (DirectivePhase::Active, DirectiveAction::Release) => {
-                (DirectiveEffect { breaker_released: true, ..none }, next)
             }
             (DirectivePhase::Active, DirectiveAction::ForceUp) => {
                 (DirectiveEffect { forced_health: Some(Health::Fine), ..none }, next)
@@ -366,11 +359,6 @@ impl DirectiveTracker {
     /// Returns the effect of the directives that name `subject` itself. For a service, cluster-wide ones are not included.
     pub fn effect(&self, subject: &LoadSubject) -> DirectiveEffect {
         self.effects.get(subject).copied().unwrap_or_default()
-    }
-
-    /// Reports whether one of these clusters has a `release` directive, which overrides the health circuit breaker.
-    pub fn is_released(&self, mut clusters: impl Iterator<Item = ClusterId>) -> bool {
-        clusters.any(|cluster| self.effect(&LoadSubject::Cluster(cluster)).breaker_released)
     }
 
     /// Returns the service with weights and TTLs changed by directives, or `None` if they change nothing.

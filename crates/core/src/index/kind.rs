@@ -367,7 +367,6 @@ const DIRECTIVE: KindSpec = KindSpec {
     selector: KindSelector::Marker(DIRECTIVE_LABEL),
     requirement: Requirement::Directives,
     store: Store::Directives,
-    // A cluster without exported Services can have the directive `release`.
     is_read: |cluster| cluster.directive_namespace.is_some() || !cluster.source.is_api_server(),
 };
 

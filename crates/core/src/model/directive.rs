@@ -51,9 +51,6 @@ pub enum DirectiveAction {
     /// Treats the endpoints as up, whatever probes and votes say.
     ForceUp,
     ForceDown,
-    /// Overrides the circuit breaker that stops this cluster's Signpost instances from removing too many endpoints. They
-    /// then remove all endpoints that are down from answers, however many there are.
-    Release,
 }
 
 impl DirectiveAction {
@@ -63,7 +60,6 @@ impl DirectiveAction {
             DirectiveAction::Drain { .. } => "drain",
             DirectiveAction::ForceUp => "force-up",
             DirectiveAction::ForceDown => "force-down",
-            DirectiveAction::Release => "release",
         }
     }
 }
