@@ -463,7 +463,7 @@ state:
   # does not exist, with access for its owner only. Default: null, which means that there are no snapshots.
   directory: null
 
-# Directives of operators, which `signpost drain`, `undrain`, `force-up` and `force-down` write to
+# Directives of operators, which `signpost drain`, `undrain` and `force-up` write to
 # the API server of each cluster. Directives in manifests are always read.
 directives:
   # Namespace of the ConfigMaps with the directives, the same in all clusters. Default: that of `health` if its

@@ -203,22 +203,13 @@ enum Command {
         #[arg(long, value_name = "DURATION")]
         over: Option<String>,
     },
-    /// Delete the directive that `drain`, `force-up` or `force-down` wrote.
+    /// Delete the directive that `drain` or `force-up` wrote.
     Undrain {
         #[command(flatten)]
         target: DirectiveTarget,
     },
     /// Treat endpoints as up, regardless of probes and votes.
     ForceUp {
-        #[command(flatten)]
-        target: DirectiveTarget,
-        #[command(flatten)]
-        options: DirectiveOptions,
-    },
-    /// Treat endpoints as down, regardless of probes and votes.
-    ///
-    /// If all addresses of a service are down, all of them are returned.
-    ForceDown {
         #[command(flatten)]
         target: DirectiveTarget,
         #[command(flatten)]
@@ -385,7 +376,6 @@ fn run(command: Command) -> Result<ExitCode, String> {
         Command::Drain { target, options, over } => run_directive(target, DirectiveCommand::Drain { options, over }),
         Command::Undrain { target } => run_directive(target, DirectiveCommand::Delete),
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
-        Command::ForceDown { target, options } => run_directive(target, DirectiveCommand::ForceDown(options)),
         Command::Keys(arguments) => keys::run(&arguments),
         Command::Kubeconfig(arguments) => init::write_kubeconfig(&arguments),
         Command::Completions { shell } => {

@@ -171,7 +171,7 @@ rules:
     resourceNames: [kube-system]
     verbs: [get]
 ---
-# Permissions for `signpost drain`, `undrain`, `force-up` and `force-down`. Bind this role to the operators, too.
+# Permissions for `signpost drain`, `undrain` and `force-up`. Bind this role to the operators, too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

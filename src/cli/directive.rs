@@ -1,4 +1,4 @@
-//! `signpost drain`, `undrain`, `force-up` and `force-down`: write or delete a directive.
+//! `signpost drain`, `undrain` and `force-up`: write or delete a directive.
 //!
 //! A directive is an object in the cluster that it is about, so all instances read it. The commands ask the
 //! running server before and after they write it, so that a directive without effect is an error.
@@ -64,7 +64,6 @@ pub struct DirectiveOptions {
 pub enum DirectiveCommand {
     Drain { options: DirectiveOptions, over: Option<String> },
     ForceUp(DirectiveOptions),
-    ForceDown(DirectiveOptions),
     Delete,
 }
 
@@ -257,7 +256,6 @@ fn data(
     let (action, options, over) = match command {
         DirectiveCommand::Drain { options, over } => ("drain", options, over.clone()),
         DirectiveCommand::ForceUp(options) => ("force-up", options, None),
-        DirectiveCommand::ForceDown(options) => ("force-down", options, None),
         DirectiveCommand::Delete => return Ok(None),
     };
     let from = options.from.as_deref().map_or(Ok(now), |text| parse_time("--from", text, now))?;

@@ -123,7 +123,7 @@ fn failing_endpoints(
     for endpoint in health.endpoints_of(key) {
         let (tracker, text) = (health.tracker(), endpoint.host_port().to_string());
         let is_unconfirmed = stored.contains(&text) && tracker.status(endpoint) == Some(EndpointStatus::Unknown);
-        let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_health.is_some();
+        let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
         if is_unconfirmed && !control.config().find_cluster(&endpoint.cluster).is_some_and(is_forced) {
             unconfirmed.extend(tracker.probes(endpoint).iter().map(|probe| probe.address));
         }

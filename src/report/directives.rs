@@ -81,7 +81,7 @@ pub struct DirectiveStatus {
     pub cluster: String,
     /// `NAMESPACE/SERVICE` or a host name. `None`: all services of the cluster.
     pub service: Option<String>,
-    /// `drain`, `force-up` or `force-down`.
+    /// `drain` or `force-up`.
     pub action: String,
     /// Progress: `scheduled` (not begun), `shifting` (traffic moves gradually), `active` or `over` (ended).
     pub phase: String,

@@ -371,14 +371,13 @@ fn summarize_backend(
     let missing =
         missing.filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. } | Reason::InternalLoadBalancer));
     let has_no_address = addresses.is_empty() && (missing.is_some() || inside.is_empty());
-    let backend_state = match effect.forced_health {
+    let backend_state = match effect.forced_up {
         _ if missing.is_some_and(|note| note.category() == Category::NotExported) => ServiceState::NotExported,
-        Some(Health::Down) => ServiceState::Down,
-        None if sums.down > 0 && not_down == 0 => ServiceState::Down,
+        false if sums.down > 0 && not_down == 0 => ServiceState::Down,
         _ if !backend.ready => ServiceState::NotReady,
         _ if matches!(missing, Some(Note { reason: Reason::Withheld { .. }, .. })) => ServiceState::Withheld,
         _ if has_no_address => ServiceState::NotReady,
-        None if sums.down + sums.suspect > 0 => ServiceState::Suspect,
+        false if sums.down + sums.suspect > 0 => ServiceState::Suspect,
         _ if state.control.cluster(backend.cluster).is_mass_unready => ServiceState::Suspect,
         _ if shed.overloaded => ServiceState::Overloaded,
         _ if effect.drained => ServiceState::Drained,

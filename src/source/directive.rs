@@ -80,8 +80,7 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
     let action = match (text("action"), duration) {
         (Some("drain"), duration) => DirectiveAction::Drain { duration: duration.unwrap_or_default() },
         (Some("force-up"), None) => DirectiveAction::ForceUp,
-        (Some("force-down"), None) => DirectiveAction::ForceDown,
-        (Some("force-up" | "force-down"), Some(_)) => {
+        (Some("force-up"), Some(_)) => {
             return Err(field("over", Fault::DURATION_WITHOUT_DRAIN));
         }
         _ => return Err(field("action", Fault::NOT_AN_ACTION)),

@@ -101,7 +101,7 @@ impl Fault {
     );
 
     // Directives. The directive is rejected.
-    pub const NOT_AN_ACTION: Fault = fault(Directive, "is not drain, force-up or force-down");
+    pub const NOT_AN_ACTION: Fault = fault(Directive, "is not drain or force-up");
     pub const NOT_A_SERVICE: Fault = fault(Directive, "is not NAMESPACE/SERVICE or a host name with a domain");
     pub const NOT_A_TIME: Fault = fault(Directive, "is not a time such as 2026-01-31T18:00:00Z");
     pub const INVALID_DRAIN_DURATION: Fault = fault(Directive, "is not a duration from 1s to 24h, such as 30m");

@@ -120,7 +120,7 @@ fn the_running_server_identifies_the_cluster_of_a_directive() {
     let before = objects();
     let swapped = test.kubeconfig(["cluster-2", "cluster-1"], User::Admin);
     let uid = test.uid(0);
-    for command in ["drain", "undrain", "force-up", "force-down"] {
+    for command in ["drain", "undrain", "force-up"] {
         for options in [
             format!("--kubeconfig {unnamed}"),
             format!("--kubeconfig {unnamed} --no-wait"),

@@ -1,4 +1,4 @@
-//! Operator directives: drain, force-up and force-down with the command line of Signpost and clusters of
+//! Operator directives: drain and force-up with the command line of Signpost and clusters of
 //! manifests.
 
 use std::collections::BTreeSet;
@@ -207,22 +207,6 @@ fn a_drain_can_start_later_end_by_itself_and_shift_traffic_slowly() {
 
 #[test]
 #[ignore = "needs dig: run `make test`"]
-fn a_forced_state_of_a_service_overrides_that_of_its_cluster() {
-    let test_bed = DirectiveTestBed::new();
-    test_bed.run_command(&["force-down", "cluster-3"]);
-    test_bed.expect_clusters("web", &[1, 2]);
-    test_bed.expect_clusters("shop", &[1, 2]);
-    test_bed.run_command(&["force-up", "cluster-3/n/web"]);
-    test_bed.expect_clusters("web", &[1, 2, 3]);
-    assert_holds("the other service still omits the cluster", Duration::from_secs(2), || {
-        check_equal(test_bed.answered_clusters("shop")?, BTreeSet::from([1, 2]))
-    });
-    test_bed.run_command(&["undrain", "cluster-3"]);
-    test_bed.expect_clusters("shop", &[1, 2, 3]);
-}
-
-#[test]
-#[ignore = "needs dig: run `make test`"]
 fn an_invalid_command_or_file_is_rejected_with_its_reason() {
     let test_bed = DirectiveTestBed::new();
     let service = |name: &str, kind: &str| {
@@ -247,7 +231,7 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
         (&["drain", "cluster-1/n/wbe"], "no cluster exports a Service n/wbe, only n/web, n/rare, n/shop"),
         (&["drain", "cluster-1/m/web"], "no cluster exports a Service in the namespace m, only in n"),
         (&["drain", "cluster-1/n/rare"], "cluster-1 exports no Service n/rare, only cluster-2"),
-        (&["force-down", "cluster-2/n/inside"], "cluster-2 has the Service n/inside, but does not export it: its type"),
+        (&["force-up", "cluster-2/n/inside"], "cluster-2 has the Service n/inside, but does not export it: its type"),
         (&["undrain", "cluster-1/n/web"], "there is no directive to delete"),
     ] {
         let error = test_bed.signpost.run_command(words).expect_err("the command is invalid");

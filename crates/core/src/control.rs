@@ -538,13 +538,12 @@ impl Control {
             LoadSubject::Cluster(cluster) => (*cluster, None),
             LoadSubject::Service(cluster, key) => (*cluster, Some(key)),
         };
-        let DirectiveEffect { drained, forced_health, short_ttl, .. } = self.overrides.directives.effect(subject);
-        let effect = match (forced_health, drained, short_ttl) {
-            (Some(Health::Down), ..) => "is forced down",
-            (Some(_), ..) => "is forced up",
-            (None, true, _) => "is drained",
-            (None, false, true) => "will soon be drained or forced down: answers use the shortest TTL",
-            (None, false, false) => "has no active directive",
+        let DirectiveEffect { drained, forced_up, short_ttl, .. } = self.overrides.directives.effect(subject);
+        let effect = match (forced_up, drained, short_ttl) {
+            (true, ..) => "is forced up",
+            (false, true, _) => "is drained",
+            (false, false, true) => "will soon be drained: answers use the shortest TTL",
+            (false, false, false) => "has no active directive",
         };
         self.notify(ChangeKind::Directive, cluster, service, effect);
         let service = service.map_or_else(|| "all".to_owned(), ToString::to_string);

@@ -20,7 +20,7 @@ const ANNOUNCE_INTERVAL = 4000;
 
 /** Name and meaning of each state of a service or a cluster. */
 const STATES = {
-    down: ['down', 'All external addresses failed their probes, or a directive forces them down.'],
+    down: ['down', 'All external addresses failed their probes.'],
     notReady: ['not ready', 'No endpoint is ready, the gateway of a host name is not ready, or there is no address.'],
     suspect: ['suspect', 'Some external addresses are down or reported down, or most services of the cluster became unready at once.'],
     overloaded: ['overloaded', 'Listed after all clusters that are not overloaded.'],

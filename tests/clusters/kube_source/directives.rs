@@ -50,8 +50,8 @@ fn directives_apply_at_all_instances() {
     expect_everywhere(&instances, "after a restart", &[INGRESS[0], INGRESS[2]]);
     run(&instances, &["force-up", "cluster-2/steered/cart"]);
     expect_everywhere(&instances, "forced up instead", &INGRESS);
-    run(&instances, &["force-down", "cluster-1"]);
-    expect_everywhere(&instances, "forced down", &INGRESS[1..]);
+    run(&instances, &["drain", "cluster-1"]);
+    expect_everywhere(&instances, "a whole cluster drained", &INGRESS[1..]);
     run(&instances, &["undrain", "cluster-1"]);
     run(&instances, &["undrain", "cluster-2/steered/cart"]);
     expect_everywhere(&instances, "without directives again", &INGRESS);
@@ -105,7 +105,7 @@ data: {action: drian}
 ";
     cluster.apply(misspelt);
     wait_for("a warning", DEADLINE, || match signpost.log() {
-        log if log.contains(r#"data.action: \"drian\" is not drain, force-up or force-down"#) => Ok(()),
+        log if log.contains(r#"data.action: \"drian\" is not drain or force-up"#) => Ok(()),
         log => Err(log),
     });
 }

@@ -163,7 +163,7 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
         }),
         ObjectKind::Directive => json!({
             "metadata": {"name": name, "namespace": namespace},
-            "data": {"action": "force-down", "service": "shop/web", "until": if variant == 1 { "never" } else { "9999-01-01T00:00:00Z" }},
+            "data": {"action": "drain", "service": "shop/web", "until": if variant == 1 { "never" } else { "9999-01-01T00:00:00Z" }},
         }),
         ObjectKind::EndpointSlice => json!({
             "metadata": {

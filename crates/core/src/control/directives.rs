@@ -2,7 +2,7 @@
 //! own.
 //!
 //! * A drain acts like `weight: 0`. Before that, it can move the traffic gradually to other clusters.
-//! * `force-up` and `force-down` override the health that probes and votes determine.
+//! * `force-up` overrides the health that probes and votes determine.
 //!
 //! Answers have a short TTL for one normal TTL before a backend is removed. Afterwards, no client uses a
 //! cached answer with this backend for long.
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::health::{self, Health};
+use crate::health;
 use crate::index::{Object, ObjectKey, Update};
 use crate::load::{LoadSubject, Shedding};
 use crate::model::directive::{Directive, DirectiveAction, DirectiveNamespace};
@@ -39,8 +39,8 @@ pub struct DirectiveEffect {
     pub drained: bool,
     /// Share of the answers that list other clusters first, in 1/255.
     pub shifted_share: u8,
-    /// Health that an operator has forced (`force-up` or `force-down`). It overrides the results of probes and votes.
-    pub forced_health: Option<Health>,
+    /// The addresses count as up, whatever probes and votes say.
+    pub forced_up: bool,
     /// Answers have the shortest TTL, because the backend will be removed soon.
     pub short_ttl: bool,
 }
@@ -56,7 +56,7 @@ impl DirectiveEffect {
         DirectiveEffect {
             drained: self.drained || cluster.drained,
             shifted_share: self.shifted_share.max(cluster.shifted_share),
-            forced_health: self.forced_health.or(cluster.forced_health),
+            forced_up: self.forced_up || cluster.forced_up,
             short_ttl: self.short_ttl || cluster.short_ttl,
         }
     }
@@ -198,12 +198,12 @@ impl ScheduledDirective {
         (DirectivePhase::Active, self.until)
     }
 
-    /// Returns the directive's effect on answers at `now`, and the time at which the effect next changes. For a drain or
-    /// `force-down`, answers already get a short TTL `lead_time` before the directive starts.
+    /// Returns the directive's effect on answers at `now`, and the time at which the effect next changes. For a drain,
+    /// answers already get a short TTL `lead_time` before the directive starts.
     fn effect(&self, now: ProcessSeconds, lead_time: Duration) -> (DirectiveEffect, Option<ProcessSeconds>) {
         let (phase, next) = self.phase(now);
         let removes_backend = match self.directive.action {
-            DirectiveAction::Drain { .. } | DirectiveAction::ForceDown => true,
+            DirectiveAction::Drain { .. } => true,
             DirectiveAction::ForceUp => false,
         };
         let none = DirectiveEffect::default();
@@ -221,12 +221,7 @@ impl ScheduledDirective {
             (DirectivePhase::Active, DirectiveAction::Drain { .. }) => {
                 (DirectiveEffect { drained: true, ..none }, next)
             }
-            (DirectivePhase::Active, DirectiveAction::ForceUp) => {
-                (DirectiveEffect { forced_health: Some(Health::Fine), ..none }, next)
-            }
-            (DirectivePhase::Active, DirectiveAction::ForceDown) => {
-                (DirectiveEffect { forced_health: Some(Health::Down), ..none }, next)
-            }
+            (DirectivePhase::Active, DirectiveAction::ForceUp) => (DirectiveEffect { forced_up: true, ..none }, next),
         }
     }
 }

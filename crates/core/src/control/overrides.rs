@@ -141,14 +141,15 @@ impl Overrides {
 
     /// Returns the health of an address of the service `key`, as a directive forces it or as the probes find it.
     fn health_of(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> Health {
-        self.directives.backend_effect(key, backend).forced_health.unwrap_or_else(|| {
-            #[cfg(any(test, feature = "test-support"))]
-            if let Some(health) = self.assumed_health.get(&address) {
-                return *health;
-            }
-            let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
-            self.health.as_ref().map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
-        })
+        if self.directives.backend_effect(key, backend).forced_up {
+            return Health::Fine;
+        }
+        #[cfg(any(test, feature = "test-support"))]
+        if let Some(health) = self.assumed_health.get(&address) {
+            return *health;
+        }
+        let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
+        self.health.as_ref().map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
     }
 
     /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.

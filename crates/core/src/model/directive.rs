@@ -45,12 +45,9 @@ pub struct DirectiveNamespace {
 pub enum DirectiveAction {
     /// Shifts traffic to other clusters, evenly over `duration`. If no other cluster can serve a name, this cluster's
     /// addresses remain in answers.
-    Drain {
-        duration: Duration,
-    },
+    Drain { duration: Duration },
     /// Treats the endpoints as up, whatever probes and votes say.
     ForceUp,
-    ForceDown,
 }
 
 impl DirectiveAction {
@@ -59,7 +56,6 @@ impl DirectiveAction {
         match self {
             DirectiveAction::Drain { .. } => "drain",
             DirectiveAction::ForceUp => "force-up",
-            DirectiveAction::ForceDown => "force-down",
         }
     }
 }

@@ -103,10 +103,10 @@ fn a_directive_continues_after_a_restart() {
     tracker.apply(C0, directive(DirectiveAction::Drain { duration: Duration::from_secs(200) }, Some(-100), None), 2);
     let shifted_share = tracker.at(3).shifted_share;
     assert!((125..=140).contains(&shifted_share), "{shifted_share}");
-    tracker.apply(C0, directive(DirectiveAction::ForceDown, Some(-1_000), Some(-10)), 4);
+    tracker.apply(C0, directive(DirectiveAction::ForceUp, Some(-1_000), Some(-10)), 4);
     assert_eq!(tracker.at(5), DirectiveEffect::default(), "the directive ended before the process started");
-    tracker.apply(C0, directive(DirectiveAction::ForceDown, None, None), 6);
-    assert_eq!(tracker.at(7).forced_health, Some(Health::Down));
+    tracker.apply(C0, directive(DirectiveAction::ForceUp, None, None), 6);
+    assert!(tracker.at(7).forced_up);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn directives_for_a_service_and_its_cluster_are_combined() {
     let up = Directive { service: Some(key()), ..directive(DirectiveAction::ForceUp, None, None) };
     let changes = tracker.0.apply(C0, Update::Apply(named("another", up)), at(1), clock(1));
     assert_eq!(changes.changed_subjects, std::slice::from_ref(&subject));
-    assert_eq!(tracker.at(2), DirectiveEffect { forced_health: Some(Health::Fine), ..drained() });
+    assert_eq!(tracker.at(2), DirectiveEffect { forced_up: true, ..drained() });
     assert_eq!(tracker.0.service_effect(C0, &"shop/other".parse().unwrap()), drained());
     let deleted = ObjectKey { namespace: "signpost".into(), name: "another".into() };
     assert_eq!(
@@ -157,7 +157,7 @@ fn directives_above_the_limit_are_ignored() {
     assert!(changes.exceeded_limit);
     assert_eq!(tracker.0.tracked(at(0)).len(), MAX_DIRECTIVES_PER_CLUSTER);
     let renumbered = tracker.0.renumbered(TTL, |_| Some(C1), at(1));
-    assert_eq!(renumbered.service_effect(C1, &key()).forced_health, Some(Health::Fine));
+    assert!(renumbered.service_effect(C1, &key()).forced_up);
     assert_eq!(renumbered.service_effect(C0, &key()), DirectiveEffect::default());
 }
 
