@@ -23,7 +23,6 @@
 //! requires a new `format`. A snapshot is written to a temporary file that then replaces the old one, so a
 //! complete file always exists.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, IntoInnerError, Write};
 use std::path::{Path, PathBuf};
@@ -80,8 +79,6 @@ pub struct ClusterSnapshot {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// UID of the namespace that each directive was read from, by the directive's key.
-    pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
     /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
     pub reached_endpoints: Vec<String>,
 }
@@ -135,9 +132,6 @@ struct SnapshotLine {
     directive: Option<Directive>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ObjectKey>,
-    /// UID of the directive's namespace.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    namespace_uid: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reached: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -232,10 +226,9 @@ pub fn write_host_object(out: &mut Vec<u8>, object: Object) {
     push_line(out, &line);
 }
 
-/// Appends a directive (an operator's override, such as a drain). `namespace_uid` is the UID of its Kubernetes namespace.
-pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive, namespace_uid: Option<&str>) {
-    let (directive, key, namespace_uid) = (Some(directive), Some(key), namespace_uid.map(str::to_owned));
-    push_line(out, &SnapshotLine { directive, key, namespace_uid, ..SnapshotLine::default() });
+/// Appends a directive (an operator's override, such as a drain).
+pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive) {
+    push_line(out, &SnapshotLine { directive: Some(directive), key: Some(key), ..SnapshotLine::default() });
 }
 
 /// Appends a line with the endpoints that have answered a health probe at least once, if there are any.
@@ -341,13 +334,8 @@ pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnaps
     if header.cluster != *cluster {
         return Err(SnapshotError::OtherCluster(header.cluster));
     }
-    let mut snapshot = ClusterSnapshot {
-        header,
-        objects: Vec::new(),
-        overdue: Vec::new(),
-        directive_namespaces: BTreeMap::new(),
-        reached_endpoints: Vec::new(),
-    };
+    let mut snapshot =
+        ClusterSnapshot { header, objects: Vec::new(), overdue: Vec::new(), reached_endpoints: Vec::new() };
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
     // Invalid JSON is most likely the result of damage. The checksum decides which error is reported.
@@ -388,7 +376,6 @@ impl ClusterSnapshot {
             directive,
             key,
             namespace,
-            namespace_uid,
             reached,
             end: _,
         } = line;
@@ -406,7 +393,6 @@ impl ClusterSnapshot {
         self.objects.extend(route.map(Object::Route));
         self.objects.extend(namespace.map(Object::Namespace));
         self.reached_endpoints.extend(reached);
-        self.directive_namespaces.extend(key.clone().zip(namespace_uid.map(Into::into)));
         self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));
     }
 }

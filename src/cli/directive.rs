@@ -22,8 +22,6 @@ use target::{check_host, check_service, nearest_names, other_targets};
 use super::known_uids::KnownUids;
 use super::{ConfigFile, Output, OutputFormat, to_json};
 use crate::config::{config_option, shell_word};
-use crate::report::directives::DirectiveStatus;
-use crate::report::directives::{ClusterDirectives, NamedDirective};
 use crate::source::directive::{self, DirectiveData};
 
 #[derive(Debug, Args)]
@@ -131,7 +129,7 @@ fn execute(
     };
     let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
     let store = DirectiveStore::open(config, cluster, &target.access, &KnownUids::collect(config, names, uids))?;
-    let written = match data {
+    match data {
         Some(data) => {
             match service.zip(known.and_then(|known| known.service)) {
                 Some((FederatedKey::Service(key), found)) => check_service(config, cluster, &store, key, &found)?,
@@ -139,14 +137,17 @@ fn execute(
                 None => {}
             }
             store.write(name, data)?;
-            Some(data.clone())
         }
-        None => delete(name, cluster, &store, known)?,
-    };
+        None => {
+            if !store.remove(name)? {
+                return Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()));
+            }
+        }
+    }
     if target.no_wait {
         return Ok("not confirmed".to_owned());
     }
-    confirmation.wait(name, written.as_ref(), target.timeout)
+    confirmation.wait(name, data, target.timeout)
 }
 
 /// Returns an error if an operator's override would do nothing, such as a drain of a cluster that exports no Services.
@@ -158,39 +159,6 @@ fn check_effect(cluster: &ClusterConfig) -> Result<(), String> {
         store::namespace(cluster)?;
     }
     Ok(())
-}
-
-/// Deletes the directive (operator's override) `name`. `known` lists the directives that the running server applies.
-///
-/// The server may still apply a directive whose ConfigMap is already gone. In that case, this overwrites the directive with
-/// one that has no effect, and returns that revocation. It stays in the cluster for instances that start later.
-fn delete(
-    name: &str,
-    cluster: &ClusterConfig,
-    store: &DirectiveStore,
-    known: Option<ClusterDirectives>,
-) -> Result<Option<DirectiveData>, String> {
-    if store.remove(name)? {
-        return Ok(None);
-    }
-    let is_lost = |directive: &&NamedDirective| directive.name == name && cluster.source.is_api_server();
-    let lost = known.iter().flat_map(|known| &known.directives).find(is_lost);
-    if let Some(NamedDirective { status, .. }) = lost {
-        let revocation = revocation(status);
-        store.write(name, &revocation)?;
-        return Ok(Some(revocation));
-    }
-    Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()))
-}
-
-/// Returns a revocation: a directive without effect, which cancels the operator's override in `status` by replacing it.
-fn revocation(status: &DirectiveStatus) -> DirectiveData {
-    let fields = [
-        ("action", Some(status.action.clone())),
-        ("service", status.service.clone()),
-        ("reason", Some("revoked".to_owned())),
-    ];
-    directive::revoked(fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
 }
 
 /// Parses `target` (`CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`) into the cluster's settings and a service.
@@ -293,23 +261,6 @@ mod tests {
     fn options(from: Option<&str>, until: Option<&str>) -> DirectiveOptions {
         let text = |text: Option<&str>| text.map(str::to_owned);
         DirectiveOptions { from: text(from), until: text(until), reason: None }
-    }
-
-    #[test]
-    fn a_revocation_replaces_the_lost_directive_and_is_over() {
-        let status = DirectiveStatus {
-            cluster: "a".to_owned(),
-            service: Some("shop/cart".to_owned()),
-            action: "drain".to_owned(),
-            phase: "active".to_owned(),
-            from: Some("2026-01-31T18:00:00Z".to_owned()),
-            until: None,
-            reason: "a new rack".to_owned(),
-            lost: true,
-        };
-        let directive = directive::read(&revocation(&status)).expect("the revocation is valid");
-        assert_eq!(directive.service, "shop/cart".parse().ok());
-        assert!(directive.until.is_some_and(|until| until.as_second() == 1));
     }
 
     #[test]

@@ -262,9 +262,6 @@ impl Driver {
             let cluster = number.get();
             if update.kind() == ObjectKind::Directive {
                 self.handle(Event::WallClock(Timestamp::now()));
-                if let Some(namespace) = self.source(cluster).directive_namespace() {
-                    self.handle(Event::DirectiveNamespace(cluster, namespace));
-                }
             }
             if update.kind().is_vote() {
                 let source = self.source(cluster).clone();
@@ -338,10 +335,9 @@ impl Driver {
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
     pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let ClusterSnapshot { header, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
+        let ClusterSnapshot { header, objects, overdue, reached_endpoints } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
-        let restored =
-            RestoredCluster { written: header.written, objects, overdue, directive_namespaces, reached_endpoints };
+        let restored = RestoredCluster { written: header.written, objects, overdue, reached_endpoints };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
     }
@@ -352,7 +348,7 @@ impl Driver {
         if config.is_watched() && kind.is_read_from(config) {
             let objects = snapshot.objects.into_iter().filter(|object| object.kind() == kind).collect();
             self.handle(Event::WallClock(Timestamp::now()));
-            self.handle(Event::InheritedDirectives(cluster, objects, snapshot.directive_namespaces));
+            self.handle(Event::InheritedDirectives(cluster, objects));
         }
     }
 

@@ -101,8 +101,8 @@ pub(super) fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Optio
     let mut lines = Vec::new();
     state.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
     state.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
-    for (key, directive, namespace_uid) in state.control.directives().directives(cluster) {
-        snapshot::write_directive(&mut lines, key.clone(), directive.clone(), namespace_uid.map(|uid| &**uid));
+    for (key, directive) in state.control.directives().directives(cluster) {
+        snapshot::write_directive(&mut lines, key.clone(), directive.clone());
     }
     if let Some(health) = state.control.health() {
         snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));

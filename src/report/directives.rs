@@ -89,9 +89,6 @@ pub struct DirectiveStatus {
     pub from: Option<String>,
     pub until: Option<String>,
     pub reason: String,
-    /// The ConfigMap was deleted together with its namespace. The directive stays in force.
-    #[serde(default)]
-    pub lost: bool,
 }
 
 impl DirectiveStatus {
@@ -105,14 +102,13 @@ impl DirectiveStatus {
             from: directive.from.as_ref().map(ToString::to_string),
             until: directive.until.as_ref().map(ToString::to_string),
             reason: directive.reason.to_string(),
-            lost: tracked.is_lost,
         }
     }
 }
 
 impl fmt::Display for DirectiveStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let DirectiveStatus { cluster, service, action, phase, from, until, reason, lost } = self;
+        let DirectiveStatus { cluster, service, action, phase, from, until, reason } = self;
         write!(f, "{action} {cluster}")?;
         if let Some(service) = service {
             write!(f, "/{service}")?;
@@ -122,9 +118,6 @@ impl fmt::Display for DirectiveStatus {
             if let Some(time) = time {
                 write!(f, " {word} {time}")?;
             }
-        }
-        if *lost {
-            write!(f, ", although its ConfigMap is gone")?;
         }
         // The reason is free text from an operator. Keep it short and on one line.
         let reason: String = reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();

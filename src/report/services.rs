@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use signpost_core::control::backend_shedding;
-use signpost_core::health::{Health, StatusCounts};
+use signpost_core::health::StatusCounts;
 use signpost_core::index::ObjectKey;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{

@@ -96,7 +96,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
     let mut lines = Vec::new();
     write_export(&mut lines, export.clone());
     write_import(&mut lines, import.clone());
-    write_directive(&mut lines, name.clone(), directive.clone(), None);
+    write_directive(&mut lines, name.clone(), directive.clone());
     draft.append(&lines).unwrap();
     let mut objects = vec![Object::Export(export), Object::Import(import), Object::Directive(name, directive)];
     for service in services {
@@ -108,13 +108,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
     }
     assert!(read(directory, &label("c")).unwrap().is_none(), "an unfinished snapshot is not visible");
     draft.finish().unwrap();
-    ClusterSnapshot {
-        header,
-        objects,
-        overdue: vec![key("n/empty")],
-        directive_namespaces: BTreeMap::new(),
-        reached_endpoints: Vec::new(),
-    }
+    ClusterSnapshot { header, objects, overdue: vec![key("n/empty")], reached_endpoints: Vec::new() }
 }
 
 fn files(directory: &Path) -> Vec<String> {

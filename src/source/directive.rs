@@ -39,15 +39,6 @@ pub fn config_map(namespace: Option<&Label>, name: &str, data: &DirectiveData) -
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
 }
 
-/// Cancels an operator's override, such as a drain, by moving its start and end to 1970. It then has no effect even on
-/// servers with a wrong clock.
-pub fn revoked(data: DirectiveData) -> DirectiveData {
-    let times = [("from", "1970-01-01T00:00:00Z"), ("until", "1970-01-01T00:00:01Z")];
-    let mut data: DirectiveData = data.into_iter().filter(|(key, _)| key != "over").collect();
-    data.extend(times.map(|(key, time)| (key.to_owned(), time.to_owned())));
-    data
-}
-
 /// Parses the ConfigMap's `data`. A single invalid key makes the whole directive invalid.
 pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
     let field = |key: &str, fault: Fault| fault.at(format!("data.{key}"), data.get(key).map_or("", String::as_str));

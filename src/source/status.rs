@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::metrics::Scrape;
-use signpost_core::model::directive::DirectiveNamespace;
 use signpost_core::model::{Category, Label, Moment, Reason};
 use signpost_core::settings::{ClusterConfig, ExportRule};
 pub use signpost_kube::ErrorReason;
@@ -35,8 +34,6 @@ pub struct SourceStatus {
     sync_point: Mutex<SyncPoint>,
     /// Cluster UID and resourceVersions saved by an earlier process. The first source that starts takes them.
     restored: Mutex<Option<SyncPoint>>,
-    /// Namespace from which operator directives were last listed; `None`: no API server has been asked yet.
-    directive_namespace: Mutex<Option<DirectiveNamespace>>,
     reports: ReportFlow,
     /// Ends of the credentials for the API server, the earliest first.
     expiries: Mutex<Vec<Expiry>>,
@@ -67,7 +64,6 @@ impl SourceStatus {
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
             restored: Mutex::default(),
-            directive_namespace: Mutex::default(),
             reports: ReportFlow::default(),
             expiries: Mutex::default(),
         }
@@ -164,15 +160,6 @@ impl SourceStatus {
         let mut sync_point = self.lock_sync_point();
         let known = sync_point.resource_versions.entry((kind, namespace.cloned())).or_default();
         version.clone_into(known);
-    }
-
-    /// Records the namespace from which operator directives were listed. Call it before passing on these directives.
-    pub fn set_directive_namespace(&self, namespace: DirectiveNamespace) {
-        *self.directive_namespace.lock().unwrap_or_else(PoisonError::into_inner) = Some(namespace);
-    }
-
-    pub fn directive_namespace(&self) -> Option<DirectiveNamespace> {
-        self.directive_namespace.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn now(&self) -> Moment {

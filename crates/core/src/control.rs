@@ -25,8 +25,8 @@ mod own_targets;
 mod unsynced;
 mod vote_exchange;
 
+use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 use self::vote_exchange::latency_reports;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
-use crate::health::{Health, HealthMemory};
+use crate::health::HealthMemory;
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
     SlicePolicy, Store, Update,
@@ -69,7 +69,7 @@ use crate::model::{
     Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
 };
 use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
-use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule, QuorumConfig};
+use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
 use crate::zonefile::ZoneData;
 
@@ -140,14 +140,9 @@ impl Control {
         match event {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
             Event::Contact(cluster, last) => self.check_responsiveness(cluster, last),
-            Event::DirectiveNamespace(cluster, namespace) => {
-                self.overrides.directives.set_namespace(cluster, namespace)
-            }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::HandedOver(memory) => self.take_over(*memory),
-            Event::InheritedDirectives(cluster, directives, namespaces) => {
-                self.inherit_directives(cluster, directives, namespaces)
-            }
+            Event::InheritedDirectives(cluster, directives) => self.inherit_directives(cluster, directives),
             Event::ProbeResults(updates) => self.update_health(|health| {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()
@@ -476,19 +471,7 @@ impl Control {
 
     /// Applies changed operator directives, such as drains, to the table, and schedules rebuilds of affected services.
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
-        let DirectiveChanges { changed_subjects, shifted_clusters, lost, exceeded_limit: _ } = changes;
-        for (cluster, key) in lost {
-            let text = format!(
-                "the ConfigMap {key} was deleted together with its namespace, but its directive stays in force"
-            );
-            self.notify(ChangeKind::Directive, cluster, None, text);
-            warn!(
-                cluster = %self.cluster_name(cluster),
-                directive = %key,
-                "ConfigMap was deleted together with its namespace, but its directive stays in force until \
-                 `signpost undrain` or its end time"
-            );
-        }
+        let DirectiveChanges { changed_subjects, shifted_clusters, exceeded_limit: _ } = changes;
         for cluster in shifted_clusters {
             self.publisher.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
         }
@@ -563,7 +546,7 @@ impl Control {
     }
 
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, objects, overdue, directive_namespaces, reached_endpoints } = snapshot;
+        let RestoredCluster { written, objects, overdue, reached_endpoints } = snapshot;
         self.restore_health(HealthMemory::of_reached(self.cluster_name(cluster).clone(), reached_endpoints), self.now);
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
@@ -577,7 +560,6 @@ impl Control {
             cluster,
             Update::Reset { kind: ObjectKind::Directive, objects: directives, keep: Vec::new() },
         );
-        self.overrides.directives.restore_namespaces(cluster, directive_namespaces);
         for changes in self.index.restore(cluster, objects, &overdue, self.now) {
             self.queue_changes(IndexChanges { synced: None, ..changes });
         }
@@ -943,17 +925,11 @@ impl Control {
 
     /// Applies the directives (operator instructions such as drains) that the previous process knew. It then requests a new
     /// list from the cluster, to find the directives that were deleted in the meantime.
-    fn inherit_directives(
-        &mut self,
-        cluster: ClusterId,
-        directives: Vec<Object>,
-        namespaces: BTreeMap<ObjectKey, Arc<str>>,
-    ) {
+    fn inherit_directives(&mut self, cluster: ClusterId, directives: Vec<Object>) {
         if directives.is_empty() {
             return;
         }
         directives.into_iter().for_each(|directive| self.apply_directive(cluster, Update::Apply(directive)));
-        self.overrides.directives.restore_namespaces(cluster, namespaces);
         self.actions.push(Action::Relist(cluster));
     }
 
@@ -1068,7 +1044,6 @@ impl Control {
             self.hostnames().omitted_count(self.cluster_name(cluster)),
             Reason::TooManyLoadBalancerNames,
         ));
-        reasons.extend(if_any(self.directives().lost_count(cluster), Reason::LostDirectives));
         let held = self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster);
         reasons.extend(held.map(|held| Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() }));
         reasons.extend(if_any(self.index.held_readiness(cluster), Reason::MassUnready));

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{Label, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config};
@@ -74,7 +74,11 @@ impl DirectiveStore {
                 }
             }
             DirectiveStore::ApiServer { runtime, api, namespace } => {
-                runtime.block_on(delete_directive(api, namespace, name)).map_err(describe_failure)
+                match runtime.block_on(api.delete(config_maps(namespace), name)) {
+                    Ok(()) => Ok(true),
+                    Err(error) if error.code() == Some(404) => Ok(false),
+                    Err(error) => Err(describe_failure(error)),
+                }
             }
         }
     }
@@ -120,23 +124,6 @@ async fn write_directive(api: &ApiClient, namespace: &Label, name: &str, data: &
         merge["data"][*key] = Value::Null;
     }
     api.create_or_patch(config_maps(namespace), name, &merge, &new).await
-}
-
-/// Ends a directive: first moves its end time into the past, then deletes its ConfigMap. Returns false if it did not exist.
-///
-/// The first step takes effect at once. After a mere deletion, servers would first check that the namespace still exists.
-/// If the account may not delete ConfigMaps, the ended directive stays behind and has no effect.
-async fn delete_directive(api: &ApiClient, namespace: &Label, name: &str) -> Result<bool, ApiError> {
-    let mut merge = json!({"data": directive::revoked(DirectiveData::new())});
-    merge["data"]["over"] = Value::Null;
-    match api.patch(config_maps(namespace), name, &merge).await {
-        Err(error) if error.code() == Some(404) => return Ok(false),
-        result => result?,
-    }
-    match api.delete(config_maps(namespace), name).await {
-        Err(error) if !matches!(error.code(), Some(403 | 404)) => Err(error),
-        _ => Ok(true),
-    }
 }
 
 pub(super) fn config_maps(namespace: &Label) -> Collection<'_> {

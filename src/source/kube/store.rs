@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
-use signpost_core::model::directive::DirectiveNamespace;
 use signpost_core::model::{Label, Reason};
 use signpost_core::settings::MAX_ACME_KEYS;
-use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, shorten};
-use tokio::sync::Notify;
+use signpost_kube::{ApiError, EncodedObject, ErrorReason, shorten};
 use tracing::{debug, info, warn};
 
 use super::cluster::ClusterContext;
@@ -21,12 +18,6 @@ use crate::source::raw::key_of;
 use crate::source::reflector::Store;
 use crate::source::status::SourceStatus;
 
-/// ConfigMap that Kubernetes creates in each namespace. Its UID changes if the namespace, or everything in it,
-/// is deleted and created again.
-const ROOT_CERTIFICATES: &str = "kube-root-ca.crt";
-/// Delay between the deletion of a directive (an override such as a drain) and a new list of all directives. That list
-/// shows whether an operator deleted just this directive, or the whole namespace is being deleted.
-const DELETION_CHECK_DELAY: Duration = Duration::from_secs(3);
 /// Number of object problems that are remembered per kind, so that they are not logged again after each list.
 const MAX_LOGGED_PROBLEMS: usize = 1_000;
 
@@ -37,7 +28,6 @@ pub struct KindStore<'a> {
     /// True once a list has succeeded. A kind that goes missing later counts as an error, and its objects are kept.
     was_listed: AtomicBool,
     logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
-    directive_deleted: Notify,
 }
 
 /// Objects of one kind from all watched namespaces, collected during a list.
@@ -58,7 +48,6 @@ impl<'a> KindStore<'a> {
             status: &cluster.feed.status,
             was_listed: AtomicBool::new(false),
             logged_problems: Mutex::default(),
-            directive_deleted: Notify::new(),
         }
     }
 
@@ -103,18 +92,6 @@ impl<'a> KindStore<'a> {
         let is_skipped = !vote_list::is_read(self.status.reports(), Some(&key), object.bytes().len());
         self.status.reports().count_skipped(usize::from(is_skipped));
         is_skipped.then_some(key)
-    }
-
-    async fn send_deletion(&self, key: ObjectKey) {
-        if self.kind == ObjectKind::Directive {
-            self.directive_deleted.notify_one();
-        }
-        self.cluster.send(Update::Delete(self.kind, key)).await;
-    }
-
-    /// Returns the namespace of the directives (overrides such as drains), or `None` if this store is for another kind.
-    fn directive_namespace(&self) -> Option<&Label> {
-        self.cluster.feed.config.directive_namespace.as_ref().filter(|_| self.kind == ObjectKind::Directive)
     }
 
     /// Reports whether errors are logged at debug level only: for optional kinds that were never listed.
@@ -182,13 +159,6 @@ impl Store for KindStore<'_> {
 
     async fn complete(&self, list: &mut KindList) -> Result<(), ApiError> {
         list.objects.extend(std::mem::take(&mut list.votes).into_heartbeats());
-        if let Some(name) = self.directive_namespace() {
-            let config_maps = Collection::new("v1", "ConfigMap", "configmaps").in_namespace(name.as_str());
-            let found = self.cluster.connection.api.find(config_maps, ROOT_CERTIFICATES).await?;
-            let without_uid = || ApiError::unexpected("a UID", "an object without it");
-            let uid = found.map(|object| object.uid().ok_or_else(without_uid)).transpose()?;
-            self.status.set_directive_namespace(DirectiveNamespace { name: name.clone(), uid: uid.map(Into::into) });
-        }
         Ok(())
     }
 
@@ -209,7 +179,9 @@ impl Store for KindStore<'_> {
         self.status.conditions().update(self.kind, &converted);
         match converted {
             Converted::Object { object, .. } => self.cluster.send(Update::Apply(object)).await,
-            Converted::NotExported(key, _) | Converted::Ignored(key) => self.send_deletion(key).await,
+            Converted::NotExported(key, _) | Converted::Ignored(key) => {
+                self.cluster.send(Update::Delete(self.kind, key)).await
+            }
             // The problem was logged and counted. The last valid state of the object stays in use.
             Converted::Malformed { .. } => {}
         }
@@ -219,7 +191,7 @@ impl Store for KindStore<'_> {
     async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError> {
         let key = key_of(object).ok_or_else(|| ApiError::unexpected("a name", "a deleted object without it"))?;
         self.status.conditions().remove(self.kind, &key);
-        self.send_deletion(key).await;
+        self.cluster.send(Update::Delete(self.kind, key)).await;
         Ok(())
     }
 
@@ -227,9 +199,7 @@ impl Store for KindStore<'_> {
         if self.kind == ObjectKind::HealthReport {
             return self.status.reports().wait_for_request().await;
         }
-        // A new list shows whether somebody deleted only this directive, or the whole namespace.
-        self.directive_deleted.notified().await;
-        tokio::time::sleep(DELETION_CHECK_DELAY).await;
+        std::future::pending().await
     }
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
@@ -287,10 +257,6 @@ impl Store for KindStore<'_> {
             self.log_absence(error);
         }
         if !was_missing {
-            // The permissions are in the namespace of the directives, and disappear together with it.
-            if let Some(name) = self.directive_namespace().cloned() {
-                self.status.set_directive_namespace(DirectiveNamespace { name, uid: None });
-            }
             self.cluster.send(Update::Reset { kind: self.kind, objects: Vec::new(), keep: Vec::new() }).await;
         }
         true

@@ -52,7 +52,8 @@ fn directives_apply_at_all_instances() {
     expect_everywhere(&instances, "forced up instead", &INGRESS);
     run(&instances, &["drain", "cluster-1"]);
     expect_everywhere(&instances, "a whole cluster drained", &INGRESS[1..]);
-    run(&instances, &["undrain", "cluster-1"]);
+    // A directive ends with its ConfigMap.
+    clusters[0].kubectl(&["-n", "signpost", "delete", "configmap", "directive"]);
     run(&instances, &["undrain", "cluster-2/steered/cart"]);
     expect_everywhere(&instances, "without directives again", &INGRESS);
     // A directive ends at its time.

@@ -7,19 +7,16 @@
 //! Answers have a short TTL for one normal TTL before a backend is removed. Afterwards, no client uses a
 //! cached answer with this backend for long.
 //!
-//! A directive ends when somebody deletes its object. If the whole namespace or everything in it was deleted,
-//! the directive is lost: it stays in force until its end time, or until somebody writes it again.
+//! A directive ends at its end time, or when its object is deleted.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::health;
 use crate::index::{Object, ObjectKey, Update};
 use crate::load::{LoadSubject, Shedding};
-use crate::model::directive::{Directive, DirectiveAction, DirectiveNamespace};
+use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment};
 use crate::table::MIN_TTL;
 
@@ -28,9 +25,6 @@ const MAX_DIRECTIVES_PER_CLUSTER: usize = 1_000;
 /// Number of steps of a gradual drain; a short drain has fewer because of [`MIN_STEP_INTERVAL`].
 const SHIFT_STEPS: u32 = 50;
 const MIN_STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Time to wait, after a directive's ConfigMap is deleted, for a new list to show that its namespace still exists. Without
-/// this confirmation the whole namespace may have been deleted, so the directive stays in force.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Combined effect of operators' directives (such as drains) on a cluster or on its backend of one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -93,19 +87,6 @@ struct ScheduledDirective {
     directive: Directive,
     from: ProcessSeconds,
     until: Option<ProcessSeconds>,
-    object: DirectiveObject,
-    /// UID that the directive's namespace had when the directive was last read. Another UID reveals a recreated namespace.
-    namespace_uid: Option<Arc<str>>,
-}
-
-/// State of the Kubernetes object that contains a directive.
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum DirectiveObject {
-    Present,
-    /// The object was deleted at this time. The directive applies until a relist shows that its namespace still exists.
-    Deleted(ProcessSeconds),
-    /// Deleted together with its namespace, or with everything in it. The directive stays in force.
-    Lost,
 }
 
 /// Directive with its current phase, for status reports.
@@ -116,8 +97,6 @@ pub struct TrackedDirective<'a> {
     pub key: &'a ObjectKey,
     pub directive: &'a Directive,
     pub phase: DirectivePhase,
-    /// True if the object was deleted together with its namespace, or with everything in it.
-    pub is_lost: bool,
 }
 
 /// Directives of all clusters and their combined effects.
@@ -126,8 +105,6 @@ pub struct DirectiveTracker {
     /// Time before a directive removes a backend from answers, during which those answers already have a short TTL.
     lead_time: Duration,
     scheduled: HashMap<ClusterId, BTreeMap<ObjectKey, ScheduledDirective>>,
-    /// Namespace from which each cluster's directives were last read. Clusters read from manifest files have none.
-    namespaces: HashMap<ClusterId, DirectiveNamespace>,
     effects: HashMap<LoadSubject, DirectiveEffect>,
     /// True if at least one cluster or backend is drained.
     has_drains: bool,
@@ -145,8 +122,6 @@ pub struct DirectiveChanges {
     pub shifted_clusters: Vec<ClusterId>,
     /// True if directives were ignored, because the updated cluster has more than [`MAX_DIRECTIVES_PER_CLUSTER`].
     pub exceeded_limit: bool,
-    /// Directives that stay in force although their objects are gone, for example because the namespace was deleted.
-    pub lost: Vec<(ClusterId, ObjectKey)>,
 }
 
 impl ScheduledDirective {
@@ -156,19 +131,7 @@ impl ScheduledDirective {
         // Without a start time, the directive has always been active, and its drain is not gradual.
         let from = directive.from.map_or(f64::NEG_INFINITY, convert);
         let until = directive.until.map(convert);
-        ScheduledDirective { from, until, directive, object: DirectiveObject::Present, namespace_uid: None }
-    }
-
-    fn is_over(&self, now: ProcessSeconds) -> bool {
-        self.phase(now).0 == DirectivePhase::Over
-    }
-
-    /// Reports whether the directive may stay in force after its ConfigMap has vanished, as when its namespace is deleted.
-    /// It must not have ended, and must come from `namespace`, the one from which directives are currently read.
-    fn outlives_object(&self, key: &ObjectKey, namespace: Option<&DirectiveNamespace>, now: ProcessSeconds) -> bool {
-        let is_read = namespace.is_some_and(|namespace| *key.namespace == *namespace.name.as_str());
-        // The configuration may name another namespace now, whose directives replace the former ones.
-        is_read && self.namespace_uid.is_some() && !self.is_over(now) && !health::defect!(DirectiveEndsWithNamespace)
+        ScheduledDirective { from, until, directive }
     }
 
     fn subject(&self, cluster: ClusterId) -> LoadSubject {
@@ -242,30 +205,13 @@ impl DirectiveTracker {
         let mut tracker = DirectiveTracker::new(lead_time);
         let scheduled = self.scheduled.into_iter();
         tracker.scheduled = scheduled.filter_map(|(id, directives)| Some((new_id(id)?, directives))).collect();
-        let namespaces = self.namespaces.into_iter();
-        tracker.namespaces = namespaces.filter_map(|(id, namespace)| Some((new_id(id)?, namespace))).collect();
         tracker.recompute(now);
         tracker
-    }
-
-    /// Records the Kubernetes namespace from which the cluster's following directive updates come.
-    pub fn set_namespace(&mut self, cluster: ClusterId, namespace: DirectiveNamespace) {
-        self.namespaces.insert(cluster, namespace);
-    }
-
-    /// Restores, after a restart, the UID of the namespace in which each of the cluster's directives was last read.
-    pub fn restore_namespaces(&mut self, cluster: ClusterId, mut uids: BTreeMap<ObjectKey, Arc<str>>) {
-        for (key, scheduled) in self.scheduled.get_mut(&cluster).into_iter().flatten() {
-            scheduled.namespace_uid = uids.remove(key);
-        }
     }
 
     /// Applies an update of a cluster's directives. `clock` is the current time of day.
     pub fn apply(&mut self, cluster: ClusterId, update: Update, now: Moment, clock: Timestamp) -> DirectiveChanges {
         let scheduled = self.scheduled.entry(cluster).or_default();
-        let namespace = self.namespaces.get(&cluster);
-        let seconds = now.0.as_secs_f64();
-        let mut lost = Vec::new();
         let mut exceeded_limit = false;
         let mut store = |scheduled: &mut BTreeMap<ObjectKey, ScheduledDirective>, object: Object| {
             let key = object.key();
@@ -278,37 +224,18 @@ impl DirectiveTracker {
             // shift its start and end.
             let unchanged = scheduled.remove(&key).filter(|known| known.directive == directive);
             let stored = unchanged.unwrap_or_else(|| ScheduledDirective::new(directive, now, clock));
-            let namespace_uid = namespace.and_then(|namespace| namespace.uid.clone());
-            scheduled.insert(key, ScheduledDirective { object: DirectiveObject::Present, namespace_uid, ..stored });
+            scheduled.insert(key, stored);
         };
         match update {
             Update::Apply(object) => store(scheduled, object),
-            Update::Delete(_, key) => match scheduled.get_mut(&key) {
-                Some(known) if known.outlives_object(&key, namespace, seconds) => {
-                    if known.object == DirectiveObject::Present {
-                        known.object = DirectiveObject::Deleted(seconds);
-                    }
-                }
-                Some(_) | None => drop(scheduled.remove(&key)),
-            },
+            Update::Delete(_, key) => drop(scheduled.remove(&key)),
             Update::Reset { objects, keep, .. } => {
                 let listed: HashSet<ObjectKey> = objects.iter().map(Object::key).chain(keep).collect();
-                scheduled.retain(|key, known| {
-                    let current_uid = namespace.and_then(|namespace| namespace.uid.as_ref());
-                    let is_lost =
-                        known.outlives_object(key, namespace, seconds) && known.namespace_uid.as_ref() != current_uid;
-                    if is_lost && !listed.contains(key) && known.object != DirectiveObject::Lost {
-                        known.object = DirectiveObject::Lost;
-                        lost.push((cluster, key.clone()));
-                    }
-                    is_lost || listed.contains(key)
-                });
+                scheduled.retain(|key, _| listed.contains(key));
                 objects.into_iter().for_each(|object| store(scheduled, object));
             }
         }
-        let mut changes = self.recompute(now);
-        changes.lost.extend(lost);
-        DirectiveChanges { exceeded_limit, ..changes }
+        DirectiveChanges { exceeded_limit, ..self.recompute(now) }
     }
 
     /// Applies the changes that are due at `now`.
@@ -392,16 +319,9 @@ impl DirectiveTracker {
         ready.peek().is_some() && ready.all(|backend| self.backend_effect(&service.key, backend).drained)
     }
 
-    /// Returns the directives of one cluster, and the UIDs of the namespaces in which they were read.
-    pub fn directives(&self, cluster: ClusterId) -> impl Iterator<Item = (&ObjectKey, &Directive, Option<&Arc<str>>)> {
-        let scheduled = self.scheduled.get(&cluster).into_iter().flatten();
-        scheduled.map(|(key, scheduled)| (key, &scheduled.directive, scheduled.namespace_uid.as_ref()))
-    }
-
-    /// Returns the number of a cluster's directives that stay in force although their objects have vanished.
-    pub fn lost_count(&self, cluster: ClusterId) -> usize {
-        let scheduled = self.scheduled.get(&cluster).into_iter().flat_map(BTreeMap::values);
-        scheduled.filter(|scheduled| scheduled.object == DirectiveObject::Lost).count()
+    /// Returns the directives of one cluster.
+    pub fn directives(&self, cluster: ClusterId) -> impl Iterator<Item = (&ObjectKey, &Directive)> {
+        self.scheduled.get(&cluster).into_iter().flatten().map(|(key, scheduled)| (key, &scheduled.directive))
     }
 
     /// Returns all directives with their phases, sorted by cluster and name.
@@ -416,7 +336,6 @@ impl DirectiveTracker {
                 key,
                 directive: &scheduled.directive,
                 phase: scheduled.phase(now).0,
-                is_lost: scheduled.object == DirectiveObject::Lost,
             }));
         }
         all
@@ -428,21 +347,10 @@ impl DirectiveTracker {
         let mut effects: HashMap<LoadSubject, DirectiveEffect> = HashMap::new();
         self.next = None;
         let mut changes = DirectiveChanges::default();
-        for (cluster, scheduled) in &mut self.scheduled {
-            // Without an object, nobody could delete a directive that is over.
-            scheduled.retain(|_, scheduled| scheduled.object == DirectiveObject::Present || !scheduled.is_over(now));
-            for (key, scheduled) in scheduled {
-                let confirmation = match scheduled.object {
-                    DirectiveObject::Deleted(at) => Some(at + CONFIRMATION_TIMEOUT.as_secs_f64()),
-                    DirectiveObject::Present | DirectiveObject::Lost => None,
-                };
-                if confirmation.is_some_and(|at| at <= now) {
-                    scheduled.object = DirectiveObject::Lost;
-                    changes.lost.push((*cluster, key.clone()));
-                }
+        for (cluster, scheduled) in &self.scheduled {
+            for scheduled in scheduled.values() {
                 let (effect, next) = scheduled.effect(now, self.lead_time);
-                let confirmation = confirmation.filter(|at| *at > now);
-                self.next = [self.next, next, confirmation].into_iter().flatten().reduce(f64::min);
+                self.next = [self.next, next].into_iter().flatten().reduce(f64::min);
                 if effect != DirectiveEffect::default() {
                     let combined = effects.entry(scheduled.subject(*cluster)).or_default();
                     *combined = combined.combined_with(effect);

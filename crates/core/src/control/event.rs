@@ -1,6 +1,6 @@
 //! Input and output of [`Control`](super::Control).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ControlMemory, Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
 use crate::health::{AddressFamily, Probe, ProbeState};
-use crate::index::{Object, ObjectKey, Update};
+use crate::index::{Object, Update};
 use crate::latency::ResolverRanking;
-use crate::model::directive::DirectiveNamespace;
 use crate::model::latency::LatencyReport;
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
@@ -28,16 +27,14 @@ pub enum Event {
     /// Time of the last watch event or bookmark from the cluster's API server; `None`: never. Send this event regularly,
     /// because it triggers the check whether the API server has become unresponsive.
     Contact(ClusterId, Option<Moment>),
-    /// Kubernetes namespace from which the cluster's directives (such as drains) in later events were read.
-    DirectiveNamespace(ClusterId, DirectiveNamespace),
     /// Objects of a cluster that an earlier process has saved. Their services are written to the record table at once.
     Restored(ClusterId, RestoredCluster),
     /// State of the process that this one replaces. Send it after the [`Event::Restored`] of all clusters of that process.
     /// The record table is updated at once.
     HandedOver(Box<ControlMemory>),
     /// Directives (overrides such as drains) from the previous process, for a cluster whose other objects are not taken
-    /// over. The map gives the UID of the namespace from which each directive was read.
-    InheritedDirectives(ClusterId, Vec<Object>, BTreeMap<ObjectKey, Arc<str>>),
+    /// over.
+    InheritedDirectives(ClusterId, Vec<Object>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
     /// Shortest time of the probes' TCP handshakes with some addresses of each cluster, during the last few seconds.
@@ -109,8 +106,6 @@ pub struct RestoredCluster {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// UID of the Kubernetes namespace from which each directive (an override such as a drain) was read.
-    pub directive_namespaces: BTreeMap<ObjectKey, Arc<str>>,
     /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
     pub reached_endpoints: Vec<String>,
 }

@@ -27,13 +27,11 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         let help = "Failed lookups of load balancer hostnames, by address family.";
         scrape.counter("signpost_hostname_lookup_failures_total", help, &[("family", family)], count);
     }
-    for TrackedDirective { cluster, directive, phase, is_lost, .. } in control.directives().tracked(now) {
+    for TrackedDirective { cluster, directive, phase, .. } in control.directives().tracked(now) {
         let (cluster, action, phase) =
             (control.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
         let help = "Directives (orders of operators, such as a drain) by cluster, action and phase.";
         scrape.gauge("signpost_directives", help, &[("cluster", cluster), ("action", action), ("phase", phase)], 1_u64);
-        let help = "Directives that stay in force although their namespace was deleted.";
-        scrape.gauge("signpost_directives_lost", help, &[("cluster", cluster)], is_lost);
     }
     control.publisher.signatures().into_iter().for_each(|signatures| signatures.write_metrics(scrape));
     for (zone, dnssec) in

@@ -52,8 +52,6 @@ pub enum Defect {
     SuspicionByOneVoter,
     /// Vote reports of replicas that send no heartbeat displace the report of a running replica, whose votes are lost.
     JunkDisplacesReports,
-    /// A directive (operator's override, such as a drain) ends when its namespace is deleted. Directive tests detect this.
-    DirectiveEndsWithNamespace,
     /// After a restart, endpoints that were already dead trip the circuit breaker, which stops removals from answers. The
     /// unit tests of `HealthTracker` detect this and all following defects.
     RestartOpensBreaker,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{FederatedKey, Label};
+use super::FederatedKey;
 
 /// Longest time over which a drain can shift traffic.
 pub const MAX_DRAIN_DURATION: Duration = Duration::from_secs(24 * 3_600);
@@ -28,15 +28,6 @@ pub struct Directive {
     /// Explanation for people; can be empty.
     #[serde(with = "super::text")]
     pub reason: Arc<str>,
-}
-
-/// Namespace of a cluster in which operators write directives.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DirectiveNamespace {
-    pub name: Label,
-    /// UID of an object that lives as long as the namespace; `None` if no such object exists. A changed UID shows that the
-    /// namespace was deleted or emptied. Directives that vanish in this way were not cancelled by an operator.
-    pub uid: Option<Arc<str>>,
 }
 
 /// Action that an operator's directive (manual override) requests for a cluster or service.

@@ -229,10 +229,6 @@ pub enum Reason {
     TooManyEndpoints { limit: u32, services: Vec<ServiceKey> },
     #[error("has too many host names of load balancers, {0} are not resolved")]
     TooManyLoadBalancerNames(usize),
-    #[error(
-        "the namespace with {0} of its directives was deleted, but they stay in force: end them with `signpost undrain`"
-    )]
-    LostDirectives(usize),
     #[error("{count} deleted {kinds} stay in use until a new list from the API server confirms their deletion")]
     HeldDeletions { count: usize, kinds: &'static str },
     #[error("{0} services became unready at once, so answers list the cluster last: check its nodes")]
@@ -311,9 +307,7 @@ impl Reason {
             NoGatewayApi { .. } | RoutesForbidden { .. } => Category::RoutesUnknown,
             ReadFailed { .. } | NoMcsApi | VotesForbidden | DirectivesForbidden => Category::Cluster,
             TooManyObjects { .. } | TooManySlices { .. } | TooManyEndpoints { .. } => Category::Cluster,
-            TooManyLoadBalancerNames(_) | LostDirectives(_) | HeldDeletions { .. } | MassUnready(_) => {
-                Category::Cluster
-            }
+            TooManyLoadBalancerNames(_) | HeldDeletions { .. } | MassUnready(_) => Category::Cluster,
         }
     }
 }

@@ -314,10 +314,6 @@ fn parse_target(target: &str) -> (ApiRequest, Option<String>) {
         "configmaps" if parameter(target, "labelSelector").as_deref() == Some("signpost.dev%2Fdirective") => {
             ObjectKind::Directive
         }
-        // This ConfigMap does not exist here, as in a cluster without controllers.
-        "configmaps" if target.ends_with("fieldSelector=metadata.name%3Dkube-root-ca.crt") => {
-            return (ApiRequest::Version(ObjectKind::Directive), None);
-        }
         "configmaps" => ObjectKind::HealthReport,
         other => ObjectKind::ALL
             .into_iter()

@@ -118,7 +118,6 @@ fn a_directive_ends_by_the_wall_clock() {
     control.apply_all(1, Update::Apply(Object::Directive(key, drain)));
     assert_eq!(answer(), [A]);
     assert_eq!(control.metric("signpost_directives", &[("action", "drain"), ("phase", "active")]), [None, Some(1.0)]);
-    assert_eq!(control.metric("signpost_directives_lost", &[]), [None, Some(0.0)]);
     assert_eq!(times_of(&mut control, 200, |action| matches!(action, Action::Notify(_))), [100]);
     assert_eq!(answer(), [A, B]);
 }

@@ -1,9 +1,7 @@
 //! Tests of the state that a successor process takes over.
 
 use super::*;
-use crate::index::ObjectKey;
 use crate::load::LoadSubject;
-use crate::model::directive::{Directive, DirectiveAction, DirectiveNamespace};
 use crate::model::{Load, LoadReport};
 
 const C0: ClusterId = ClusterId(0);
@@ -27,11 +25,8 @@ fn successor(old: &Control, last_contact: Moment) -> Control {
             objects.extend(stored.service.map(Object::Service));
             objects.extend(stored.slices.into_iter().map(Object::Slice));
         }
-        let (written, overdue, directive_namespaces, reached_endpoints) = Default::default();
-        new.send(Event::Restored(
-            C0,
-            RestoredCluster { written, objects, overdue, directive_namespaces, reached_endpoints },
-        ));
+        let (written, overdue, reached_endpoints) = Default::default();
+        new.send(Event::Restored(C0, RestoredCluster { written, objects, overdue, reached_endpoints }));
     }
     new.send(Event::HandedOver(Box::new(old.memory(|_| Some(last_contact), old.now))));
     assert_eq!(new.pending_work(), None);
@@ -146,27 +141,4 @@ fn an_absent_cluster_stays_absent() {
     assert!(!successor(&old, old.now).is_absent(C0));
     old.wait(3600);
     assert!(successor(&old, old.now).is_absent(C0));
-}
-
-/// The successor has listed the directives itself, and has found none.
-#[test]
-fn an_inherited_drain_outlives_the_next_list_only_if_its_namespace_was_deleted() {
-    let key = ObjectKey { namespace: "signpost".into(), name: "directive".into() };
-    let action = DirectiveAction::Drain { duration: Duration::ZERO };
-    let drain = Directive { service: None, action, from: None, until: None, reason: "".into() };
-    let no_directives = || Update::Reset { kind: ObjectKind::Directive, objects: Vec::new(), keep: Vec::new() };
-    for (current_uid, remains) in [(Some("old"), false), (Some("new"), true), (None, true)] {
-        let mut new = predecessor();
-        let namespace =
-            DirectiveNamespace { name: Label::parse("signpost").unwrap(), uid: current_uid.map(Into::into) };
-        new.send(Event::DirectiveNamespace(C0, namespace));
-        new.apply_all(0, no_directives());
-        let (directives, uids) = (vec![Object::Directive(key.clone(), drain.clone())], [(key.clone(), "old".into())]);
-        let actions = new.send(Event::InheritedDirectives(C0, directives, uids.into()));
-        assert!(actions.iter().any(|action| matches!(action, Action::Relist(C0))));
-        let is_drained = |control: &Control| control.directives().effect(&LoadSubject::Cluster(C0)).drained;
-        assert!(is_drained(&new));
-        new.apply_all(0, no_directives());
-        assert_eq!(is_drained(&new), remains, "{current_uid:?}");
-    }
 }
