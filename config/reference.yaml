@@ -448,13 +448,9 @@ location:
     # true: if probes are on, clients inside a cluster get the other clusters in the order of the probes' round-trip
     # times. Default: true.
     betweenClusters: true
-    # true: fewer than 1 in 1,000 responses are truncated, to measure the round-trip time to busy resolvers over TCP.
-    # Each cluster needs an instance that answers the Internet, and health needs the quorum majority. Default: false.
+    # true: a query without client subnet and location gets this instance's own cluster first, and then the nearest
+    # others. Resolvers prefer their fastest name server, so each cluster needs one. Default: false.
     resolvers: false
-    # A cluster counts as equally near as a faster one if it is slower by at most this time. 0 to 1000. Default: 5.
-    toleranceMilliseconds: 5
-    # The same as a percentage of the faster one's time. The larger tolerance applies. 0 to 100. Default: 10.
-    tolerancePercent: 10
 
 # Data on disk that Signpost uses after a restart.
 state:

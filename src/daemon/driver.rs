@@ -6,7 +6,7 @@ mod status;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use signpost_core::control::{
@@ -20,7 +20,7 @@ use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use signpost_core::zonefile::ZoneData;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -58,8 +58,6 @@ pub struct Driver {
     health_tasks: HealthTasks,
     resolver: BalancerNameResolver,
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// Task that applies the latest order of the resolvers.
-    last_ranking: Option<JoinHandle<()>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
     /// Writes of this instance's health votes that are postponed during an upgrade; `None`: they are performed at once.
@@ -100,7 +98,6 @@ impl Driver {
             health_tasks: HealthTasks::default(),
             resolver: hostname_resolver(&config),
             lookups: FuturesUnordered::new(),
-            last_ranking: None,
             requests,
             status: Arc::default(),
             held_reports: None,
@@ -393,14 +390,6 @@ impl Driver {
             Action::Resolve(lookup) => {
                 let result = (self.resolver)(lookup.hostname.clone());
                 self.lookups.push(Box::pin(async move { Event::BalancerNameResolved(lookup, result.await) }));
-            }
-            Action::OrderResolvers(publisher, ranking) => {
-                // An older ranking must not finish after a newer one. A panic has already been logged.
-                let previous = OptionFuture::from(self.last_ranking.take());
-                self.last_ranking = Some(tokio::spawn(async move {
-                    previous.await;
-                    let _ = spawn_blocking(move || publisher.order_resolvers(&ranking).map(drop_when_unused)).await;
-                }));
             }
             Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
             Action::ReportSynced => self.publish_clusters(),

@@ -96,12 +96,6 @@ impl ReportWriter {
             tokio::select! {
                 update = updates.recv() => match update {
                     Some(update) => {
-                        // A report on resolvers gets a heartbeat of its own, because the next one has other content.
-                        let is_urgent = matches!(&update, VoteUpdate::Latency(report)
-                            if !report.resolvers.is_empty() || !report.samples.is_empty());
-                        if is_urgent && failures == 0 {
-                            next_heartbeat = Instant::now();
-                        }
                         self.apply(update);
                         continue;
                     }
@@ -140,12 +134,7 @@ impl ReportWriter {
         let (endpoint, up) = match update {
             VoteUpdate::Vote(endpoint, up) => (endpoint, up),
             VoteUpdate::Republish => return self.report.rewrite_all(),
-            VoteUpdate::Latency(mut report) => {
-                // A slow write must not lose samples, because their networks would seem unable to use TCP.
-                report.samples.append(&mut self.latency.samples);
-                report.samples.truncate(LatencyReport::MAX_SAMPLES);
-                return self.latency = report;
-            }
+            VoteUpdate::Latency(report) => return self.latency = report,
         };
         if !self.report.set_vote(endpoint, up) && !std::mem::replace(&mut self.full_logged, true) {
             tracing::warn!(
@@ -184,8 +173,6 @@ impl ReportWriter {
         }
         self.heartbeat += 1;
         self.put(api, ObjectKind::Lease, &self.config.replica, self.lease()).await?;
-        self.latency =
-            LatencyReport { clusters: std::mem::take(&mut self.latency.clusters), ..LatencyReport::default() };
         self.config.writes.leases.fetch_add(1, Relaxed);
         Ok(())
     }

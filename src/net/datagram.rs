@@ -47,10 +47,7 @@ impl AnswerHandler {
     }
 
     /// Expects PROXY headers in the datagrams of these peers.
-    pub fn with_proxies(mut self, proxies: Option<Proxies>) -> AnswerHandler {
-        if let Some(limiter) = self.limiter.as_mut().filter(|_| proxies.is_some()) {
-            limiter.sample_budget = None;
-        }
+    pub fn with_proxies(self, proxies: Option<Proxies>) -> AnswerHandler {
         AnswerHandler { proxies: proxies.map(DatagramProxies::new), ..self }
     }
 

@@ -24,10 +24,8 @@ use foldhash::fast::FixedState;
 use signpost_core::answer::{
     AnswerOutcome, DropReason, RcodeClass, Responder, ResponseAction, ResponseClass, ViewClass,
 };
-use signpost_core::latency::{RESPONSES_PER_OBSERVATION, SampleBudget};
-use signpost_core::model::latency::ClientNetwork;
 use signpost_core::random::Random;
-use signpost_core::table::{LimitExemption, PinnedTable, ResponseLimit, ResponseRate};
+use signpost_core::table::{ClientNetwork, LimitExemption, PinnedTable, ResponseLimit, ResponseRate};
 
 use crate::metrics::{LimitAction, UdpCounters};
 
@@ -37,7 +35,7 @@ const LINES: usize = 16_384;
 /// Number of buckets in a cache line. A bucket can only be in the line that its key selects.
 const BUCKETS_PER_LINE: usize = 8;
 /// Sampling rate: while no network is near the limit, only one in this many responses is counted, on average.
-const SAMPLING: u32 = RESPONSES_PER_OBSERVATION;
+const SAMPLING: u32 = 8;
 /// Time in ticks (about 1 µs) for which every response is counted, instead of a sample, after a client network came near
 /// the rate limit.
 const BUSY_PERIOD: u32 = 2 * ResponseLimit::TICKS_PER_SECOND;
@@ -70,11 +68,6 @@ pub struct RateLimiter {
     busy_at: u32,
     /// Number of rate-limited responses to drop before the next one is sent in a short form ("slip").
     until_slip: u32,
-    /// Budget for truncations that measure the round-trip time to resolvers; `None` behind proxies, whose connections
-    /// say nothing about their clients.
-    pub(super) sample_budget: Option<SampleBudget>,
-    /// True if resolvers are measured during the current batch.
-    takes_samples: bool,
 }
 
 /// Token buckets that share one cache line.
@@ -129,8 +122,6 @@ impl RateLimiter {
             sampling: SAMPLING,
             busy_at: 0,
             until_slip: 0,
-            sample_budget: Some(SampleBudget::default()),
-            takes_samples: false,
         }
     }
 
@@ -141,7 +132,6 @@ impl RateLimiter {
         let fraction = (u64::from(now.subsec_nanos()) * 4_503_599) >> 32;
         self.now = (now.as_secs() as u32).wrapping_mul(ResponseLimit::TICKS_PER_SECOND).wrapping_add(fraction as u32);
         self.rate = table.response_limit().map(|limit| limit.rate).unwrap_or_default();
-        self.takes_samples = table.samples().is_some();
         self.horizon = self.rate.capacity + ResponseLimit::TICKS_PER_SECOND;
         if self.sampling == 1 && self.now.wrapping_sub(self.busy_at) > BUSY_PERIOD {
             self.sampling = SAMPLING;
@@ -167,7 +157,8 @@ impl RateLimiter {
         self.count(action, responder, index, table, buffer, counters)
     }
 
-    /// Handles a response that was chosen for counting, and chooses the next one.
+    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty. Also
+    /// chooses the next response to count.
     #[inline(never)]
     fn count(
         &mut self,
@@ -180,50 +171,6 @@ impl RateLimiter {
     ) -> ResponseAction {
         // On average, `SAMPLING` - 1 responses are skipped.
         self.until_counted = if self.sampling == 1 { 0 } else { self.random.below(2 * SAMPLING - 1) };
-        if self.takes_samples {
-            cold_path();
-            return self.observe_and_charge(action, responder, index, table, buffer, counters);
-        }
-        self.charge(action, responder, index, table, buffer, counters)
-    }
-
-    /// Passes a response to the measurement of resolvers, which may truncate it, and then applies the limit. The
-    /// measurement uses the limiter's random choice of responses, so that the others cost no instruction.
-    #[inline(never)]
-    fn observe_and_charge(
-        &mut self,
-        mut action: ResponseAction,
-        responder: &mut Responder,
-        index: usize,
-        table: &PinnedTable<'_>,
-        buffer: &mut [u8],
-        counters: &mut UdpCounters,
-    ) -> ResponseAction {
-        if let ResponseAction::Send { length, outcome } = &mut action
-            && let Some((samples, budget)) = table.samples().zip(self.sample_budget.as_mut())
-            && outcome.view == ViewClass::External
-            && matches!(outcome.rcode, RcodeClass::NoError | RcodeClass::NoData | RcodeClass::NxDomain)
-            && !responder.uses_client_subnet(index)
-            && self.random.below(SAMPLING) < self.sampling
-            && samples.observe(ClientNetwork::of(responder.client_address(index)), budget)
-        {
-            (*length, outcome.rcode) = responder.truncate(index, buffer, *length);
-            (outcome.truncated, outcome.fails_open) = (true, false);
-        }
-        self.charge(action, responder, index, table, buffer, counters)
-    }
-
-    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty.
-    #[inline(always)]
-    fn charge(
-        &mut self,
-        action: ResponseAction,
-        responder: &mut Responder,
-        index: usize,
-        table: &PinnedTable<'_>,
-        buffer: &mut [u8],
-        counters: &mut UdpCounters,
-    ) -> ResponseAction {
         let ResponseAction::Send { length, outcome } = action else { return action };
         if self.rate.interval == 0 || outcome.has_valid_cookie || outcome.view != ViewClass::External {
             return action;

@@ -225,7 +225,7 @@ fn open_connection(
     // The tasks are separate, because a task has the size of its largest state, and TLS needs much more memory.
     if service.tls.is_none() {
         tasks.spawn(async move {
-            let reason = TcpConnection::new(stream, peer, permit, service, stop).run_plain().await;
+            let reason = TcpConnection::new(stream, peer, permit, service, stop).run().await;
             counter.close(reason);
         });
     } else {

@@ -15,7 +15,6 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use signpost_core::wire::batch::{DatagramBatch, TIMING_INTERVAL};
 
 pub use self::socket::{Socket, adopt, bind};
-pub(super) use self::sys::tcp_round_trip;
 pub use self::sys::{Batch, WaitMode};
 use crate::metrics::UdpCounters;
 use crate::net::datagram::AnswerHandler;

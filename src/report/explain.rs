@@ -6,7 +6,6 @@
 
 mod candidates;
 mod details;
-mod latency;
 mod text;
 
 use std::collections::BTreeMap;
@@ -20,6 +19,7 @@ use hickory_proto::rr::Record;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
+use signpost_core::control::Control;
 use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule};
 use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
@@ -28,7 +28,6 @@ use signpost_core::table::TableReader;
 pub use self::candidates::{CandidateOrigin, ExplainedCandidate};
 use self::candidates::{ClientOrigin, ClusterNotes, explain_candidates};
 pub use self::details::ServiceDetails;
-use self::latency::MeasuredClient;
 pub use super::client::{ExplainError, ExplainRequest, random_seed};
 use super::client::{TableClient, TableQuery};
 use super::message::{rcode, record_text};
@@ -82,6 +81,9 @@ pub struct ClientLocation {
     pub address: IpAddr,
     /// Entry of the location data that contains the address. `None`: the location is unknown.
     pub matched: Option<LocationMatch>,
+    /// Cluster of this instance, if the client gets its order because of `latency.resolvers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assumed_cluster: Option<String>,
     /// True if all clusters are equally near to the client.
     pub is_equidistant: bool,
     /// SCOPE PREFIX-LENGTH of the answer (RFC 7871). `None`: the query has no client subnet.
@@ -162,8 +164,6 @@ pub struct TableAnswer {
     message: Message,
     service: Option<ServiceExplanation>,
     origin: ClientOrigin,
-    /// Client whose round-trip times Signpost may have measured; `None` for a client subnet.
-    measured_client: Option<MeasuredClient>,
 }
 
 /// Appends the first zone with services to a name such as `cart.shop`. Returns `None` if the name ends with a dot, or is
@@ -216,18 +216,28 @@ impl TableAnswer {
             (view, subnet, context.scope(), is_equidistant, zone.map(|zone| zone.name().to_string()), service)
         })?;
         let TableClient { config, client, request, .. } = client;
-        let location = (view == View::External).then(|| {
+        let mut location = (view == View::External).then(|| {
             let address = subnet.unwrap_or(client.address).to_canonical();
             let address_source = if subnet.is_some() { "client subnet" } else { "client address" }.to_owned();
             let (matched, scope) = (locate(&config, address), subnet.map(|_| scope));
-            ClientLocation { address_source, address, matched, is_equidistant, scope }
+            ClientLocation { address_source, address, matched, assumed_cluster: None, is_equidistant, scope }
         });
-        let region = match view {
-            View::Internal(id) => {
-                config.clusters.get(id.index()).and_then(|cluster| Some(cluster.region.as_ref()?.0.to_string()))
-            }
-            View::External => location.as_ref().and_then(|location| location.matched.as_ref()?.region.clone()),
+        let matched = location.as_ref().and_then(|location| location.matched.as_ref());
+        let cluster = match view {
+            View::Internal(id) => Some(id),
+            View::External => config.cluster_of_resolvers().filter(|_| subnet.is_none() && matched.is_none()),
         };
+        let cluster = cluster.and_then(|id| config.clusters.get(id.index()));
+        let region = cluster.and_then(|cluster| Some(cluster.region.as_ref()?.0.to_string()));
+        let origin = ClientOrigin {
+            cluster: cluster.map(|cluster| cluster.name.clone()),
+            region: region.or_else(|| matched?.region.clone()),
+            milliseconds: matched.map(|matched| matched.milliseconds.clone()).unwrap_or_default(),
+            is_equidistant: is_equidistant && view == View::External,
+        };
+        if let Some(location) = &mut location {
+            location.assumed_cluster = origin.cluster.as_ref().map(ToString::to_string);
+        }
         let view_reason = match (client.policy.view, view) {
             (ViewRule::Fixed(_) | ViewRule::ByCertificate, View::Internal(_) | View::External) => {
                 "set by the listener".to_owned()
@@ -238,19 +248,10 @@ impl TableAnswer {
             }
             (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
         };
-        let matched = location.as_ref().and_then(|location| location.matched.as_ref());
-        let milliseconds = matched.map(|matched| matched.milliseconds.clone()).unwrap_or_default();
-        let origin = ClientOrigin { region, milliseconds, is_equidistant: is_equidistant && view == View::External };
-        let measured_client = match view {
-            View::Internal(id) => {
-                config.clusters.get(id.index()).map(|cluster| MeasuredClient::Cluster(cluster.name.clone()))
-            }
-            View::External => subnet.is_none().then_some(MeasuredClient::Resolver(client.address)),
-        };
         let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
         let basics =
             Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
-        Ok(TableAnswer { config, basics, message, service, origin, measured_client })
+        Ok(TableAnswer { config, basics, message, service, origin })
     }
 
     /// Builds the explanation of the answer. Without the server's `state`, it lacks notes, objects, loads and health.
@@ -299,7 +300,7 @@ impl TableAnswer {
                 .push("HTTPS records for port 443 are at the name itself (RFC 9460 section 9.1)".to_owned());
         }
         let mut origin = self.origin.clone();
-        if let Some((source, times)) = state.and_then(|state| self.measured_client.as_ref()?.explain(state.control)) {
+        if let Some((source, times)) = state.and_then(|state| measured_times(state.control, origin.cluster.as_ref()?)) {
             (explanation.latency, origin.milliseconds) = (Some(source), times);
         }
         let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has)| *has);
@@ -335,6 +336,19 @@ impl AnswerText {
             additional: texts(&message.additionals),
         }
     }
+}
+
+/// Returns the source of the round-trip times from `cluster`, and the milliseconds by cluster name. If the times do not
+/// decide the order, returns the reason and no milliseconds. Returns `None` if nothing was measured.
+fn measured_times(control: &Control, cluster: &Label) -> Option<(String, BTreeMap<String, f64>)> {
+    let (config, times) = (control.config(), control.latency().between_clusters());
+    let (id, _) = config.find_cluster(cluster)?;
+    times.from(id).next()?;
+    let named = times.from(id).map(|(to, time)| (config.cluster(to).name.to_string(), time.milliseconds()));
+    Some(match times.decide_order(config, id) {
+        true => (format!("measured by the probes from {cluster}"), named.collect()),
+        false => (format!("not used: location.distances has an entry for the region of {cluster}"), BTreeMap::new()),
+    })
 }
 
 /// Returns sentences that tell the operator which parts of a service are missing from answers, and why. A forbidden address

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use signpost_core::model::latency::ClientNetwork;
+use signpost_core::table::ClientNetwork;
 use tracing::warn;
 
 use super::age;

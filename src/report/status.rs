@@ -107,9 +107,6 @@ pub struct ClusterStatus {
     /// Round-trip times that were measured from this cluster, by the name of the other cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub round_trip_milliseconds: BTreeMap<String, f64>,
-    /// Number of networks of resolvers that were measured from this cluster. `None`: resolvers are not measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub measured_resolvers: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -266,8 +263,7 @@ impl ClusterStatus {
         let is_shown = |expiry: &&Expiry| expiry.is_near || expiry.credential != "certificate_authority";
         let (expiring, lasting): (Vec<_>, Vec<_>) =
             state.source(id).expiries().iter().filter(is_shown).cloned().partition(|expiry| expiry.is_near);
-        let latency = state.control.latency();
-        let times = latency.between_clusters().from(id);
+        let times = state.control.latency().between_clusters().from(id);
         ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, state.control.index().is_synced(id)) {
@@ -303,15 +299,13 @@ impl ClusterStatus {
                 heartbeat_age_seconds: state.seconds_since(voter.last_heartbeat),
             }),
             round_trip_milliseconds: times.map(|(to, time)| (state.cluster_name(to), time.milliseconds())).collect(),
-            measured_resolvers: config.location.latency.resolvers.then(|| latency.resolvers().count(id) as u64),
         }
     }
 
     /// Describes what was measured from this cluster, if anything.
     fn latency(&self) -> Option<String> {
         let times = self.round_trip_milliseconds.iter().map(|(to, time)| format!("{time} ms to {to}"));
-        let resolvers = self.measured_resolvers.map(|count| format!("{} of resolvers", count_of(count, "network")));
-        Some(times.chain(resolvers).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+        Some(times.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
     }
 
     fn row(&self) -> [String; 8] {

@@ -117,8 +117,6 @@ pub fn read_latency(text: &str) -> Result<LatencyReport, Reason> {
     within(text.len(), MAX_LATENCY_SIZE, "bytes")?;
     let report: LatencyReport = serde_json::from_str(text).map_err(|error| Reason::syntax(&error.to_string()))?;
     within(report.clusters.len(), MAX_CLUSTERS, "clusters")?;
-    within(report.resolvers.len(), LatencyReport::MAX_RESOLVERS, "resolvers")?;
-    within(report.samples.len(), LatencyReport::MAX_SAMPLES, "samples")?;
     Ok(report)
 }
 
@@ -159,13 +157,11 @@ mod tests {
 
     #[test]
     fn round_trip_times_are_read_within_limits() {
-        let text = r#"{"clusters":{"b":[146.2,12]},"resolvers":[["192.0.2.0/24",23.5,610]],"samples":[["2001:db8::/56",1.0]]}"#;
+        let text = r#"{"clusters":{"b":[146.2,12]}}"#;
         assert_eq!(write_latency(&read_latency(text).unwrap()), text);
-        let many = |key, entry, count| format!(r#"{{"{key}":[{}]}}"#, vec![entry; count].join(","));
+        let many = Vec::from_iter((0..=MAX_CLUSTERS).map(|n| format!(r#""c{n}":[1,0]"#))).join(",");
         for (text, expected) in [
-            (many("resolvers", r#"["192.0.2.0/24",1,0]"#, 501), "limit of 500 resolvers"),
-            (many("samples", r#"["192.0.2.0/24",1]"#, 201), "limit of 200 samples"),
-            (many("samples", r#"["0.0.0.0/0",1]"#, 1), "0.0.0.0/0 is not a /24 or /56 network"),
+            (format!(r#"{{"clusters":{{{many}}}}}"#), " clusters"),
             (" ".repeat(MAX_LATENCY_SIZE + 1), "limit of 131072 bytes"),
         ] {
             let problem = read_latency(&text).unwrap_err().to_string();

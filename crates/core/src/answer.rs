@@ -343,27 +343,6 @@ impl Responder {
     /// Call it directly after [`answer_slot`](Responder::answer_slot).
     #[cold]
     pub fn shorten(&mut self, index: usize, buffer: &mut [u8], length: u16) -> (u16, RcodeClass) {
-        self.remove_records(index, buffer, length, true)
-    }
-
-    /// Replaces a response like [`shorten`](Responder::shorten), but always with one that has the TC bit.
-    #[cold]
-    pub fn truncate(&mut self, index: usize, buffer: &mut [u8], length: u16) -> (u16, RcodeClass) {
-        self.remove_records(index, buffer, length, false)
-    }
-
-    /// Reports whether the order of clusters for the query in a slot comes from a client subnet.
-    pub fn uses_client_subnet(&self, index: usize) -> bool {
-        self.slots[index].subnet.is_some()
-    }
-
-    fn remove_records(
-        &mut self,
-        index: usize,
-        buffer: &mut [u8],
-        length: u16,
-        prefers_cookie: bool,
-    ) -> (u16, RcodeClass) {
         let slot = &self.slots[index];
         let question_end = if slot.stage == ReadStage::Received { self.query.end } else { slot.plain.end() };
         let edns = slot.response_edns();
@@ -373,7 +352,7 @@ impl Responder {
         // The identity (NSID) would make the response longer than the query.
         let options = ResponseOptions { edns, server: None, keepalive: None, cookie };
         let mut writer = MessageWriter::new(buffer, question_end, false, options);
-        let rcode = if has_cookie && prefers_cookie {
+        let rcode = if has_cookie {
             writer.set_rcode(wire::Rcode::BadCookie);
             RcodeClass::BadCookie
         } else {

@@ -430,7 +430,7 @@ impl Control {
     }
 
     fn tick_latency(&mut self) {
-        let report = self.latency.tick(self.publisher.samples(), self.now);
+        let report = self.latency.tick(self.now);
         if let Some(report) = report.filter(|_| self.health().is_some_and(HealthMonitor::is_voter)) {
             self.actions.push(Action::WriteReport(VoteUpdate::Latency(report)));
         }
@@ -438,18 +438,12 @@ impl Control {
             let old = self.publisher.geo_map_publisher().order_clusters(self.publisher.config(), times);
             self.actions.extend(old.map(Action::Release));
         }
-        let prefixes = || self.publisher.geo_map().client_orderings().prefix_count();
-        if let Some(ranking) = self.latency.take_ranking(prefixes, self.now) {
-            self.actions.push(Action::OrderResolvers(self.publisher.geo_map_publisher(), Box::new(ranking)));
-        }
     }
 }
 
 /// Applies all measured times to a table that answers no queries yet.
 fn apply_latency(latency: &LatencyTracker, table: &Publisher) {
-    let publisher = table.geo_map_publisher();
-    drop(publisher.order_clusters(table.config(), latency.between_clusters()));
-    drop(publisher.order_resolvers(&latency.ranking()));
+    drop(table.geo_map_publisher().order_clusters(table.config(), latency.between_clusters()));
 }
 
 /// Effects of directives, which are operators' instructions such as a drain, on the table and the health checks.

@@ -18,7 +18,7 @@
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
 //! | [`health`] | decides from probes and votes which endpoints are up, suspect or down |
 //! | [`settings`] | defines the validated configuration |
-//! | [`latency`] | measures the round-trip times between clusters and to resolvers |
+//! | [`latency`] | measures the round-trip times between clusters |
 //! | [`index`] | stores the objects of all clusters, and finds the services that an update changes |
 //! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
 //! | [`control`] | applies events to the index, the loads and the health, and writes the table |

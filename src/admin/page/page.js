@@ -398,13 +398,13 @@ function clusterCells(cluster) {
 
 /** Shows the measured round-trip times, with one row for each cluster that measures. */
 function showLatency(clusters) {
-    const measuring = clusters.filter(cluster => cluster.roundTripMilliseconds || cluster.measuredResolvers !== undefined);
-    const cells = ({ name, roundTripMilliseconds, measuredResolvers }) => {
+    const measuring = clusters.filter(cluster => cluster.roundTripMilliseconds);
+    const cells = ({ name, roundTripMilliseconds }) => {
         const times = new Map(Object.entries(roundTripMilliseconds ?? {}));
         const time = to => (times.has(to.name) ? `${times.get(to.name)} ms` : null);
-        return [name, ...clusters.map(time), measuredResolvers === undefined ? null : plural(measuredResolvers, 'network')];
+        return [name, ...clusters.map(time)];
     };
-    const columns = ['From', ...clusters.map(cluster => `to ${cluster.name}`), 'Measured resolvers'];
+    const columns = ['From', ...clusters.map(cluster => `to ${cluster.name}`)];
     const nodes = [el('h3', {}, 'Round-trip times'), table('Measured by the instances in each cluster', columns, measuring.map(cells))];
     patchChildren($('latency'), measuring.length ? nodes : []);
 }

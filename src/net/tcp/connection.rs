@@ -5,15 +5,11 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use signpost_core::answer::{DropReason, ResponseAction};
-use signpost_core::model::View;
-use signpost_core::model::latency::ClientNetwork;
-use signpost_core::table::PinnedTable;
 use signpost_core::wire::MAX_TCP_MESSAGE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -25,7 +21,6 @@ use crate::metrics::CloseReason;
 use crate::net::connections::{ClientKey, ConnectionPermit};
 use crate::net::encrypted::Session;
 use crate::net::proxy_protocol::Proxies;
-use crate::net::udp::tcp_round_trip;
 use crate::net::unix_time;
 
 /// Length of the field before each message that contains the message's length, in octets.
@@ -37,8 +32,6 @@ const MAX_UNSENT: usize = 64 * 1024;
 const SMALL_BUFFER: usize = 512;
 /// Maximum time for the peer to close the connection after this server's FIN: the longest usual round trip.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
-/// Shortest time between two samples of the round-trip time of one connection.
-const MEASUREMENT_PAUSE: Duration = Duration::from_secs(2);
 
 pub(in crate::net) struct TcpConnection<S> {
     stream: S,
@@ -59,10 +52,6 @@ pub(in crate::net) struct TcpConnection<S> {
     answering_since: Instant,
     /// End of the wait for a query during shutdown, see [`query_deadline`]; `None` until the shutdown is noticed.
     stop_deadline: Option<Instant>,
-    /// Function that reads the round-trip time to the client from the stream; `None` behind a proxy and with encryption.
-    round_trip: Option<fn(&S) -> Option<Duration>>,
-    /// Time at which the round-trip time was last read.
-    measured_at: Option<Instant>,
 }
 
 /// Data that a connection waits for, which determines the time-out.
@@ -84,14 +73,6 @@ enum WaitResult {
 }
 
 impl TcpConnection<TcpStream> {
-    /// Answers queries without encryption until the connection ends.
-    pub fn run_plain(mut self) -> impl Future<Output = CloseReason> {
-        if self.service.proxies.is_none() {
-            self.round_trip = Some(|stream| tcp_round_trip(stream.as_fd()));
-        }
-        self.run()
-    }
-
     /// Reads the PROXY header, which is not encrypted, and then serves TLS or HTTPS until the connection ends.
     pub async fn run_encrypted(mut self) -> Result<CloseReason, CloseReason> {
         let opened = Instant::now();
@@ -122,8 +103,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             answered: 0,
             answering_since: Instant::now(),
             stop_deadline: None,
-            round_trip: None,
-            measured_at: None,
         }
     }
 
@@ -151,7 +130,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
         loop {
             let answered = self.has_complete_message();
             if answered {
-                self.measure_round_trip();
                 match self.answer_complete_messages() {
                     Ok(None) => {}
                     Ok(Some(update)) => Box::pin(self.answer_update(update)).await?,
@@ -199,22 +177,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             self.peer = client;
         }
         Ok(())
-    }
-
-    /// Records the round-trip time to an external client, if resolvers are measured. It is read with the queries and not
-    /// once at the start, because a resolver repeats a truncated query on an open connection if it has one.
-    fn measure_round_trip(&mut self) {
-        let is_due = self.measured_at.is_none_or(|at| at.elapsed() >= MEASUREMENT_PAUSE);
-        let Some(round_trip) = self.round_trip.filter(|_| is_due) else { return };
-        self.measured_at = Some(Instant::now());
-        let client = self.peer.ip();
-        let record = |table: &PinnedTable<'_>| {
-            let samples =
-                table.samples().filter(|_| table.view(self.service.policy.view, &client, false) == View::External)?;
-            samples.record_connection(ClientNetwork::of(&client), round_trip(&self.stream)?.into());
-            Some(())
-        };
-        self.service.responders.with_responder(|pooled| pooled.reader.with(record));
     }
 
     fn has_complete_message(&self) -> bool {

@@ -1,13 +1,12 @@
 //! System calls that need `unsafe`: recvmmsg(2) and sendmmsg(2) with their buffers, and the socket options that
 //! `socket2` lacks.
 
-#![allow(unsafe_code, reason = "calls recvmmsg, sendmmsg, getsockopt and setsockopt")]
+#![allow(unsafe_code, reason = "calls recvmmsg, sendmmsg and setsockopt")]
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::ptr::{self, NonNull};
-use std::time::Duration;
 
 use libc::{c_int, c_uint, c_void, iovec, mmsghdr, sockaddr_in, sockaddr_in6, socklen_t};
 
@@ -373,26 +372,6 @@ pub(super) fn set_option(socket: BorrowedFd<'_>, level: c_int, name: c_int, valu
     // SAFETY: the pointer and length describe `value`, which outlives the call; the descriptor is open.
     let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, pointer, length) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-/// Returns the shortest recent round-trip time of a TCP connection, which begins with that of its handshake. Returns
-/// `None` if the kernel has no measurement, for example because it had to repeat a segment of the handshake.
-pub fn tcp_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
-    // The beginning of `struct tcp_info` in linux/tcp.h, up to `tcpi_min_rtt`. The C library's type ends earlier.
-    let mut info = [u32::MAX; 38];
-    let mut length = size_of_val(&info) as socklen_t;
-    // SAFETY: the pointer and length describe `info`, for which all bit patterns are valid; the descriptor is open.
-    let result = unsafe {
-        libc::getsockopt(
-            socket.as_raw_fd(),
-            libc::IPPROTO_TCP,
-            libc::TCP_INFO,
-            info.as_mut_ptr().cast(),
-            &raw mut length,
-        )
-    };
-    let [.., microseconds] = info;
-    (result == 0 && microseconds != u32::MAX).then(|| Duration::from_micros(microseconds.into()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::{GeoLocation, Tier};
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Note, Region};
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Label, Note, Region};
 use signpost_core::routing::Band;
 use signpost_core::settings::Config;
 
@@ -84,6 +84,8 @@ impl From<&HostOrigin> for CandidateOrigin {
 /// Place of the client, from which distances are measured.
 #[derive(Clone)]
 pub(super) struct ClientOrigin {
+    /// Cluster whose order the client gets.
+    pub cluster: Option<Label>,
     pub region: Option<String>,
     /// Measured round-trip times by cluster name.
     pub milliseconds: BTreeMap<String, f64>,
@@ -137,6 +139,7 @@ fn explain_candidate(
     let region = cluster.and_then(|cluster| cluster.region.as_ref()).map(|region| &*region.0);
     let round_trip_milliseconds = origin.milliseconds.get(&candidate.name).copied();
     let tier = match tier_name(candidate.tier) {
+        None if origin.cluster.as_ref().is_some_and(|own| own.as_str() == candidate.name) => "cluster of this instance",
         None if round_trip_milliseconds.is_some() => "measured",
         None if !origin.milliseconds.is_empty() => "not measured",
         None if origin.is_equidistant => "equal distance",

@@ -56,7 +56,7 @@ impl fmt::Display for Explanation {
 
 impl fmt::Display for ClientLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ClientLocation { address_source, address, matched, is_equidistant, scope } = self;
+        let ClientLocation { address_source, address, matched, assumed_cluster, is_equidistant, scope } = self;
         match matched {
             Some(matched) => {
                 match (&matched.region, matched.latitude.zip(matched.longitude)) {
@@ -68,6 +68,9 @@ impl fmt::Display for ClientLocation {
                 write!(f, " ({address_source} {address} is in {}, from {})", matched.prefix, matched.source)?;
             }
             None => write!(f, "unknown ({address_source} {address})")?,
+        }
+        if let Some(cluster) = assumed_cluster {
+            write!(f, ", clusters ordered as for {cluster} (latency.resolvers)")?;
         }
         let Some(scope) = scope else { return Ok(()) };
         write!(f, ", scope /{scope}")?;

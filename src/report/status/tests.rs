@@ -107,7 +107,6 @@ fn the_table_shows_clusters_and_problems() {
         routes: None,
         notes: vec![],
         round_trip_milliseconds: (state == SyncState::Synced).then(|| ("bb".to_owned(), 71.5)).into_iter().collect(),
-        measured_resolvers: (state == SyncState::Synced).then_some(12),
         problems: match state {
             SyncState::FromSnapshot => vec!["cannot read Services: refused".to_owned()],
             SyncState::Synced | SyncState::NotSynced => vec![],
@@ -155,7 +154,7 @@ removal is paused; other clusters ignore the \
 warning    the distance to a is unknown
 problem    a load balancer's host name cannot be resolved
 problem    bb: cannot read Services: refused
-latency    a: 71.5 ms to bb, 12 networks of resolvers
+latency    a: 71.5 ms to bb
 
 CLUSTER  STATE                                           LAST CONTACT  LOCATION  SERVICES  SLICES  VOTERS
 a        synced, failed                                  2 s ago       us-east   3         40      2 (1 ignored)

@@ -11,13 +11,12 @@ use serde::{Deserialize, Serialize};
 use super::{ControlMemory, Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
 use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, Update};
-use crate::latency::ResolverRanking;
 use crate::model::latency::LatencyReport;
 use crate::model::votes::ProbedEndpoint;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
 use crate::settings::Config;
 use crate::settings::HealthConfig;
-use crate::table::{ChangedServices, GeoMap, GeoMapPublisher, Retired};
+use crate::table::{ChangedServices, GeoMap, Retired};
 use crate::zonefile::ZoneData;
 
 /// Input of `Control`, the state machine that turns cluster objects and probe results into DNS answers.
@@ -70,8 +69,6 @@ pub enum Action {
     StopReporter,
     /// Look up the addresses of a load balancer, and reply with [`Event::BalancerNameResolved`].
     Resolve(Lookup),
-    /// Call [`GeoMapPublisher::order_resolvers`] on another thread, and release its result.
-    OrderResolvers(GeoMapPublisher, Box<ResolverRanking>),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
     /// Update the server's status, because more clusters [are synced](super::TrackedCluster::is_synced) now.

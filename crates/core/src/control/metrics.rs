@@ -44,14 +44,6 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     }
     write_cluster_metrics(control, scrape);
     control.latency.write_metrics(scrape);
-    if control.config().location.latency.resolvers {
-        let (measured, impossible) = control.publisher.geo_map().resolver_counts();
-        for (order, count) in [("measured", measured), ("impossible", impossible)] {
-            let help =
-                "Networks of resolvers that all clusters have measured: with the measured order, or impossible times.";
-            scrape.gauge("signpost_latency_ranked_networks", help, &[("order", order)], count);
-        }
-    }
     if let Some(health) = control.health() {
         health.write_metrics(now, scrape);
     }

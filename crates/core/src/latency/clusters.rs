@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::estimate::{HOUR, Measurement, Seconds};
-use super::shortest_round_trip;
-use crate::location::{self, Coordinates, OTHER_REGION};
+use crate::location::{self, Coordinates, OTHER_REGION, tiers_by_time};
 use crate::model::ClusterId;
 use crate::model::latency::RoundTrip;
 use crate::settings::Config;
@@ -17,6 +16,8 @@ pub(super) const LIFETIME: Seconds = HOUR;
 const USUAL_TIME_PER_KILOMETER: Duration = Duration::from_micros(16);
 /// Number of milliseconds by which the two directions between clusters may differ, beyond a factor of two.
 const MAX_ASYMMETRY: f64 = 5.0;
+/// Kilometres by which the coordinates of two places may be too far apart.
+const COORDINATE_ERROR: u32 = 500;
 
 /// Round-trip times from each cluster to the others. Only a cluster's own instances report the times from it.
 #[derive(Debug, Clone, Default)]
@@ -26,8 +27,13 @@ pub struct ClusterTimes {
 }
 
 /// Returns the coordinates of a cluster's region.
-pub(super) fn coordinates(config: &Config, cluster: ClusterId) -> Option<Coordinates> {
+fn coordinates(config: &Config, cluster: ClusterId) -> Option<Coordinates> {
     config.location.coordinates(config.cluster(cluster).region.as_ref()?)
+}
+
+/// Returns the round-trip time of light in glass fibre between two places: 1 ms for each 100 km.
+fn shortest_round_trip(one: Coordinates, other: Coordinates) -> RoundTrip {
+    (f64::from(one.kilometers_to(other).saturating_sub(COORDINATE_ERROR)) / 100.0).into()
 }
 
 /// Reports whether light can travel between two clusters and back in `time`. It can if their distance is unknown.
@@ -80,7 +86,7 @@ impl ClusterTimes {
             let back = || Some(self.pairs.get(&(id, from))?.time.into());
             Some((id, measured.get(&id).map(|time| (*time).into()).or_else(usual).or_else(back)?))
         });
-        let by_time = config.location.latency.tolerance.tiers(&Vec::from_iter(times), config.clusters.len());
+        let by_time = tiers_by_time(&Vec::from_iter(times), config.clusters.len());
         by_distance.iter().zip(by_time).map(|(near, far)| if *near < OTHER_REGION { *near } else { far }).collect()
     }
 }

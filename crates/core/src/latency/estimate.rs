@@ -12,7 +12,7 @@ pub type Seconds = i32;
 
 pub const HOUR: Seconds = 3_600;
 /// Number of samples that a [`Window`] keeps.
-pub const WINDOW: usize = 8;
+const WINDOW: usize = 8;
 /// Number of samples that the first time needs.
 const MIN_SAMPLES: usize = 3;
 /// Time without a confirming sample after which a round-trip time may rise.
@@ -30,8 +30,6 @@ pub fn seconds(now: Moment) -> Seconds {
 
 /// Round-trip time that is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// Without padding, because there is one for each cluster and network of resolvers.
-#[repr(Rust, packed(2))]
 pub struct Measurement {
     pub time: RoundTrip,
     /// Time of the last sample that agreed with `time`.
@@ -61,7 +59,7 @@ impl Measurement {
     }
 }
 
-/// Reports whether two times differ by more than 2 ms and 5 %, which is half of the default tolerance.
+/// Reports whether two times differ by more than 2 ms and 5 %, which is about half of the tolerance within a band.
 fn differs_clearly(one: RoundTrip, other: RoundTrip) -> bool {
     one.0.abs_diff(other.0) > (one.min(other).0 / 20).max(20)
 }
@@ -71,8 +69,6 @@ fn differs_clearly(one: RoundTrip, other: RoundTrip) -> bool {
 pub struct Window {
     /// Samples, the newest first.
     samples: [RoundTrip; WINDOW],
-    /// Time of the newest sample.
-    pub sampled: Seconds,
     /// Time at which the round-trip time last rose.
     risen: Seconds,
 }
@@ -80,15 +76,11 @@ pub struct Window {
 impl Default for Window {
     fn default() -> Window {
         let never = Seconds::MIN / 2;
-        Window { samples: [NO_SAMPLE; WINDOW], sampled: never, risen: never }
+        Window { samples: [NO_SAMPLE; WINDOW], risen: never }
     }
 }
 
 impl Window {
-    pub fn is_empty(&self) -> bool {
-        self.samples[0] == NO_SAMPLE
-    }
-
     /// Adds a sample to a path whose measurement is `known`. Returns the measurement if the sample confirms or changes it.
     pub fn add(&mut self, sample: RoundTrip, known: Option<Measurement>, now: Seconds) -> Option<Measurement> {
         // These samples belong to a measurement that has expired.
@@ -96,7 +88,7 @@ impl Window {
             *self = Window::default();
         }
         self.samples.rotate_right(1);
-        (self.samples[0], self.sampled) = (sample, now);
+        self.samples[0] = sample;
         let mut sorted = self.samples;
         sorted.sort_unstable();
         let count = sorted.partition_point(|sample| *sample != NO_SAMPLE);

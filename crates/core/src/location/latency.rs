@@ -11,41 +11,29 @@ use crate::model::ClusterId;
 
 /// Longest round-trip time in a file, in milliseconds.
 const MAX_MILLISECONDS: f64 = 60_000.0;
+/// Difference up to which a cluster counts as equally near as a faster one.
+const TOLERANCE: Duration = Duration::from_millis(5);
+/// Tolerance as a percentage of the faster cluster's time. The larger tolerance applies.
+const TOLERANCE_PERCENT: u32 = 10;
 
 /// Round-trip times from one network to some clusters. Each cluster appears at most once.
 pub type RoundTrips = Vec<(ClusterId, Duration)>;
 
-/// Difference up to which a cluster counts as equally near as a faster one. The larger of the two values applies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tolerance {
-    pub absolute: Duration,
-    /// Percentage of the faster cluster's time.
-    pub percent: u32,
-}
-
-impl Default for Tolerance {
-    fn default() -> Tolerance {
-        Tolerance { absolute: Duration::from_millis(5), percent: 10 }
-    }
-}
-
-impl Tolerance {
-    /// Returns the tier (distance class) of each of `cluster_count` clusters. Clusters without a time come last.
-    ///
-    /// Each cluster is compared with the fastest one of its tier, so that many small steps do not join distant clusters.
-    pub fn tiers(self, round_trips: &[(ClusterId, Duration)], cluster_count: usize) -> Box<[u8]> {
-        let mut sorted = round_trips.to_vec();
-        sorted.sort_by_key(|(_, time)| *time);
-        let (mut tiers, mut tier, mut limit) = (vec![MAX_DISTANCE_TIER + 1; cluster_count], OTHER_REGION - 1, None);
-        for (cluster, time) in sorted {
-            if limit.is_none_or(|limit| time > limit) {
-                tier = (tier + 1).min(MAX_DISTANCE_TIER);
-                limit = Some(time + self.absolute.max(time * self.percent / 100));
-            }
-            tiers[cluster.index()] = tier;
+/// Returns the tier (distance class) of each of `cluster_count` clusters. Clusters without a time come last.
+///
+/// Each cluster is compared with the fastest one of its tier, so that many small steps do not join distant clusters.
+pub fn tiers_by_time(round_trips: &[(ClusterId, Duration)], cluster_count: usize) -> Box<[u8]> {
+    let mut sorted = round_trips.to_vec();
+    sorted.sort_by_key(|(_, time)| *time);
+    let (mut tiers, mut tier, mut limit) = (vec![MAX_DISTANCE_TIER + 1; cluster_count], OTHER_REGION - 1, None);
+    for (cluster, time) in sorted {
+        if limit.is_none_or(|limit| time > limit) {
+            tier = (tier + 1).min(MAX_DISTANCE_TIER);
+            limit = Some(time + TOLERANCE.max(time * TOLERANCE_PERCENT / 100));
         }
-        tiers.into()
+        tiers[cluster.index()] = tier;
     }
+    tiers.into()
 }
 
 /// Parses a file whose lines have the form `CIDR CLUSTER MILLISECONDS`. Empty lines and comments that start with `#` are
@@ -88,15 +76,15 @@ mod tests {
         ] {
             let times =
                 Vec::from_iter((0..).map(ClusterId).zip(milliseconds.iter().copied().map(Duration::from_millis)));
-            let tiers = Tolerance::default().tiers(&times, times.len() + 1);
+            let tiers = tiers_by_time(&times, times.len() + 1);
             assert_eq!(tiers.split_last(), Some((&63, expected)), "{milliseconds:?}");
         }
     }
 
     #[test]
     fn more_clusters_than_tiers_share_the_last_measured_one() {
-        let times = Vec::from_iter((0..300).map(|n| (ClusterId(n), Duration::from_secs(n.into()))));
-        let tiers = Tolerance { absolute: Duration::ZERO, percent: 0 }.tiers(&times, 300);
+        let times = Vec::from_iter((0..300).map(|n| (ClusterId(n), Duration::from_secs(u64::from(n).pow(4)))));
+        let tiers = tiers_by_time(&times, 300);
         assert!(tiers.is_sorted() && tiers[299] == MAX_DISTANCE_TIER);
     }
 

@@ -2,7 +2,6 @@
 //! Also the classification of special-purpose addresses.
 
 mod distance;
-mod grid;
 mod latency;
 mod layers;
 mod mmdb;
@@ -19,14 +18,13 @@ mod special;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use distance::{Coordinates, CoordinatesError};
-pub use grid::ClientGrid;
 use ipnet::IpNet;
-pub use latency::{RoundTrips, Tolerance, parse_latency_file};
+pub use latency::{RoundTrips, parse_latency_file, tiers_by_time};
 pub use layers::merge_layers;
 pub use mmdb::{DatabaseError, NetworkInfo, RecordSample, find_in_database, read_database, sample_records};
 pub use orderings::{
-    ClientOrderings, ClientPosition, ClusterSite, GeoLocation, NetworkOrders, OTHER_REGION, OrderingId,
-    RegionDistances, UNKNOWN_LOCATION, tiers,
+    ClientOrderings, ClientPosition, ClusterSite, GeoLocation, OTHER_REGION, OrderingId, RegionDistances,
+    UNKNOWN_LOCATION, tiers,
 };
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};

@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use super::distance::Coordinates;
 use super::prefixes::{LookupProgress, PrefixMap};
 use super::regions::cloud_region_coordinates;
-use crate::model::latency::ClientNetwork;
 use crate::model::{AvailabilityZone, Region};
 
 /// Tier (distance class) of clusters in the client's availability zone. Lower tiers are nearer, see
@@ -73,7 +72,7 @@ impl RegionDistances<'_> {
     }
 
     /// Returns the coordinates of a location, or else those of its region.
-    pub fn locate(&self, location: &GeoLocation) -> Option<Coordinates> {
+    fn locate(&self, location: &GeoLocation) -> Option<Coordinates> {
         location.coordinates.or_else(|| self.coordinates(location.region.as_ref()?))
     }
 }
@@ -117,6 +116,8 @@ pub struct OrderingId(pub u16);
 
 /// Order for clients at an unknown location: all clusters are equal.
 pub const UNKNOWN_LOCATION: OrderingId = OrderingId(0);
+/// Order for source addresses at an unknown location, in a map that was built with a fallback.
+const FALLBACK: OrderingId = OrderingId(1);
 
 /// Map from client addresses to the order in which clients prefer the clusters.
 #[derive(Debug, Clone, PartialEq)]
@@ -137,12 +138,17 @@ impl ClientOrderings {
     /// Computes for each client prefix in `locations` the order in which its clients prefer the clusters. `sites` has the
     /// location of each cluster. Lookups use the longest matching prefix. If a prefix is listed twice, the last entry
     /// counts.
+    ///
+    /// `fallback` is the order for source addresses that no prefix contains. It does not apply to client subnets.
     pub fn build(
         sites: &[ClusterSite<'_>],
         region_distances: &RegionDistances<'_>,
         locations: impl IntoIterator<Item = (IpNet, ClientPosition)>,
+        fallback: Option<&[u8]>,
     ) -> ClientOrderings {
         let mut interner = OrderingInterner::new(sites.len());
+        // The fallback can change, so it does not share its number with an equal order.
+        interner.orderings.extend(fallback.map(ranks));
         let mut numbered = Vec::new();
         let mut omitted_prefixes = 0;
         for (net, position) in locations {
@@ -156,29 +162,18 @@ impl ClientOrderings {
             }
         }
         let prefix_count = numbered.len();
+        let everywhere = [Ipv4Net::default().into(), Ipv6Net::default().into()].map(|net| (net, FALLBACK.0));
+        let with_fallback = fallback.map(|_| PrefixMap::new(everywhere.iter().chain(&numbered).copied()));
         let (exact, subnets) = PrefixMap::with_subnets(numbered);
         let exact = Arc::new(exact);
         let subnets = subnets.map_or_else(|| exact.clone(), Arc::new);
-        ClientOrderings { orderings: interner.orderings, prefixes: [exact, subnets], prefix_count, omitted_prefixes }
+        let prefixes = [with_fallback.map_or(exact, Arc::new), subnets];
+        ClientOrderings { orderings: interner.orderings, prefixes, prefix_count, omitted_prefixes }
     }
 
-    /// Returns a copy in which queries from the networks in `measured` get their own orders, if `is_used` selects them.
-    /// Client subnets keep their orders and scopes.
-    pub fn with_networks(&self, measured: &NetworkOrders, is_used: impl Fn(IpNet) -> bool) -> ClientOrderings {
-        let numbers = (0..).zip(&self.orderings).map(|(number, order)| (order.clone(), Some(number))).collect();
-        let mut interner = OrderingInterner { orderings: self.orderings.clone(), numbers, locations: HashMap::new() };
-        let numbers: Vec<Option<u16>> = measured.orders.iter().map(|tiers| interner.number(tiers)).collect();
-        let networks = measured.networks.iter().zip(&measured.indexes);
-        let networks = networks.filter_map(|(network, index)| Some(((*network).into(), numbers[usize::from(*index)]?)));
-        ClientOrderings {
-            prefixes: [
-                Arc::new(self.prefixes[0].overlaid(networks.filter(|(network, _)| is_used(*network)))),
-                self.prefixes[1].clone(),
-            ],
-            orderings: interner.orderings,
-            prefix_count: self.prefix_count + measured.networks.len(),
-            omitted_prefixes: self.omitted_prefixes,
-        }
+    /// Replaces the fallback with which the map was [built](ClientOrderings::build).
+    pub fn set_fallback(&mut self, fallback: &[u8]) {
+        self.orderings[usize::from(FALLBACK.0)] = ranks(fallback);
     }
 
     /// Returns each distinct preference order, as the tier (distance class) of every cluster.
@@ -229,32 +224,6 @@ impl ClientOrderings {
         let [exact, subnets] = &self.prefixes;
         let others = if Arc::ptr_eq(exact, subnets) { 0 } else { subnets.memory_size() };
         orderings + exact.memory_size() + others
-    }
-}
-
-/// Orders of the clusters for single networks of clients.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct NetworkOrders {
-    /// Networks in ascending order.
-    networks: Vec<ClientNetwork>,
-    /// Index in `orders` for each network.
-    indexes: Vec<u16>,
-    orders: Vec<Box<[u8]>>,
-}
-
-impl NetworkOrders {
-    /// Collects networks in ascending order, each with the tiers of `cluster_count` clusters.
-    pub fn new(cluster_count: usize, networks: impl Iterator<Item = (ClientNetwork, Box<[u8]>)>) -> NetworkOrders {
-        let mut interner = OrderingInterner::new(cluster_count);
-        let numbered = networks.filter_map(|(network, tiers)| Some((network, interner.number(&tiers)?)));
-        let (mut networks, mut indexes): (Vec<_>, Vec<_>) = numbered.unzip();
-        networks.shrink_to_fit();
-        indexes.shrink_to_fit();
-        NetworkOrders { networks, indexes, orders: interner.orderings }
-    }
-
-    pub fn networks(&self) -> &[ClientNetwork] {
-        &self.networks
     }
 }
 

@@ -26,12 +26,6 @@ pub struct PrefixMap {
     lower: Box<[ValueRange<u128>]>,
 }
 
-impl Default for PrefixMap {
-    fn default() -> Self {
-        PrefixMap::new([])
-    }
-}
-
 impl PrefixMap {
     /// Largest value that a prefix may have.
     pub const MAX_VALUE: u16 = MIXED - 1;
@@ -61,34 +55,6 @@ impl PrefixMap {
     fn from_ranges(v4: &[ValueRange<u128>], v6: &[ValueRange<u128>]) -> PrefixMap {
         let ((v4, _), (v6, lower)) = (split_halves(v4), split_halves(v6));
         PrefixMap { table: RangeTable::new(&v4, &v6), lower: lower.into() }
-    }
-
-    /// Returns a copy in which the addresses of `prefixes` have new values. The prefixes of each address family must be in
-    /// ascending order, must not overlap, and must have at most 64 bits.
-    pub fn overlaid(&self, prefixes: impl Iterator<Item = (IpNet, u16)> + Clone) -> PrefixMap {
-        let last_of = |address: u64, bits: u8| address | u64::MAX.checked_shr(bits.into()).unwrap_or(0);
-        let [v4, v6] = [false, true].map(|is_v6| {
-            let new = prefixes.clone().filter_map(|(prefix, value)| match prefix.addr() {
-                IpAddr::V4(first) if !is_v6 => Some((u64::from(first.to_bits()) << 32, prefix.prefix_len(), value)),
-                IpAddr::V6(first) if is_v6 => Some((upper_half(first.to_bits()), prefix.prefix_len(), value)),
-                IpAddr::V4(_) | IpAddr::V6(_) => None,
-            });
-            // The table keeps no list of its ranges, but each look-up tells up to where its result applies.
-            let (mut new, mut ranges, mut next) = (new.peekable(), Vec::new(), Some(0));
-            while let Some(address) = next {
-                let (value, last) = match new.next_if(|(first, ..)| *first == address) {
-                    Some((_, bits, value)) => (value, last_of(address, bits)),
-                    None => {
-                        let (value, bits) = self.table.finish(self.table.advance(self.table.begin(address, is_v6).0).0);
-                        (value, last_of(address, bits).min(new.peek().map_or(u64::MAX, |(first, ..)| first - 1)))
-                    }
-                };
-                push_range(&mut ranges, address, value);
-                next = last.checked_add(1);
-            }
-            ranges
-        });
-        PrefixMap { table: RangeTable::new(&v4, &v6), lower: self.lower.clone() }
     }
 
     /// Returns the value of an address, and the length of the largest prefix around it in which all addresses

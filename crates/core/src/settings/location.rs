@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use ipnet::IpNet;
 
 use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
-use super::{ClusterConfig, ClusterSource, Config, HealthConfig, Key, PathKind};
-use crate::location::{self, ClusterSite, Coordinates, GeoLocation, RegionDistances, Tolerance};
+use super::{ClusterConfig, ClusterSource, Config, Key, PathKind};
+use crate::location::{self, ClusterSite, Coordinates, GeoLocation, RegionDistances};
 use crate::model::{AvailabilityZone, ClusterId, Region};
 
 const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
@@ -79,6 +78,11 @@ impl Config {
         sites.map(|(region, availability_zones)| ClusterSite { region, availability_zones }).collect()
     }
 
+    /// Returns the cluster whose order applies to resolvers at an unknown location. A DNS provider's records have none.
+    pub fn cluster_of_resolvers(&self) -> Option<ClusterId> {
+        self.location.latency.own_cluster.filter(|_| self.location.latency.resolvers && !self.is_publishing)
+    }
+
     /// Reports whether round-trip times between the clusters are measured and used.
     pub fn measures_clusters(&self) -> bool {
         self.health.is_some() && self.location.latency.between_clusters
@@ -92,49 +96,32 @@ pub struct LatencyConfig {
     pub file: Option<PathBuf>,
     /// True if the probes measure the times between the clusters.
     pub between_clusters: bool,
-    /// True if the times to busy resolvers are measured. This needs votes, with which the instances share their results.
+    /// True if a query without client subnet and location gets the order of this instance's cluster.
     pub resolvers: bool,
     /// Cluster in which this instance runs; `None`: it measures nothing itself.
     pub own_cluster: Option<ClusterId>,
-    pub tolerance: Tolerance,
 }
 
 impl Default for LatencyConfig {
     fn default() -> LatencyConfig {
-        LatencyConfig {
-            file: None,
-            between_clusters: true,
-            resolvers: false,
-            own_cluster: None,
-            tolerance: Tolerance::default(),
-        }
+        LatencyConfig { file: None, between_clusters: true, resolvers: false, own_cluster: None }
     }
 }
 
 impl LatencyConfig {
     /// Reads the section `location.latency`. `named` is the value of `health.cluster`.
-    pub(super) fn read(
-        at: &Key<'_>,
-        health: Option<&HealthConfig>,
-        clusters: &[ClusterConfig],
-        named: Option<ClusterId>,
-    ) -> LatencyConfig {
+    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], named: Option<ClusterId>) -> LatencyConfig {
         let local = (0..).map(ClusterId).zip(clusters).find(|(_, cluster)| cluster.source == ClusterSource::InCluster);
-        let (resolvers, has_votes) =
-            (at.key("resolvers").flag() == Some(true), health.and_then(HealthConfig::vote_namespace).is_some());
+        let (own_cluster, resolvers) = (named.or(local.map(|(id, _)| id)), at.key("resolvers").flag() == Some(true));
         at.key("resolvers").report_if(
-            resolvers && !has_votes,
-            "needs `health: {quorum: majority}`, because the instances share their measurements with their votes",
+            resolvers && own_cluster.is_none(),
+            "needs the cluster in which this instance runs: name it in `cluster`, or give it `inCluster: true`",
         );
-        let default = Tolerance::default();
-        let absolute = at.key("toleranceMilliseconds").number(0..=1_000, "ms").map(Duration::from_millis);
-        let percent = at.key("tolerancePercent").number(0..=100, "%").unwrap_or(default.percent);
         LatencyConfig {
             file: at.key("file").checked_path(PathKind::ReadableFile, "the latency file"),
             between_clusters: at.key("betweenClusters").flag().unwrap_or(true),
-            resolvers: resolvers && has_votes,
-            own_cluster: named.or(local.map(|(id, _)| id)),
-            tolerance: Tolerance { absolute: absolute.unwrap_or(default.absolute), percent },
+            resolvers,
+            own_cluster,
         }
     }
 }

@@ -270,7 +270,7 @@ impl Config {
                 .any(|at| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list())),
         };
         let named = health.as_mut().and_then(|health| health.read_own_cluster(&at.key("health"), &clusters, &names));
-        let latency = LatencyConfig::read(&at.key("location").key("latency"), health.as_ref(), &clusters, named);
+        let latency = LatencyConfig::read(&at.key("location").key("latency"), &clusters, named);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
         let voter = health.as_ref().and_then(HealthConfig::own_cluster);
         let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, &names, voter));

@@ -214,7 +214,6 @@ impl Simulation {
             }
             // The simulated watches deliver all reports. The other actions have no effect on answers.
             Action::SelectReplicas(..)
-            | Action::OrderResolvers(..)
             | Action::SaveSnapshot(_)
             | Action::ReportSynced
             | Action::CountExceededLimit(_)

@@ -8,13 +8,12 @@ use ipnet::IpNet;
 
 use super::changes::Observers;
 use super::{AnswerTable, Retired};
-use crate::latency::{ClusterTimes, ResolverRanking, Unusable};
+use crate::latency::ClusterTimes;
 use crate::location::{
-    ClientGrid, ClientOrderings, ClientPosition, GeoLocation, LookupProgress, NetworkOrders, OrderingId, Proximity,
-    RoundTrips, Tier, UNKNOWN_LOCATION, merge_layers,
+    ClientOrderings, ClientPosition, GeoLocation, LookupProgress, OrderingId, Proximity, RoundTrips, Tier,
+    UNKNOWN_LOCATION, merge_layers, tiers_by_time,
 };
 use crate::memory::prefetch;
-use crate::model::latency::ClientNetwork;
 use crate::model::{ClusterId, Label, View};
 use crate::settings::{ClusterConfig, Config, PlaceList};
 
@@ -24,7 +23,6 @@ pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
 /// Proximity of each cluster for all clients. Valid for one list of clusters.
 #[derive(Clone)]
 pub struct GeoMap {
-    /// Orders that queries use: those of `located`, and those of `resolvers` for their source addresses.
     orderings: ClientOrderings,
     /// Table of how near each cluster is to clients, stored row by row. Each column is a cluster. Each row belongs to one
     /// preference order of the clusters in `orderings`.
@@ -32,13 +30,8 @@ pub struct GeoMap {
     cluster_count: usize,
     /// Distance and reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`.
     pub(super) views: Box<[Box<[Proximity]>]>,
-    /// Orders from the configuration and its files.
-    located: ClientOrderings,
-    resolvers: Arc<NetworkOrders>,
-    /// Number of networks that all clusters have measured, but with impossible times.
-    implausible_resolvers: usize,
-    /// Locations with which the times of resolvers are checked; `None` if these are not measured.
-    grid: Option<Arc<ClientGrid>>,
+    /// Order of the own cluster, for resolvers at an unknown location; `None` without `latency.resolvers`.
+    own_order: Option<Box<[u8]>>,
 }
 
 impl GeoMap {
@@ -58,7 +51,7 @@ impl GeoMap {
         places: GeoLayer,
         databases: Vec<GeoLayer>,
     ) -> GeoMap {
-        let tiers = |times: RoundTrips| config.location.latency.tolerance.tiers(&times, config.clusters.len());
+        let tiers = |times: RoundTrips| tiers_by_time(&times, config.clusters.len());
         let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(tiers(times)))).collect();
         let located = |layer: GeoLayer| layer.into_iter().map(|(net, at)| (net, ClientPosition::Located(at))).collect();
         let mut operator = places;
@@ -66,53 +59,31 @@ impl GeoMap {
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
         let layers = [measured].into_iter().chain([operator, clusters].into_iter().chain(databases).map(located));
         let (positions, distances) = (merge_layers(layers), config.location.region_distances());
-        let grid = config.location.latency.resolvers.then(|| Arc::new(ClientGrid::new(&positions, &distances)));
-        let located = ClientOrderings::build(&config.cluster_sites(), &distances, positions);
-        GeoMap {
-            proximities: proximities(&located),
-            orderings: located.clone(),
-            cluster_count: config.clusters.len(),
-            views: view_proximities(config, &ClusterTimes::default()),
-            located,
-            resolvers: Arc::default(),
-            implausible_resolvers: 0,
-            grid,
+        let times = ClusterTimes::default();
+        let (views, own_order) = (view_proximities(config, &times), own_order(config, &times));
+        let orderings = ClientOrderings::build(&config.cluster_sites(), &distances, positions, own_order.as_deref());
+        let cluster_count = config.clusters.len();
+        GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order }
+    }
+
+    /// Returns a copy with other values for the parts that follow the times between the clusters.
+    fn with_cluster_orders(&self, views: &[Box<[Proximity]>], own_order: Option<&[u8]>) -> GeoMap {
+        let mut map = GeoMap { views: views.into(), ..self.clone() };
+        if let Some((old, new)) = map.own_order.as_mut().zip(own_order) {
+            *old = new.into();
+            map.orderings.set_fallback(new);
+            map.proximities = proximities(&map.orderings);
         }
-    }
-
-    /// Replaces the measured orders of resolvers. This takes as long as building the look-up table of the whole map.
-    fn with_resolvers(self, resolvers: Arc<NetworkOrders>) -> GeoMap {
-        // The latency file may have changed since the resolvers were ranked.
-        let is_used = |network| self.grid.as_ref().is_some_and(|grid| !grid.is_in_file(network));
-        let is_empty = resolvers.networks().is_empty();
-        let orderings = if is_empty { self.located.clone() } else { self.located.with_networks(&resolvers, is_used) };
-        GeoMap { proximities: proximities(&orderings), orderings, resolvers, ..self }
-    }
-
-    /// Returns the times that decide the order for a network of resolvers, or why they do not. Returns `None` if resolvers
-    /// are not measured, or if the latency file takes precedence.
-    pub fn resolver_times(
-        &self,
-        ranking: &ResolverRanking,
-        network: ClientNetwork,
-    ) -> Option<Result<RoundTrips, Unusable>> {
-        let grid = self.grid.as_ref().filter(|grid| !grid.is_in_file(network.into()))?;
-        Some(ranking.round_trips(network, grid.coordinates(network.into())))
-    }
-
-    /// Returns the numbers of networks of resolvers that get the measured order, and of those with impossible times.
-    pub fn resolver_counts(&self) -> (usize, usize) {
-        (self.resolvers.networks().len(), self.implausible_resolvers)
+        map
     }
 
     pub fn client_orderings(&self) -> &ClientOrderings {
         &self.orderings
     }
 
-    /// Returns how near each cluster is, if that is the same for all external clients. Otherwise returns `None`. It also
-    /// does so while resolvers are measured, because no cache may then hide their queries.
+    /// Returns how near each cluster is, if that is the same for all external clients. Otherwise returns `None`.
     pub(super) fn common_proximities(&self) -> Option<&[Proximity]> {
-        (!self.orderings.depends_on_location() && self.grid.is_none()).then(|| self.proximities(UNKNOWN_LOCATION))
+        (!self.orderings.depends_on_location()).then(|| self.proximities(UNKNOWN_LOCATION))
     }
 
     /// Returns the proximity of each cluster and the scope prefix length for client subnets (RFC 7871).
@@ -209,34 +180,15 @@ pub struct GeoMapPublisher {
 impl GeoMapPublisher {
     /// Publishes the locations of `geo_map`.
     pub fn publish(&self, geo_map: GeoMap) -> Option<Retired> {
-        self.update(|old| {
-            let GeoMap { views, resolvers, implausible_resolvers, .. } = old.clone();
-            Some(GeoMap { views, implausible_resolvers, ..geo_map.clone() }.with_resolvers(resolvers))
-        })
+        self.update(|old| Some(geo_map.with_cluster_orders(&old.views, old.own_order.as_deref())))
     }
 
-    /// Publishes the orders for the clients inside clusters.
+    /// Publishes the orders for the clients inside clusters, and for resolvers at an unknown location.
     pub fn order_clusters(&self, config: &Config, times: &ClusterTimes) -> Option<Retired> {
-        let views = view_proximities(config, times);
-        self.update(|old| (old.views != views).then(|| GeoMap { views: views.clone(), ..old.clone() }))
-    }
-
-    /// Publishes the orders for resolvers. With many networks or a location database, this takes a fraction of a second.
-    pub fn order_resolvers(&self, ranking: &ResolverRanking) -> Option<Retired> {
+        let (views, own_order) = (view_proximities(config, times), own_order(config, times));
         self.update(|old| {
-            let mut implausible_resolvers = 0;
-            let ranked = ranking.networks().filter_map(|network| {
-                let times = old.resolver_times(ranking, network)?;
-                implausible_resolvers +=
-                    usize::from(matches!(times, Err(Unusable::TooNear(_) | Unusable::Inconsistent(..))));
-                Some((network, ranking.tiers(&times.ok()?)))
-            });
-            let resolvers = NetworkOrders::new(old.cluster_count, ranked);
-            let new = GeoMap { implausible_resolvers, ..old.clone() };
-            match resolvers == *old.resolvers {
-                true => (implausible_resolvers != old.implausible_resolvers).then_some(new),
-                false => Some(new.with_resolvers(Arc::new(resolvers))),
-            }
+            let is_changed = old.views != views || old.own_order != own_order;
+            is_changed.then(|| old.with_cluster_orders(&views, own_order.as_deref()))
         })
     }
 
@@ -252,6 +204,16 @@ impl GeoMapPublisher {
             }
         }
     }
+}
+
+/// Returns the order of the clusters as seen from this instance's cluster, if resolvers at an unknown location get it.
+///
+/// Most resolvers prefer the name server that responds fastest, so they are probably near the instance that they ask.
+fn own_order(config: &Config, times: &ClusterTimes) -> Option<Box<[u8]>> {
+    let own = config.cluster_of_resolvers()?;
+    let mut tiers = times.tiers(config, own);
+    tiers[own.index()] = Tier::OWN_CLUSTER.number();
+    Some(tiers)
 }
 
 /// Returns the proximities of all orders, one after the other.

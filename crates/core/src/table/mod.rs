@@ -57,14 +57,14 @@ use map::NameKey;
 pub use negative_soa::NegativeSoa;
 pub use publisher::{Publisher, Retired};
 pub use reader::{ClientContext, NameHash, PinnedTable, TableReader, ZoneIndex};
-pub use response_limit::{LimitExemption, ResponseLimit, ResponseRate};
+pub use response_limit::{ClientNetwork, LimitExemption, ResponseLimit, ResponseRate};
 pub use rrsets::{PreparedRrset, PreparedRrsets};
 pub use static_names::{NameSource, replaces_service};
 pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
 use crate::dnssec::Signatures;
-use crate::latency::{ClusterTimes, SampleExchange};
+use crate::latency::ClusterTimes;
 use crate::location::{ClientTable, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View};
 use crate::settings::{Config, Namespaces};
@@ -113,8 +113,6 @@ pub struct AnswerTable {
     /// Cache of signatures; `None` if no zone is signed.
     signatures: Option<Arc<Signatures>>,
     signatures_per_second: u32,
-    /// Requests for samples of round-trip times to resolvers, and their results; `None` if this instance takes none.
-    samples: Option<Arc<SampleExchange>>,
 }
 
 /// Index in `AnswerTable::views`.
@@ -125,7 +123,7 @@ struct ViewIndex(usize);
 const EXTERNAL: ViewIndex = ViewIndex(0);
 
 impl AnswerTable {
-    /// Creates a table without services. It takes over the signatures and samples of the `previous` table.
+    /// Creates a table without services. It takes over the signatures of the `previous` table.
     fn new(
         config: &Config,
         zones: &[ZoneData],
@@ -157,9 +155,7 @@ impl AnswerTable {
         let pending_registrations = config.cluster_secrets.as_ref().filter(|secrets| !secrets.listed);
         let pending_registrations = pending_registrations.map(|secrets| secrets.namespaces.clone());
         let is_signed = config.zones.iter().any(|zone| zone.dnssec.is_some());
-        let takes_samples = config.location.latency.resolvers && config.location.latency.own_cluster.is_some();
-        let (signatures, samples) =
-            previous.map(|old| (old.signatures.clone(), old.samples.clone())).unwrap_or_default();
+        let signatures = previous.and_then(|old| old.signatures.clone());
         let table = AnswerTable {
             zones: compiled.into(),
             names,
@@ -183,7 +179,6 @@ impl AnswerTable {
             response_limit: ResponseLimit::new(config),
             signatures: is_signed.then(|| signatures.unwrap_or_else(|| Arc::new(Signatures::new(seed)))),
             signatures_per_second: config.limits.signatures_per_second,
-            samples: takes_samples.then(|| samples.unwrap_or_else(|| Arc::new(SampleExchange::new(seed)))),
         };
         (table, writer)
     }

@@ -20,7 +20,6 @@ use super::{
     hash_key, map,
 };
 use crate::dnssec::Signatures;
-use crate::latency::SampleExchange;
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::names::{Name, NameError, write_service_name};
@@ -358,15 +357,6 @@ impl Publisher {
     /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
         GeoMapPublisher { table: Arc::downgrade(&self.table), observers: self.reader.observers.clone() }
-    }
-
-    pub fn geo_map(&self) -> Arc<GeoMap> {
-        self.table.geo_map.load_full()
-    }
-
-    /// Returns the exchange for samples of round-trip times to resolvers, or `None` if this instance takes none.
-    pub fn samples(&self) -> Option<&SampleExchange> {
-        self.table.samples.as_deref()
     }
 
     /// Returns the cache of DNSSEC signatures, or `None` if no zone is signed.

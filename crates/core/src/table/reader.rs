@@ -14,7 +14,6 @@ use super::{
     ServiceEntry, ViewIndex, Zone, hash_key, map,
 };
 use crate::dnssec::Signatures;
-use crate::latency::SampleExchange;
 use crate::location::{LookupProgress, Proximity};
 use crate::model::{ClusterId, CookieSecrets, Label, View, ViewRule, is_label};
 use crate::names::names_equal;
@@ -328,12 +327,6 @@ impl PinnedTable<'_> {
     #[inline]
     pub(crate) fn signatures(&self) -> (&Signatures, u32) {
         (self.table.signatures.as_deref().expect("a zone is signed"), self.table.signatures_per_second)
-    }
-
-    /// Returns the exchange for samples of round-trip times to resolvers, or `None` if this instance takes none.
-    #[inline]
-    pub fn samples(&self) -> Option<&SampleExchange> {
-        self.table.samples.as_deref()
     }
 
     pub(crate) fn challenges(&self) -> Guard<Arc<Challenges>> {

@@ -1,6 +1,6 @@
 //! Settings of response rate limiting, and the clients that it does not apply to.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
@@ -83,6 +83,31 @@ impl ResponseLimit {
             Some(LimitExemption::Client)
         } else {
             None
+        }
+    }
+}
+
+/// Network of a client: IPv4 /24 or IPv6 /56. The addresses of such a network usually have one owner and one place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientNetwork(pub u64);
+
+impl ClientNetwork {
+    /// Returns the network of `address`, which must not be IPv4-mapped.
+    #[inline(always)]
+    pub fn of(address: &IpAddr) -> ClientNetwork {
+        ClientNetwork(match address {
+            // The highest bit separates the address families.
+            IpAddr::V4(address) => 1 << 63 | u64::from(address.to_bits() >> 8),
+            IpAddr::V6(address) => (address.to_bits() >> 72) as u64,
+        })
+    }
+}
+
+impl From<ClientNetwork> for IpNet {
+    fn from(ClientNetwork(number): ClientNetwork) -> IpNet {
+        match number >> 63 {
+            1 => IpNet::new_assert(Ipv4Addr::from_bits((number << 8) as u32).into(), 24),
+            _ => IpNet::new_assert(Ipv6Addr::from_bits(u128::from(number) << 72).into(), 56),
         }
     }
 }

@@ -9,8 +9,7 @@ use super::{label, port};
 use crate::control::{Action, Control, Environment, Event, ReplicaIdentity, VoteUpdate};
 use crate::health::ProbeThresholds;
 use crate::index::{Object, Update};
-use crate::latency::{SampleBudget, SampleExchange};
-use crate::model::latency::{ClientNetwork, LatencyReport};
+use crate::model::latency::LatencyReport;
 use crate::model::votes::{Heartbeat, HeartbeatContent};
 use crate::model::{ClusterId, Exposure, Moment, Region, Service, View};
 use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
@@ -20,16 +19,14 @@ use crate::zonefile::ZoneData;
 /// Simulated time of one [`MeasuringFederation::step`].
 pub const STEP: Duration = Duration::from_secs(4);
 
-/// Returns a configuration with the voting clusters `c0`, `c1` and so on in these regions. Resolvers are measured.
+/// Returns a configuration with the voting clusters `c0`, `c1` and so on in these regions.
 pub fn config(regions: &[Option<&str>]) -> Config {
     let cluster = |(n, region): (usize, &Option<&str>)| ClusterConfig {
         region: region.map(|name| Region(name.into())),
         vote_namespace: Some(label("signpost")),
         ..ClusterConfig::named(&format!("c{n}"))
     };
-    let mut config = super::config(regions.iter().enumerate().map(cluster).collect());
-    config.location.latency.resolvers = true;
-    config
+    super::config(regions.iter().enumerate().map(cluster).collect())
 }
 
 /// Returns `config` as an instance in the cluster `own` has it.
@@ -60,7 +57,6 @@ pub struct MeasuringInstance {
     pub cluster: usize,
     pub control: Control,
     reader: TableReader,
-    budget: SampleBudget,
     /// Content for the next heartbeat.
     report: LatencyReport,
 }
@@ -76,22 +72,14 @@ impl MeasuringInstance {
             .clusters_with_ids()
             .for_each(|(id, _)| control.set_objects(id, vec![service(vec![address(id.index())], 80)]));
         control.settle();
-        MeasuringInstance {
-            cluster,
-            control,
-            reader,
-            budget: SampleBudget::default(),
-            report: LatencyReport::default(),
-        }
+        MeasuringInstance { cluster, control, reader, report: LatencyReport::default() }
     }
 
     /// Passes an event, and performs the actions that concern round-trip times.
     pub fn handle(&mut self, now: Moment, event: Event) {
         for action in self.control.handle(now, event) {
-            match action {
-                Action::WriteReport(VoteUpdate::Latency(report)) => self.report = report,
-                Action::OrderResolvers(publisher, ranking) => drop(publisher.order_resolvers(&ranking)),
-                _ => {}
+            if let Action::WriteReport(VoteUpdate::Latency(report)) = action {
+                self.report = report;
             }
         }
     }
@@ -101,20 +89,6 @@ impl MeasuringInstance {
         let content = Some(HeartbeatContent { incarnation: 1, sequence: now.0.as_secs(), generations: Vec::new() });
         let heartbeat = Object::Heartbeat(Heartbeat { replica: replica.into(), content, latency: Some(report) });
         self.handle(now, Event::ClusterUpdate(ClusterId(from as u16), Update::Apply(heartbeat)));
-    }
-
-    fn samples(&self) -> &SampleExchange {
-        self.control.publisher().samples().expect("resolvers are measured")
-    }
-
-    /// Observes one response, which stands for several. Returns true if it is truncated.
-    pub fn observe(&mut self, client: IpAddr) -> bool {
-        let samples = self.control.publisher().samples().expect("resolvers are measured");
-        samples.observe(ClientNetwork::of(&client), &mut self.budget)
-    }
-
-    pub fn connect(&self, client: IpAddr, milliseconds: f64) {
-        self.samples().record_connection(ClientNetwork::of(&client), milliseconds.into());
     }
 
     /// Returns the bands of clusters that answers use for a client, the nearest first, and the scope of a client subnet.

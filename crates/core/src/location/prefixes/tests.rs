@@ -56,7 +56,7 @@ fn a_lookup_returns_the_value_and_its_uniform_prefix() {
     }
     let map = PrefixMap::new(prefixes_from(&[("::/0", 3), ("0.0.0.0/0", 2)]));
     assert_eq!(map.look_up(&"1.2.3.4".parse().unwrap()), (2, 0));
-    assert_eq!(PrefixMap::default().look_up(&"::1".parse().unwrap()), (0, 0));
+    assert_eq!(PrefixMap::new([]).look_up(&"::1".parse().unwrap()), (0, 0));
 }
 
 /// Networks whose addresses have several values: client subnets get the value of most addresses.
@@ -167,16 +167,6 @@ fn tables_of_all_sizes_return_the_longest_match() {
         }
         let map = PrefixMap::new(list.iter().copied());
         check_all(&list, &map);
-
-        // Networks that are laid over the map replace all prefixes in them.
-        let network = |net: &IpNet| IpNet::from(crate::model::latency::ClientNetwork::of(&net.addr()));
-        let mut new: BTreeMap<IpNet, u16> =
-            list.iter().step_by(3).map(|(net, value)| (network(net), value + 1)).collect();
-        new.extend(prefixes_from(&[("0.0.0.0/24", 7), ("255.255.255.0/24", 7), ("ffff:ffff:ffff:ff00::/56", 7)]));
-        list.retain(|(net, _)| !new.contains_key(&network(net)) || net.prefix_len() < network(net).prefix_len());
-        let new = Vec::from_iter(new);
-        list.extend(&new);
-        check_all(&list, &map.overlaid(new.into_iter()));
     }
 }
 
