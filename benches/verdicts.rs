@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use signpost::metrics::Metrics;
 use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp;
-use signpost_core::health::Health;
-use signpost_core::model::{ClusterBackend, FederatedService, View, ViewRule};
+use signpost_core::model::{ClusterBackend, FederatedService, Health, View, ViewRule};
 use signpost_core::random::Random;
 use signpost_core::table::{Publisher, RuntimeOverrides};
 use signpost_core::test_support::test_query::TestQuery;
@@ -162,7 +161,7 @@ fn measure(
                 // Odd changes restore the address that the previous one removed.
                 let health = |backend: &ClusterBackend, _| match (changes % 2, backend.cluster.0) {
                     (0, 0) => Health::Down,
-                    _ => Health::Fine,
+                    _ => Health::Up,
                 };
                 publisher.publish_with(
                     &service.key,

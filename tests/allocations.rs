@@ -18,11 +18,10 @@ use signpost::net::proxy_protocol::Proxies;
 use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::dnssec::Algorithm;
-use signpost_core::health::Health;
 use signpost_core::load::Shedding;
 use signpost_core::model::{
-    Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, HostName, HostOrigin,
-    Region, ServiceBinding, View, ViewRule,
+    Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName,
+    HostOrigin, Region, ServiceBinding, View, ViewRule,
 };
 use signpost_core::settings::{DnssecConfig, PlaceList, RateLimitConfig, Schema};
 use signpost_core::table::{RuntimeOverrides, TableReader};
@@ -222,7 +221,7 @@ fn answers_allocate_nothing() {
                 let health = |backend: &ClusterBackend, _| match (backend.cluster.0, n % 3) {
                     (0, 1) => Health::Down,
                     (1, 2) => Health::Suspect,
-                    _ => Health::Fine,
+                    _ => Health::Up,
                 };
                 publisher.publish_with(
                     &service.key,

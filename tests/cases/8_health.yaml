@@ -38,73 +38,6 @@ federations:
       - {case: all addresses are returned for at most 5 s if all are down, query: all.n A, answer: "all.n 5 A 104.16.1.5\nall.n 5 A 104.16.2.5"}
       - {case: SRV contains all clusters for at most 5 s if all are down, query: _http._tcp.all.n SRV, view: c, answer: "_http._tcp.all.n 5 SRV 0 256 80 a.all.n\n_http._tcp.all.n 5 SRV 0 256 80 b.all.n", additional: "a.all.n 5 A 104.16.1.5\nb.all.n 5 A 104.16.2.5"}
       - {case: a down cluster and a drained cluster are both returned if no other is available, query: drained.n A, answer: "drained.n 5 A 104.16.1.6\ndrained.n 5 A 104.16.2.6"}
-  - federation: addresses that another cluster reaches
-    disputed: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4']
-    clusters:
-      - name: a
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.2'}, {ip: '104.16.1.3'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
-      - name: b
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.2'}, {ip: '104.16.2.3'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.4'}]}}}
-      - name: c
-        config: "region: r2"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.3.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.3.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.3.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.3.4'}]}}}
-      - name: d
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: other, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.4.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.4.1'}]}}}
-    cases:
-      - {case: a disputed address is last in its band, query: web.n A, view: d, answer: "web.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.1.1\n--\nweb.n 30 A 104.16.3.1"}
-      - {case: the SRV priority of a disputed target is 1 higher, query: _http._tcp.web.n SRV, view: d, answer: "_http._tcp.web.n 30 SRV 0 256 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 1 256 80 a.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 c.web.n", additional: "b.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1\nc.web.n 30 A 104.16.3.1"}
-      - {case: the address of the same cluster that is not disputed comes first, query: two.n A, view: d, answer: "two.n 30 A 104.16.1.3\ntwo.n 30 A 104.16.2.2\ntwo.n 30 A 104.16.2.3\n--\ntwo.n 30 A 104.16.1.2"}
-      - {case: a disputed address is last for external clients, query: web.n A, answer: "web.n 30 A 104.16.2.1\nweb.n 30 A 104.16.3.1\n--\nweb.n 30 A 104.16.1.1"}
-  - federation: internalMode nearest with disputed addresses
-    zone: "internalMode: nearest"
-    disputed: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4']
-    clusters:
-      - name: a
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.2'}, {ip: '104.16.1.3'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
-      - name: b
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.2'}, {ip: '104.16.2.3'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.4'}]}}}
-      - name: c
-        config: "region: r2"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.3.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.3.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: near, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.3.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.3.4'}]}}}
-      - name: d
-        config: "region: r1"
-        manifests: |
-          {apiVersion: v1, kind: Service, metadata: {name: other, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.4.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.4.1'}]}}}
-    cases:
-      - {case: a disputed address remains in the answer, query: web.n A, view: d, answer: "web.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.1.1"}
-      - {case: nearest keeps the best band if all its addresses are disputed, query: near.n A, view: d, answer: "near.n 30 A 104.16.1.4\nnear.n 30 A 104.16.2.4"}
   - federation: addresses that nobody reaches
     suspect: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4', '104.16.1.5']
     clusters:
@@ -172,7 +105,6 @@ federations:
       - {case: the name of a cluster omits a suspect address beside a working one, query: a.two.n A, view: d, answer: a.two.n 30 A 104.16.1.3}
       - {case: nearest returns the best band if all addresses are suspect, query: all.n A, view: d, answer: all.n 30 A 104.16.1.4}
   - federation: an unresponsive cluster
-    disputed: ['104.16.2.2']
     clusters:
       - name: a
         config: "region: r1"
@@ -181,21 +113,15 @@ federations:
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.1'}]}}}
           ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.2'}, {ip: '104.16.1.3'}]}}}
-          ---
           {apiVersion: v1, kind: Service, metadata: {name: only, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
           ---
           {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, namespace: n, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
-          ---
-          {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: two-1, namespace: n, labels: {kubernetes.io/service-name: two}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
           ---
           {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: only-1, namespace: n, labels: {kubernetes.io/service-name: only}}, addressType: IPv4, ports: [{name: http, port: 80}], endpoints: [{addresses: [10.1.1.1]}]}
       - name: b
         config: "region: r1"
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.1'}]}}}
-          ---
-          {apiVersion: v1, kind: Service, metadata: {name: two, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.2'}, {ip: '104.16.2.3'}]}}}
       - name: c
         config: "region: r2"
         manifests: |
@@ -206,7 +132,6 @@ federations:
       - {case: an unresponsive cluster is last for external clients, query: web.n A, answer: "web.n 30 A 104.16.2.1\nweb.n 30 A 104.16.3.1\n--\nweb.n 30 A 104.16.1.1"}
       - {case: an unresponsive cluster stays in its band, query: web.n A, view: c, answer: "web.n 30 A 10.3.0.1\n--\nweb.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.1.1"}
       - {case: an unresponsive cluster comes first for its own clients, query: web.n A, view: a, answer: "web.n 30 A 10.1.0.1\n--\nweb.n 30 A 104.16.2.1\n--\nweb.n 30 A 104.16.3.1"}
-      - {case: an unresponsive cluster comes after disputed addresses, query: two.n A, view: c, answer: "two.n 30 A 104.16.2.3\n--\ntwo.n 30 A 104.16.2.2\n--\ntwo.n 30 A 104.16.1.2\ntwo.n 30 A 104.16.1.3"}
       - {case: an unresponsive cluster comes before the next band, query: only.n A, view: b, answer: "only.n 30 A 104.16.1.4\n--\nonly.n 30 A 104.16.3.4"}
       - {case: the SRV priority of an unresponsive cluster is 2 higher, query: _http._tcp.web.n SRV, view: c, answer: "_http._tcp.web.n 30 SRV 0 256 80 c.web.n\n--\n_http._tcp.web.n 30 SRV 10 256 80 b.web.n\n--\n_http._tcp.web.n 30 SRV 12 256 80 a.web.n", additional: "c.web.n 30 A 10.3.0.1\nb.web.n 30 A 104.16.2.1\na.web.n 30 A 104.16.1.1"}
       - {case: the name of a single backend ignores missing events of the API server, query: a.web.n A, answer: a.web.n 30 A 104.16.1.1}

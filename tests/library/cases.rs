@@ -25,9 +25,8 @@ use signpost::report::explain::{self, TableAnswer};
 use signpost::source::manifests;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::control::{Control, Environment, Event};
-use signpost_core::health::Health;
 use signpost_core::index::Object;
-use signpost_core::model::{ClusterId, Moment, View, ViewRule};
+use signpost_core::model::{ClusterId, Health, Moment, View, ViewRule};
 use signpost_core::settings::{ClusterSource, Config};
 use signpost_core::table::{Publisher, TableReader};
 use signpost_testkit::application;
@@ -71,9 +70,6 @@ struct CaseFederation {
     /// Addresses with the verdict Down.
     #[serde(default)]
     down: Vec<IpAddr>,
-    /// Addresses that fail for this instance, but that another cluster reaches.
-    #[serde(default)]
-    disputed: Vec<IpAddr>,
     /// Addresses that are suspect.
     #[serde(default)]
     suspect: Vec<IpAddr>,
@@ -239,7 +235,6 @@ impl CaseFederation {
         let (mut publisher, reader) = Publisher::new(Arc::new(self.simulated_config(config)), &loaded.zones, 1);
         publisher.set_geo_map(geo_map);
         let mut control = Control::new(publisher, Environment::default());
-        self.disputed.iter().for_each(|address| control.assume_health(*address, Health::Disputed));
         self.suspect.iter().for_each(|address| control.assume_health(*address, Health::Suspect));
         self.down.iter().for_each(|address| control.assume_health(*address, Health::Down));
         for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters).filter(|(_, cluster)| !cluster.unsynced) {

@@ -1096,7 +1096,7 @@ fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
     /// Sets the health of an address. It applies to all table entries that are built from now on.
-    pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::health::Health) {
+    pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::model::Health) {
         self.overrides.assumed_health.insert(address, health);
     }
 

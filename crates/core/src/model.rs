@@ -138,6 +138,17 @@ pub struct Port {
     pub number: NonZeroU16,
 }
 
+/// Health of an address, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Health {
+    #[default]
+    Up,
+    /// Listed after all addresses that are up. The answer modes `nearest` and `single` omit it if another address is up.
+    Suspect,
+    /// Omitted from answers, unless all addresses of the name are down.
+    Down,
+}
+
 /// Reachability of a Service from other clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -122,7 +122,7 @@ pub(super) fn explain_candidates(
     let mut candidates: Vec<&CandidateExplanation> = service.candidates.iter().collect();
     candidates.sort_by_key(|candidate| {
         let (band, view) = (included.band_number(candidate), candidate.view.as_ref());
-        (band.is_none(), band, view.is_some_and(|v| v.unresponsive), view.is_some_and(|v| v.failing), &candidate.name)
+        (band.is_none(), band, view.is_some_and(|v| v.unresponsive), &candidate.name)
     });
     candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, &included, &answer, known)).collect()
 }
@@ -353,8 +353,6 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unread
     }
     if view.suspect {
         reasons.push("suspect, after all working clusters".to_owned());
-    } else if view.failing {
-        reasons.push("suspect, last in its band".to_owned());
     }
     if view.unresponsive {
         reasons.push("cluster unresponsive, listed after equally near clusters".to_owned());

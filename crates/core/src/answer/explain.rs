@@ -49,10 +49,7 @@ pub struct CandidateView {
     /// `[IPv4, IPv6]`: true if all of the cluster's addresses of that family are down. `addresses` then still lists them.
     /// If only some addresses of a family are down, `addresses` omits those.
     pub down: [bool; 2],
-    /// True if no address works. Answers then list the candidate behind otherwise equally preferred ones.
-    pub failing: bool,
-    /// True if no address of this cluster works, and probes from other clusters do not reach them either. Answers then list
-    /// this cluster behind all working ones.
+    /// True if the cluster has suspect addresses and none that is up. Answers then list it behind all working ones.
     pub suspect: bool,
     /// True if the cluster's API server is unresponsive. Answers then list the cluster last among equally preferred ones.
     pub unresponsive: bool,
@@ -147,7 +144,6 @@ pub fn explain_service(
                 addresses: entry.ip_addresses(visible.addresses).collect(),
                 aliases: aliases(entry, visible),
                 down: [visible.state.down.ipv4, visible.state.down.ipv6],
-                failing: visible.is_failing(),
                 suspect: visible.is_suspect(),
                 unresponsive: visible.unresponsive,
                 returned: [0, 1].map(|n| visible.state.has_family(n == 0) && selections[n].includes(&visible.state)),

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
 use super::{BalancerNameTracker, DirectiveTracker, HealthMonitor, ReplicaIdentity};
-use crate::health::Health;
+use crate::health;
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment, Note, ServiceKey};
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, Note, ServiceKey};
 use crate::settings::Config;
 use crate::table::{Publisher, RuntimeOverrides, backends_in_view};
 
@@ -142,14 +142,23 @@ impl Overrides {
     /// Returns the health of an address of the service `key`, as a directive forces it or as the probes find it.
     fn health_of(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> Health {
         if self.directives.backend_effect(key, backend).forced_up {
-            return Health::Fine;
+            return Health::Up;
         }
         #[cfg(any(test, feature = "test-support"))]
         if let Some(health) = self.assumed_health.get(&address) {
             return *health;
         }
         let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
-        self.health.as_ref().map_or(Health::Fine, |monitor| monitor.health_of(key, backend, address, &hostname_of))
+        let Some(monitor) = &self.health else { return Health::Up };
+        let known = |address| match monitor.health_of(key, backend, address, &hostname_of) {
+            health::Health::Unreached => None,
+            health::Health::Fine | health::Health::Disputed => Some(Health::Up),
+            health::Health::Suspect => Some(Health::Suspect),
+            health::Health::Down => Some(Health::Down),
+        };
+        // An address that cannot be probed from here, for example over IPv6, probably fails together with the others.
+        let best_of_others = || backend.ingress.iter().filter_map(|other| known(*other)).min().unwrap_or_default();
+        known(address).unwrap_or_else(|| best_of_others().min(Health::Suspect))
     }
 
     /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.

@@ -1,10 +1,9 @@
 //! Addresses of an answer, and their order.
 
-use super::candidate::{FAILING_PENALTY, UNRESPONSIVE_PENALTY};
+use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{WeightedAddress, shuffle_addresses};
 use super::view::in_band;
 use super::{Scratch, ServiceView, VisibleCandidate};
-use crate::health::defect;
 use crate::random::Random;
 use crate::settings::AnswerMode;
 use crate::table::AnswerLimits;
@@ -113,17 +112,17 @@ impl<'a> ServiceView<'a> {
     fn collect_addresses(&self, v4: bool, source: AddressSource, scratch: &mut Scratch) -> usize {
         scratch.addresses.clear();
         let limits = self.limits;
-        let (span, failing, suspect, has_pods) = match source {
+        let (span, suspect, has_pods) = match source {
             AddressSource::Service if scratch.is_simple => return ServiceView::collect_simple(v4, limits, scratch),
             AddressSource::Service => return self.collect_bands(v4, scratch),
             AddressSource::Cluster(index) | AddressSource::Selected(index) => {
                 let candidate = &scratch.candidates[usize::from(index)];
                 let span = candidate.addresses.family(v4);
-                (span, candidate.failing_count(v4), candidate.suspect_count(v4), candidate.pods.is_some())
+                (span, candidate.suspect_count(v4), candidate.pods.is_some())
             }
-            AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), 0, 0, true),
+            AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), 0, true),
         };
-        let (order, healthy) = (scratch.address_order, span.count - failing);
+        let (order, healthy) = (scratch.address_order, span.count - suspect);
         let omitted = if healthy > 0 && limits.mode != AnswerMode::Ordered { suspect } else { 0 };
         let address = |n| {
             let index = if n < healthy { order.index(n, healthy) } else { n };
@@ -157,10 +156,10 @@ impl<'a> ServiceView<'a> {
 
     /// Collects the service's addresses in `scratch`, most preferred first, and returns how many an answer may contain.
     ///
-    /// Addresses are sorted by band (group of equally preferred clusters), then by health. Within such a group, the
+    /// Addresses are sorted by band (group of equally preferred clusters), with unresponsive clusters last. Equal
     /// clusters take turns. An address that several clusters share appears once, with the sum of their weights.
     ///
-    /// Addresses that no probe reaches come last. Unless the answer mode is `ordered`, they are omitted if others exist.
+    /// Suspect addresses come last. Unless the answer mode is `ordered`, they are omitted if others exist.
     fn collect_bands(&self, v4: bool, scratch: &mut Scratch) -> usize {
         let limits = self.limits;
         let Scratch { candidates, summary, addresses, max_penalty, address_order, .. } = scratch;
@@ -172,24 +171,22 @@ impl<'a> ServiceView<'a> {
         // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
         let enough = if has_pods { max_count } else { usize::from(limits.max_addresses) };
         let (mut group, mut best_count) = (0, 0);
-        let is_suspect = |c: &VisibleCandidate| c.suspect.has(v4) && !defect!(SuspectStaysInBand);
-        let has_others = |c: &VisibleCandidate| c.healthy_count(v4) > 0 || c.failing_count(v4) > 0 && !is_suspect(c);
-        let lists_suspects = *max_penalty & FAILING_PENALTY != 0
+        let lists_suspects = *max_penalty & SUSPECT_PENALTY != 0
             && (limits.mode == AnswerMode::Ordered
-                || !candidates.iter().any(|c| selection.includes(&c.state) && has_others(c)));
-        let passes = if lists_suspects { &[false, true][..] } else { &[false] };
-        for (is_suspect_pass, band) in passes.iter().flat_map(|pass| summary.bands().map(move |band| (*pass, band))) {
+                || !candidates.iter().any(|c| selection.includes(&c.state) && c.healthy_count(v4) > 0));
+        let passes = |has_second: bool| [false, true].into_iter().take(1 + usize::from(has_second));
+        for (is_suspect_pass, band) in
+            passes(lists_suspects).flat_map(|pass| summary.bands().map(move |band| (pass, band)))
+        {
             let band = || in_band(candidates, band, selection);
             // Pods form one group: a second pod is no worse than the first.
             let one_group = band().any(|c| c.pods.is_some());
-            for penalty in 0..=*max_penalty {
-                let (failing, unresponsive) = (penalty & FAILING_PENALTY != 0, penalty & UNRESPONSIVE_PENALTY != 0);
-                // Index of the candidate's first address with this penalty, and number of such addresses.
-                let part = |c: &VisibleCandidate| match failing {
+            for unresponsive in passes(*max_penalty & UNRESPONSIVE_PENALTY != 0) {
+                // Index of the candidate's first address in this pass, and number of such addresses.
+                let part = |c: &VisibleCandidate| match is_suspect_pass {
                     _ if c.unresponsive != unresponsive => (0, 0),
-                    false if !is_suspect_pass => (0, c.healthy_count(v4)),
-                    true if is_suspect(c) == is_suspect_pass => (c.healthy_count(v4), c.failing_count(v4)),
-                    false | true => (0, 0),
+                    false => (0, c.healthy_count(v4)),
+                    true => (c.healthy_count(v4), c.suspect_count(v4)),
                 };
                 let depth = band().map(|c| part(c).1).max().unwrap_or(0);
                 for row in 0..depth {

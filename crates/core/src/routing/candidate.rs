@@ -9,7 +9,7 @@ use crate::load::Shedding;
 use crate::location::{Proximity, Tier};
 use crate::model::ClusterId;
 use crate::table::ServiceEntry;
-use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, PerFamily, flag};
+use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, flag};
 
 /// One cluster's addresses and state for a service, as far as they are visible to the querying client.
 #[derive(Clone, Copy)]
@@ -25,11 +25,8 @@ pub struct VisibleCandidate {
     /// and the service stores them. The field `addresses` then refers to pod addresses.
     pub pods: Option<NonZero<u32>>,
     pub addresses: AddressSpans,
-    /// Numbers of IPv4 and IPv6 addresses that fail probes but are still served. They are stored last in their family.
-    pub failing: [u8; 2],
-    /// For IPv4 and for IPv6: true if the addresses counted in `failing` also fail the probes of the other clusters.
-    /// Answers list such addresses after the working addresses of all clusters.
-    pub suspect: PerFamily,
+    /// Numbers of suspect IPv4 and IPv6 addresses. They are stored last in their family.
+    pub suspect: [u8; 2],
     /// True if the cluster's API server is unresponsive.
     pub unresponsive: bool,
     /// Set if this cluster's load balancers have host names, which answers then contain instead of addresses. The value is
@@ -38,7 +35,7 @@ pub struct VisibleCandidate {
 }
 
 // Bits of a penalty. Within a band, candidates are ordered by penalty.
-pub(super) const FAILING_PENALTY: u8 = 1;
+pub(super) const SUSPECT_PENALTY: u8 = 1;
 pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
 
 impl VisibleCandidate {
@@ -88,34 +85,28 @@ impl VisibleCandidate {
             ports: candidate.ports_at(),
             pods,
             addresses,
-            failing: health.failing,
             suspect: health.suspect,
             unresponsive,
             aliases,
         }
     }
 
-    pub fn failing_count(&self, v4: bool) -> u32 {
-        u32::from(self.failing[usize::from(!v4)])
-    }
-
-    /// Returns the number of IPv4 (`v4`) or IPv6 addresses that no probe reaches. Answers list them after all others.
     pub fn suspect_count(&self, v4: bool) -> u32 {
-        if self.suspect.has(v4) { self.failing_count(v4) } else { 0 }
+        u32::from(self.suspect[usize::from(!v4)])
     }
 
     /// Returns the number of IPv4 (`v4`) or IPv6 addresses that do not fail probes. They are stored before the others.
     pub fn healthy_count(&self, v4: bool) -> u32 {
-        self.addresses.family(v4).count - self.failing_count(v4)
+        self.addresses.family(v4).count - self.suspect_count(v4)
     }
 
     /// Returns the offsets of this cluster's IPv4 (`v4`) or IPv6 addresses in the service's encoded data. They are arranged
     /// by `order`, but those that fail probes come last.
     pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
-        let (span, healthy, failing) = (self.addresses.family(v4), self.healthy_count(v4), self.failing_count(v4));
+        let (span, healthy, suspect) = (self.addresses.family(v4), self.healthy_count(v4), self.suspect_count(v4));
         let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
-        let failing_part = (0..failing).map(move |n| healthy + order.index(n, failing));
-        healthy_part.chain(failing_part).map(move |n| span.offset(n, v4))
+        let suspect_part = (0..suspect).map(move |n| healthy + order.index(n, suspect));
+        healthy_part.chain(suspect_part).map(move |n| span.offset(n, v4))
     }
 
     /// Reports whether this cluster is down in the requested address family (IPv4 if `v4`, else IPv6), but still has usable
@@ -125,10 +116,10 @@ impl VisibleCandidate {
         if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
     }
 
-    /// Reports whether the candidate has failing addresses and no working ones.
+    /// Reports whether the candidate has suspect addresses and no working ones.
     #[inline]
-    pub fn is_failing(&self) -> bool {
-        self.failing != [0; 2] && self.has_no_working_address()
+    pub fn is_suspect(&self) -> bool {
+        self.suspect != [0; 2] && self.has_no_working_address()
     }
 
     // Kept out of line, so that the loops over SRV targets stay short.
@@ -140,27 +131,21 @@ impl VisibleCandidate {
 
     /// Reports whether this cluster has IPv4 (`v4`) or IPv6 addresses, and all are suspect (no probe reaches them).
     pub fn is_suspect_in(&self, v4: bool) -> bool {
-        self.suspect.has(v4) && self.healthy_count(v4) == 0
-    }
-
-    /// Reports whether this cluster seems unreachable from everywhere. That is the case if it has no working address, and
-    /// its failing addresses fail the probes of the other clusters too.
-    pub fn is_suspect(&self) -> bool {
-        self.is_failing() && [true, false].into_iter().all(|v4| self.failing_count(v4) == self.suspect_count(v4))
+        self.suspect_count(v4) > 0 && self.healthy_count(v4) == 0
     }
 
     /// Reports whether this is the client's own cluster, and it is ready, not drained, not overloaded, and has no
-    /// failing address. False for pods of headless Services, whose clients need the pods of all clusters.
+    /// suspect address. False for pods of headless Services, whose clients need the pods of all clusters.
     pub fn is_working_own_cluster(&self) -> bool {
         let CandidateState { band, ready, drained, down, .. } = self.state;
-        let is_healthy = !down.any() && self.failing == [0; 2];
+        let is_healthy = !down.any() && self.suspect == [0; 2];
         band == Band::OWN_CLUSTER && ready && !drained && is_healthy && self.pods.is_none()
     }
 
     /// Returns the rank among equally preferred clusters; lower comes first. Healthy clusters have 0. Those whose addresses
     /// fail probes follow, then those whose API server is unresponsive, then those with both problems.
     pub fn penalty(&self) -> u8 {
-        (u8::from(self.is_failing()) * FAILING_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
+        (u8::from(self.is_suspect()) * SUSPECT_PENALTY) | (u8::from(self.unresponsive) * UNRESPONSIVE_PENALTY)
     }
 
     pub fn has(&self, flag: u8) -> bool {

@@ -2,7 +2,7 @@
 
 use std::hint::cold_path;
 
-use super::candidate::{FAILING_PENALTY, UNRESPONSIVE_PENALTY};
+use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Selection, VisibleCandidate};
@@ -100,7 +100,7 @@ impl<'a> ServiceView<'a> {
             if candidate.has(flag::PODS) || candidate.has_ingress_details() {
                 cold_path();
                 has_pods |= visible.pods.is_some();
-                max_penalty |= u8::from(visible.failing != [0; 2]) * FAILING_PENALTY;
+                max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
                 has_aliases |= visible.aliases.is_some();
             }
             is_loaded |= shedding != Shedding::default();
@@ -112,7 +112,7 @@ impl<'a> ServiceView<'a> {
         if is_loaded {
             apply_shedding(candidates, &mut summary);
         }
-        if max_penalty & FAILING_PENALTY != 0 {
+        if max_penalty & SUSPECT_PENALTY != 0 {
             move_suspects_last(candidates, &mut summary);
         }
         if self.internal
@@ -203,7 +203,7 @@ pub struct Scratch {
     pub is_signed: bool,
     /// Order in which this answer lists the addresses within each cluster.
     pub address_order: AddressOrder,
-    /// True if equally preferred clusters have equally good addresses, which allows faster code. False with pods, failing
+    /// True if equally preferred clusters have equally good addresses, which allows faster code. False with pods, suspect
     /// or unresponsive clusters, addresses that clusters share, or several addresses of one family in a cluster.
     pub(super) is_simple: bool,
     /// Upper bound for the [penalty](VisibleCandidate::penalty) of any cluster. A penalty moves a cluster behind equally

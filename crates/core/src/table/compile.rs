@@ -12,10 +12,11 @@ use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
 use super::views::{backends_in_view, is_in_view};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
-use crate::health;
+use crate::health::defect;
 use crate::load::Shedding;
 use crate::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Note, Port, Reason, sorted_unique,
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note, Port, Reason,
+    sorted_unique,
 };
 use crate::names::Name;
 use crate::settings::{self, ClusterConfig, Config, Visibility};
@@ -25,15 +26,13 @@ pub struct RuntimeOverrides<'a> {
     /// Load shedding of the service in each cluster.
     pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
     /// Health of each external address of a backend.
-    pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> health::Health,
+    pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> Health,
 }
 
 impl RuntimeOverrides<'_> {
     /// Overrides without load shedding, with all addresses up.
-    pub const NONE: RuntimeOverrides<'static> = RuntimeOverrides {
-        shedding: &|_| Shedding { fraction: 0, overloaded: false },
-        health: &|_, _| health::Health::Fine,
-    };
+    pub const NONE: RuntimeOverrides<'static> =
+        RuntimeOverrides { shedding: &|_| Shedding { fraction: 0, overloaded: false }, health: &|_, _| Health::Up };
 }
 
 /// Record table entry of a service in one zone, with the reasons why it omits addresses or names.
@@ -101,7 +100,7 @@ impl BackendRules<'_> {
     }
 
     /// Returns the health of an address of `backend`, which may be merged from several gateways.
-    fn health(&self, backend: &ClusterBackend, address: IpAddr) -> health::Health {
+    fn health(&self, backend: &ClusterBackend, address: IpAddr) -> Health {
         let has_address = |own: &&ClusterBackend| own.cluster == backend.cluster && own.ingress.contains(&address);
         let source = backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address));
         (self.overrides.health)(source.unwrap_or(backend), address)
@@ -342,22 +341,13 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
     }
 }
 
-/// Sorts the addresses of each family so that those with failing probes come last, and summarises their health. Addresses
+/// Sorts the addresses of each family so that the suspect ones come last, and summarises their health. Addresses
 /// that are confirmed to be down are omitted, unless their whole family is down.
-fn order_by_health(
-    addresses: &[IpAddr],
-    health: impl Fn(IpAddr) -> health::Health,
-) -> (Cow<'_, [IpAddr]>, IngressHealth) {
-    if addresses.iter().all(|&address| health(address) == health::Health::Fine) {
+fn order_by_health(addresses: &[IpAddr], health: impl Fn(IpAddr) -> Health) -> (Cow<'_, [IpAddr]>, IngressHealth) {
+    if addresses.iter().all(|&address| health(address) == Health::Up) {
         return (Cow::Borrowed(addresses), IngressHealth::default());
     }
-    let mut verdicts: Vec<health::Health> = addresses.iter().map(|&address| health(address)).collect();
-    // An address that cannot be probed from here, for example over IPv6, probably fails together with the others.
-    let best_known = verdicts.iter().filter(|verdict| **verdict != health::Health::Unreached).min();
-    let has_failed = best_known.is_some_and(|best| *best >= health::Health::Suspect);
-    for verdict in verdicts.iter_mut().filter(|verdict| **verdict == health::Health::Unreached) {
-        *verdict = if has_failed { health::Health::Suspect } else { health::Health::Fine };
-    }
+    let verdicts: Vec<Health> = addresses.iter().map(|&address| health(address)).collect();
     let (mut ordered, mut summary) = (Vec::with_capacity(addresses.len()), IngressHealth::default());
     for v4 in [true, false] {
         let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
@@ -366,14 +356,9 @@ fn order_by_health(
             ordered.extend(family().filter(|(_, health)| **health == verdict).map(|(address, _)| *address));
             ordered.len() - before
         };
-        let [fine, disputed, suspect] =
-            [health::Health::Fine, health::Health::Disputed, health::Health::Suspect].map(&mut append);
-        // An entry stores one count of failing addresses per family. If a family has both kinds, only the suspect
-        // addresses are counted.
-        let (working, failing) = if suspect > 0 { (fine + disputed, suspect) } else { (fine, disputed) };
-        summary.failing[usize::from(!v4)] = failing.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(working)) as u8;
-        *(if v4 { &mut summary.suspect.ipv4 } else { &mut summary.suspect.ipv6 }) = suspect > 0;
-        if working + failing == 0 && !health::defect!(EmptyAnswer) && append(health::Health::Down) > 0 {
+        let [up, suspect] = [Health::Up, Health::Suspect].map(&mut append);
+        summary.suspect[usize::from(!v4)] = suspect.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(up)) as u8;
+        if up + suspect == 0 && !defect!(EmptyAnswer) && append(Health::Down) > 0 {
             *(if v4 { &mut summary.down.ipv4 } else { &mut summary.down.ipv6 }) = true;
         }
     }

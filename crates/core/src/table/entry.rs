@@ -24,7 +24,7 @@
 //!              10  offset of the port list (4)
 //!              14  offset of the addresses (4)
 //!              18  ingress flags (1), see `ingress_flag`
-//!              19  number of failing ingress addresses (1 each): IPv4, IPv6; they are the last of their family
+//!              19  number of suspect ingress addresses (1 each): IPv4, IPv6; they are the last of their family
 //!
 //! aliases      only with ALIASES: names in wire form, then their total length (2); the addresses follow
 //! addresses    ingress IPv4, clusterIP IPv4, ingress IPv6, clusterIP IPv6
@@ -179,7 +179,7 @@ impl<'a> ServiceEntry<'a> {
     ///
     /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] clusters with equal weights and ports. In each, it is
     /// ready, reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
-    /// addresses are different, and none is failing or down.
+    /// addresses are different, and none is suspect or down.
     #[inline]
     pub fn is_uniform(self) -> bool {
         self.0[1] & !WITH_STATES == UNIFORM_SERVICE

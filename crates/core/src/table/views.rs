@@ -7,8 +7,9 @@
 use std::net::IpAddr;
 
 use super::IngressAddresses;
-use crate::health::Health;
-use crate::model::{AnnotationOverrides, ClusterBackend, Exposure, HostOrigin, ServiceBinding, prefer, sorted_unique};
+use crate::model::{
+    AnnotationOverrides, ClusterBackend, Exposure, Health, HostOrigin, ServiceBinding, prefer, sorted_unique,
+};
 use crate::settings::ClusterConfig;
 
 /// Returns one backend per cluster for the clients inside clusters (`internal`) or outside. `backends` must be ordered by
@@ -20,8 +21,7 @@ pub fn backends_in_view(
     health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
 ) -> Vec<ClusterBackend> {
     let is_failing = |backend: &ClusterBackend| {
-        let verdicts = backend.ingress.iter().map(|address| health(backend, *address));
-        verdicts.filter(|verdict| *verdict != Health::Unreached).min().is_some_and(|best| best >= Health::Suspect)
+        backend.ingress.iter().map(|address| health(backend, *address)).min() > Some(Health::Up)
     };
     let select = |backends: &[ClusterBackend]| {
         let cluster = &clusters[backends[0].cluster.index()];

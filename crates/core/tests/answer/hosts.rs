@@ -5,12 +5,11 @@ use std::net::IpAddr;
 use hickory_proto::op::Message;
 use proptest::prelude::*;
 use signpost_core::answer::Transport;
-use signpost_core::health::Health;
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{
-    Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HostName, HostOrigin, Region,
-    ServiceBinding, View,
+    Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, HostName, HostOrigin,
+    Region, ServiceBinding, View,
 };
 use signpost_core::names::Name;
 use signpost_core::settings::{AnswerMode, Schema, ZoneConfig};
@@ -107,7 +106,7 @@ fn scenarios() -> impl Strategy<Value = Scenario> {
     let families = prop::sample::select(vec![[true, true], [true, true], [true, false], [false, true]]);
     let listeners = prop::collection::vec((prop::sample::select(vec![443, 443, 8443]), 1_u8..8), 0..3);
     let mut oddities = vec![Oddity::Weight, Oddity::OnlyIpv4, Oddity::NoAddress, Oddity::NoBinding, Oddity::ClusterIp];
-    oddities.extend([Health::Disputed, Health::Suspect, Health::Down].map(Oddity::Health));
+    oddities.extend([Health::Suspect, Health::Down].map(Oddity::Health));
     let oddity = prop::option::weighted(0.25, prop::sample::select(oddities));
     let nearest = (0_u8..3).prop_map(|spare| AnswerMode::Nearest { spare });
     let limits =
@@ -187,7 +186,7 @@ impl Scenario {
         server.publish(key("ns", "cart"), vec![load_balancer(0, "10.0.0.2", &["104.2.0.1"])]);
         let health = |backend: &ClusterBackend, address| match self.oddity {
             Some(Oddity::Health(health)) if backend.cluster.0 == 0 && address == backend.ingress[0] => health,
-            _ => Health::Fine,
+            _ => Health::Up,
         };
         let shedding = |cluster: ClusterId| self.clusters[cluster.index()].shedding;
         let mut backends: Vec<_> = (0..self.clusters.len() as u8).map(|n| self.backend(n)).collect();

@@ -1,5 +1,5 @@
-//! Answers for services with down and suspect addresses: no answer becomes empty because of a verdict, working
-//! addresses come before suspect ones, and disputed addresses stay in their band.
+//! Answers for services with down and suspect addresses: no answer becomes empty because of a verdict, and working
+//! addresses come before suspect ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,8 +9,7 @@ use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
-use signpost_core::health::Health;
-use signpost_core::model::{ClusterBackend, FederatedService, View};
+use signpost_core::model::{ClusterBackend, FederatedService, Health, View};
 use signpost_core::settings::{AnswerMode, BalancerNameMode};
 use signpost_core::table::RuntimeOverrides;
 use signpost_core::test_support::small_federation::C0;
@@ -67,13 +66,7 @@ fn query_addresses(server: &mut TestServer, view: View, v4: bool) -> AddressAnsw
 
 /// Returns random verdicts, none of them worse than `worst`.
 fn verdicts(worst: Health) -> impl Strategy<Value = Verdicts> {
-    let one = prop_oneof![
-        Just(Health::Fine),
-        Just(Health::Disputed),
-        Just(Health::Suspect.min(worst)),
-        Just(worst),
-        Just(worst)
-    ];
+    let one = prop_oneof![Just(Health::Up), Just(Health::Suspect.min(worst)), Just(worst), Just(worst)];
     let pairs = (0..4usize).flat_map(|c| (0..3usize).flat_map(move |n| [true, false].map(|v4| address(c, n, v4))));
     let all: Vec<IpAddr> = pairs.collect();
     prop::collection::vec(one, all.len()).prop_map(move |list| all.iter().copied().zip(list).collect())
@@ -132,39 +125,12 @@ proptest! {
             }
         }
     }
-
-    #[test]
-    fn a_disputed_address_is_last_in_its_band(mode in modes(), counts in counts(), verdicts in verdicts(Health::Disputed)) {
-        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(mode, &counts, &Verdicts::new()));
-        for v4 in [true, false] {
-            let (checked, healthy) =
-                (query_addresses(&mut checked, View::External, v4), query_addresses(&mut healthy, View::External, v4));
-            match mode {
-                AnswerMode::Ordered => prop_assert_eq!(checked.set(), healthy.set()),
-                // All addresses are in one band, and the answer contains a random part of it.
-                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert_eq!(checked.addresses.len(), healthy.addresses.len()),
-            }
-            let suspects: Vec<bool> =
-                checked.addresses.iter().map(|(a, _)| verdicts.get(a) == Some(&Health::Disputed)).collect();
-            prop_assert!(suspects.is_sorted(), "{:?}", checked.addresses);
-            let internal = query_addresses(&mut start_server(mode, &counts, &verdicts), C0, v4).set();
-            let healthy = query_addresses(&mut start_server(mode, &counts, &Verdicts::new()), C0, v4).set();
-            match mode {
-                AnswerMode::Ordered | AnswerMode::Nearest { spare: 0 } => prop_assert_eq!(internal, healthy),
-                AnswerMode::Nearest { .. } | AnswerMode::Single => prop_assert_eq!(internal.len(), healthy.len()),
-            }
-        }
-    }
 }
 
-/// The instance has no IPv6, so it has never reached the IPv6 addresses.
 #[test]
-fn an_address_that_was_never_reached_fails_together_with_the_others_of_its_cluster() {
-    for (ipv4, clusters) in
-        [(Health::Fine, 0..2), (Health::Disputed, 0..2), (Health::Suspect, 1..2), (Health::Down, 1..2)]
-    {
-        let unreached = [0, 1].map(|cluster| (address(cluster, 0, false), Health::Unreached));
-        let verdicts = unreached.into_iter().chain([(address(0, 0, true), ipv4)]).collect();
+fn a_cluster_is_suspect_if_none_of_its_addresses_is_up() {
+    for (ipv4, clusters) in [(Health::Up, 0..2), (Health::Suspect, 1..2), (Health::Down, 1..2)] {
+        let verdicts = [(address(0, 0, true), ipv4), (address(0, 0, false), ipv4.min(Health::Suspect))].into();
         let mut server = start_server(AnswerMode::Nearest { spare: 0 }, &[1, 1, 0, 0], &verdicts);
         let expected: BTreeSet<IpAddr> = clusters.clone().map(|cluster| address(cluster, 0, false)).collect();
         assert_eq!(query_addresses(&mut server, View::External, false).set(), expected, "{ipv4:?}");
@@ -184,7 +150,7 @@ fn an_answer_with_one_cluster_fails_open() {
         ClusterBackend { hostnames: vec!["lb.cloud.test".into()], ..load_balancer(0, "10.0.0.1", &["104.0.0.1"]) };
     let backends = vec![with_hostname, load_balancer(1, "10.1.0.1", &["104.0.1.1"])];
     let service = FederatedService::new(key("ns", "svc"), backends);
-    for (health, ttl, open) in [(Health::Fine, 30, false), (Health::Suspect, 30, false), (Health::Down, 5, true)] {
+    for (health, ttl, open) in [(Health::Up, 30, false), (Health::Suspect, 30, false), (Health::Down, 5, true)] {
         let health = |_: &ClusterBackend, _| health;
         server.publisher.publish_with(
             &service.key,

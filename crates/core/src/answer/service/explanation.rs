@@ -98,7 +98,6 @@ fn describe(
         (candidate.state.down.ipv4, " down=A"),
         (candidate.state.down.ipv6, " down=AAAA"),
         (candidate.is_suspect(), " suspect"),
-        (candidate.is_failing() && !candidate.is_suspect(), " disputed"),
         (candidate.unresponsive, " unresponsive"),
     ];
     for (_, word) in words.iter().filter(|(applies, _)| *applies) {

@@ -49,9 +49,6 @@ pub(super) mod ingress_flag {
     pub const ALIASES: u8 = 1 << 4;
     /// Flag of a candidate that has no clusterIPs, so clients in its own cluster get its load balancer addresses too.
     pub const GATEWAY: u8 = 1 << 5;
-    /// Bit position of the two flags of `IngressHealth::suspect`, first IPv4 and then IPv6. A flag is set if the failing
-    /// addresses of that family are unreachable for all probes, and not just for some.
-    pub const SUSPECT_SHIFT: u8 = 6;
 }
 
 /// Readiness and load shedding of a service in one cluster. They change while the Service object stays the same.
@@ -79,11 +76,8 @@ pub(crate) struct IngressHealth {
     /// Address families whose addresses are all down. If only some addresses of a family are down, those are left out of
     /// the encoded service instead.
     pub down: PerFamily,
-    /// Numbers of IPv4 and IPv6 addresses that fail probes but are still served. They are stored last in their family.
-    pub failing: [u8; 2],
-    /// Address families whose `failing` addresses are [suspect](crate::health::Health::Suspect): all probes fail. If a
-    /// family's flag is false, they are [disputed](crate::health::Health::Disputed): only some probes fail.
-    pub suspect: PerFamily,
+    /// Numbers of suspect IPv4 and IPv6 addresses. They are stored last in their family.
+    pub suspect: [u8; 2],
 }
 
 /// One flag per address family.
@@ -176,8 +170,7 @@ impl CandidateEntry {
     #[cold]
     pub fn health(self) -> IngressHealth {
         let [flags, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
-        let suspect = PerFamily::from_bits(flags >> ingress_flag::SUSPECT_SHIFT);
-        IngressHealth { down: PerFamily::from_bits(flags), failing: [ipv4, ipv6], suspect }
+        IngressHealth { down: PerFamily::from_bits(flags), suspect: [ipv4, ipv6] }
     }
 
     /// Returns the offset of the candidate's addresses within the service's encoded entry.

@@ -135,8 +135,7 @@ impl Encoder {
         fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, i4, i6, c4, c6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
-        let IngressHealth { down, failing: [failing4, failing6], suspect } = parts.health;
-        let health = down.to_bits() | suspect.to_bits() << ingress_flag::SUSPECT_SHIFT;
+        let IngressHealth { down, suspect: [suspect4, suspect6] } = parts.health;
         let clients = match parts.clients {
             ClientGroup::All => 0,
             ClientGroup::External => ingress_flag::EXTERNAL_ONLY,
@@ -145,9 +144,9 @@ impl Encoder {
         let aliases = if parts.aliases.is_empty() { 0 } else { ingress_flag::ALIASES };
         let gateway = if parts.is_behind_gateway { ingress_flag::GATEWAY } else { 0 };
         fields[HEALTH_AT..].copy_from_slice(&[
-            health | clients | aliases | gateway,
-            failing4.min(i4),
-            failing6.min(i6),
+            down.to_bits() | clients | aliases | gateway,
+            suspect4.min(i4),
+            suspect6.min(i6),
         ]);
         self.next += 1;
     }
