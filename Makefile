@@ -36,7 +36,7 @@ bench: ## run short versions of all benchmarks in a few minutes; benchmarks with
 bench-peers: ## compare the CPU time per query with other name servers (10 minutes)
 	$(CARGO) bench --locked --bench peers
 
-bench-xdp: ## compare sockets, AF_XDP and the XDP program with Knot's XDP mode (as root, 2 minutes)
+bench-xdp: ## compare sockets and AF_XDP with Knot's XDP mode (as root, 2 minutes)
 	$(CARGO) bench --locked --bench xdp
 
 # The program is linked statically, so that it runs in an image without libraries. This needs the static C

@@ -245,10 +245,8 @@ listeners:
     # of the CPU time. The addresses must not be 0.0.0.0 or [::], and an interface can have up to 8. If XDP cannot be
     # used, the sockets answer. Only for the transport plain. Default: null, which means only sockets.
     #   NAME: the interface, for example eth0.
-    #   {interface: NAME, copy: false, cache: false}: the same with options.
+    #   {interface: NAME, copy: false}: the same with an option.
     #     copy: true copies the frames even if the driver supports zero copy. All listeners of an interface must agree.
-    #     cache: true answers frequent questions inside the kernel if all clients get the same answer. It is not
-    #       possible with bySource or proxyProtocol.
     xdp: null
 
 # Admin interface, which serves /metrics, /livez, /readyz and the status page over HTTP. `admin: off` switches

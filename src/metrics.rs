@@ -108,15 +108,15 @@ struct TransportCounters {
 }
 
 impl TransportCounters {
-    /// Adds `count` answers with the same outcome and zone. Several threads may call this at the same time.
-    fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
+    /// Counts an answer. Several threads may call this at the same time.
+    fn count_answer(&self, outcome: AnswerOutcome, zone: u8) {
         let answers = &self.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS];
-        answers.counter(outcome.rcode).fetch_add(count, Relaxed);
+        answers.counter(outcome.rcode).fetch_add(1, Relaxed);
         if outcome.truncated {
-            self.truncated.counter(outcome.view).fetch_add(count, Relaxed);
+            self.truncated.counter(outcome.view).fetch_add(1, Relaxed);
         }
         if outcome.fails_open {
-            self.failed_open.counter(outcome.view).fetch_add(count, Relaxed);
+            self.failed_open.counter(outcome.view).fetch_add(1, Relaxed);
         }
     }
 
@@ -163,11 +163,6 @@ impl UdpCounters {
                 increment_unshared(self.own.failed_open.counter(outcome.view));
             }
         }
-    }
-
-    /// Counts `count` answers that have the same outcome and zone.
-    pub fn count_answers(&self, outcome: AnswerOutcome, zone: u8, count: u64) {
-        self.own.count_answers(outcome, zone, count);
     }
 
     /// Records the time from receiving to sending for `answers` answers that took the same `time`.
@@ -233,7 +228,7 @@ impl TcpCounters {
 
     /// Counts an answer. `zone` is the DNS zone's index from `Metrics::zone_label`.
     pub fn count_answer(&self, protocol: Protocol, outcome: AnswerOutcome, zone: u8) {
-        self.of(protocol).count_answers(outcome, zone, 1);
+        self.of(protocol).count_answer(outcome, zone);
     }
 
     /// Records the time from receiving to sending for `answers` answers that each took `time`.

@@ -17,14 +17,12 @@ use crate::programs::{self, PORT};
 use crate::rig::servers::{Server, ServerCommand, version};
 use crate::{Result, knot};
 
-/// Queries for each name before the first round. The cache of Signpost stores a question after the third.
+/// Queries for each name before the first round.
 const WARM_UP_QUERIES: u64 = 10;
 /// Longest time for these queries, and for attaching an XDP program.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length of the load before each measurement. The previous server has replaced the content of the core's caches.
 const WARM_UP: Duration = Duration::from_millis(50);
-/// Longest wait for Signpost's metrics to include all answers.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Length of an A record with a compressed name.
 const RECORD_LENGTH: usize = 16;
 
@@ -34,8 +32,6 @@ pub enum Kind {
     Echo,
     Signpost,
     SignpostXdp,
-    /// Signpost with answers inside the XDP program.
-    SignpostCache,
     Knot,
     KnotXdp,
     /// XDP program that only returns frames.
@@ -43,22 +39,14 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 7] = [
-        Kind::Echo,
-        Kind::Signpost,
-        Kind::SignpostXdp,
-        Kind::SignpostCache,
-        Kind::Knot,
-        Kind::KnotXdp,
-        Kind::Reflector,
-    ];
+    pub const ALL: [Kind; 6] =
+        [Kind::Echo, Kind::Signpost, Kind::SignpostXdp, Kind::Knot, Kind::KnotXdp, Kind::Reflector];
 
     pub fn name(self) -> &'static str {
         match self {
             Kind::Echo => "echo",
             Kind::Signpost => "signpost",
             Kind::SignpostXdp => "signpost-xdp",
-            Kind::SignpostCache => "signpost-cache",
             Kind::Knot => "knot",
             Kind::KnotXdp => "knot-xdp",
             Kind::Reflector => "reflector",
@@ -91,25 +79,14 @@ pub struct Contestant {
     implementation: Implementation,
     wire: Wire,
     generator: Generator,
-    /// Address of the metrics, if the server is Signpost.
-    admin: SocketAddr,
     /// Answers since the start.
     answers: u64,
-    /// Value of [`packets`](Contestant::packets) before the first round.
-    packets_at_start: Packets,
 }
 
-#[expect(clippy::large_enum_variant, reason = "there are only seven values")]
+#[expect(clippy::large_enum_variant, reason = "there are only six values")]
 enum Implementation {
     Process(Server),
     Program { _link: Link },
-}
-
-/// Values of `signpost_xdp_packets_total`.
-#[derive(Default, Clone, Copy)]
-struct Packets {
-    worker: f64,
-    cache: f64,
 }
 
 impl Contestant {
@@ -129,21 +106,16 @@ impl Contestant {
             }
             Kind::Signpost => signpost(None)?,
             Kind::SignpostXdp => signpost(Some(wire.interface.clone()))?,
-            Kind::SignpostCache => signpost(Some(format!("{{interface: {}, cache: true}}", wire.interface)))?,
             Kind::Knot => Implementation::Process(knot::start(address, None, core)?),
             Kind::KnotXdp => Implementation::Process(knot::start(address, Some(&wire.interface), core)?),
             Kind::Reflector => Implementation::Program { _link: wire.attach_at_server(&programs::reflector()?)? },
         };
-        let packets_at_start = Packets::default();
-        let mut contestant = Contestant { kind, implementation, wire, generator, admin, answers: 0, packets_at_start };
+        let mut contestant = Contestant { kind, implementation, wire, generator, answers: 0 };
         try_wait_for(START_TIMEOUT, || {
             let answers = contestant.run(WARM_UP).map(|_| contestant.answers).map_err(|error| error.to_string())?;
             let enough = answers >= WARM_UP_QUERIES * queries.len() as u64;
             enough.then_some(()).ok_or_else(|| format!("only {answers} answers in {START_TIMEOUT:?}"))
         })?;
-        if matches!(kind, Kind::SignpostXdp | Kind::SignpostCache) {
-            contestant.packets_at_start = contestant.packets()?;
-        }
         Ok(contestant)
     }
 
@@ -170,20 +142,13 @@ impl Contestant {
     }
 
     /// Returns the share of the queries that took the intended path: sockets, AF_XDP or the XDP program.
-    pub fn path_share(&self, samples: &[Sample]) -> Result<f64> {
+    pub fn path_share(&self, samples: &[Sample]) -> f64 {
         let sum = |of: fn(&Sample) -> u64| samples.iter().map(of).sum::<u64>() as f64;
         let at_sockets = sum(|sample| sample.at_sockets) / sum(|sample| sample.tally.answers).max(1.0);
-        let in_cache = || -> Result<f64> {
-            let (start, now) = (self.packets_at_start, self.packets()?);
-            let (worker, cache) = (now.worker - start.worker, now.cache - start.cache);
-            Ok(cache / (worker + cache))
-        };
-        Ok(match self.kind {
+        match self.kind {
             Kind::Echo | Kind::Signpost | Kind::Knot => at_sockets,
-            Kind::KnotXdp | Kind::Reflector => 1.0 - at_sockets,
-            Kind::SignpostXdp => (1.0 - at_sockets) * (1.0 - in_cache()?),
-            Kind::SignpostCache => (1.0 - at_sockets) * in_cache()?,
-        })
+            Kind::SignpostXdp | Kind::KnotXdp | Kind::Reflector => 1.0 - at_sockets,
+        }
     }
 
     fn run(&mut self, time: Duration) -> Result<Tally> {
@@ -199,18 +164,6 @@ impl Contestant {
             Implementation::Program { .. } => Duration::ZERO,
         };
         Ok([process, self.wire.server_cpu()?, self.wire.client_cpu()?])
-    }
-
-    /// Returns Signpost's counters as soon as they include all answers.
-    fn packets(&self) -> Result<Packets> {
-        Ok(try_wait_for(METRICS_TIMEOUT, || {
-            let count = |path: &str| metric(self.admin, "signpost_xdp_packets_total", &format!("path=\"{path}\""));
-            let (worker, cache) = (count("worker")?, count("cache")?);
-            if worker + cache < self.answers as f64 {
-                return Err(format!("{} answers, but the metrics count {} over XDP", self.answers, worker + cache));
-            }
-            Ok(Packets { worker, cache })
-        })?)
     }
 }
 
@@ -229,7 +182,7 @@ fn start_signpost(address: SocketAddr, admin: SocketAddr, xdp: Option<String>, c
     let command = ServerCommand { name: "signpost", version, program, addresses, prepare: &prepare };
     let server = Server::start_at(command, address, &[core])?;
     if xdp.is_some() {
-        try_wait_for(START_TIMEOUT, || match metric(admin, "signpost_xdp_queues", "")? {
+        try_wait_for(START_TIMEOUT, || match metric(admin, "signpost_xdp_queues")? {
             0.0 => Err(format!("XDP is not active; output of the server:\n{}", server.log())),
             _ => Ok(()),
         })?;
@@ -237,9 +190,9 @@ fn start_signpost(address: SocketAddr, admin: SocketAddr, xdp: Option<String>, c
     Ok(server)
 }
 
-/// Returns the sum of a metric's values whose labels contain `label`.
-fn metric(admin: SocketAddr, name: &str, label: &str) -> std::result::Result<f64, String> {
+/// Returns the sum of a metric's values.
+fn metric(admin: SocketAddr, name: &str) -> std::result::Result<f64, String> {
     let text = http_get(admin, "/metrics").map_err(|error| format!("cannot read the metrics: {error}"))?;
     let lines = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.split_once("} "));
-    Ok(lines.filter(|(labels, _)| labels.contains(label)).filter_map(|(_, value)| value.parse::<f64>().ok()).sum())
+    Ok(lines.filter_map(|(_, value)| value.parse::<f64>().ok()).sum())
 }

@@ -1,5 +1,4 @@
-//! CPU time per answer over sockets, over AF_XDP and inside the XDP program, compared with an echo server and with
-//! Knot DNS.
+//! CPU time per answer over sockets and over AF_XDP, compared with an echo server and with Knot DNS.
 //!
 //! Run `cargo bench --bench xdp` as root; add `-- --help` for the options.
 //!
@@ -38,7 +37,7 @@ const HELP: &str = "Options:
   --names N            number of names in the queries; default 10000
   --poll MICROSECONDS  interval in which the load generator looks for answers; default 100. The fastest servers
                        sleep during a part of it
-  --servers A,B        servers: signpost, signpost-xdp, signpost-cache, knot, knot-xdp, reflector; default all.
+  --servers A,B        servers: signpost, signpost-xdp, knot, knot-xdp, reflector; default all.
                        The server echo is always measured";
 
 /// First argument of this program after it has started itself again in new namespaces.
@@ -125,7 +124,7 @@ fn compare(options: &Options) -> Result<()> {
 
     let mut measured = Vec::new();
     for (contestant, samples) in contestants.iter().zip(samples) {
-        measured.push(Measured { kind: contestant.kind, path_share: contestant.path_share(&samples)?, samples });
+        measured.push(Measured { kind: contestant.kind, path_share: contestant.path_share(&samples), samples });
     }
     println!("\n{} rounds of {:?} for each server:\n", options.rounds, options.time);
     println!("{}", results::report(&measured));

@@ -8,11 +8,8 @@ use crate::rig::median;
 use crate::rig::report::Table;
 
 /// Server, reference, and the largest acceptable ratio of their CPU times per answer.
-const TARGETS: [(Kind, Kind, f64); 3] = [
-    (Kind::SignpostXdp, Kind::Echo, 0.40),
-    (Kind::SignpostXdp, Kind::KnotXdp, 0.40),
-    (Kind::SignpostCache, Kind::Echo, 0.12),
-];
+const TARGETS: [(Kind, Kind, f64); 2] =
+    [(Kind::SignpostXdp, Kind::Echo, 0.40), (Kind::SignpostXdp, Kind::KnotXdp, 0.40)];
 /// Smallest share of the queries that must take the intended path.
 const MIN_PATH_SHARE: f64 = 0.95;
 

@@ -5,24 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use signpost_core::settings::Listener;
-use signpost_core::table::TableReader;
-use signpost_xdp::{AnswerCounter, Batch, Handler, Server, XdpMetrics};
+use signpost_xdp::{Batch, Handler, Server, XdpMetrics};
 
 use super::datagram::AnswerHandler;
 use super::{Resources, udp};
 
 impl Server for Resources {
-    fn reader(&self) -> &TableReader {
-        &self.reader
-    }
-
     fn handler(&self, listener: &Listener) -> io::Result<Box<dyn Handler>> {
         Ok(Box::new(self.datagram_handler(listener)?))
-    }
-
-    fn answer_counter(&self) -> AnswerCounter {
-        let counters = self.metrics.udp_worker();
-        Box::new(move |outcome, zone, count| counters.count_answers(outcome, zone, count))
     }
 
     fn export(&self, metrics: &Arc<XdpMetrics>) {

@@ -13,7 +13,6 @@ mod full_path;
 mod outcome;
 mod search;
 mod service;
-mod shared;
 mod signed;
 mod static_records;
 
@@ -26,7 +25,6 @@ pub use explain::{CandidateExplanation, CandidateView, ServiceExplanation, expla
 use fast_path::FastAnswer;
 pub use outcome::{AnswerOutcome, RcodeClass, ResponseAction, ResponseClass, ViewClass};
 pub use service::{ServiceName, ServiceRecordType};
-pub use shared::{MAX_SHARED_ADDRESSES, SharedResponse};
 use signed::SigningBuffers;
 
 use crate::location::LookupProgress;

@@ -2,7 +2,7 @@
 //! numbers are predictable, so they must not be used for secrets.
 
 /// wyrand generator (Wang Yi, public domain), which needs one multiplication for 64 bits.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {

@@ -19,9 +19,8 @@ const IPV4: [u8; 2] = [0x08, 0x00];
 const IPV6: [u8; 2] = [0x86, 0xdd];
 const UDP: u8 = 17;
 const HOP_LIMIT: u8 = 64;
-/// Octets after each packet. veth copies a frame into a buffer of about its size before an XDP program runs, so that
-/// the program could not replace a query with a longer response. Network cards have buffers of a fixed size.
-const PADDING: usize = 256;
+/// Octets after each packet, as Ethernet adds them to short frames. The server must ignore them.
+const PADDING: usize = 16;
 /// Longest wait for a reply, on a loaded machine.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 

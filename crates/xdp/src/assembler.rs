@@ -1,6 +1,7 @@
 //! Assembler for BPF programs (RFC 9669), so that building Signpost needs no BPF compiler.
 //!
-//! It has only the instructions that Signpost uses. Arithmetic has 64 bits, and comparisons are unsigned.
+//! It has only the instructions that Signpost and the load generator in `benches/xdp` use.
+//! Arithmetic has 64 bits, and comparisons are unsigned.
 
 use std::os::fd::{AsFd, AsRawFd};
 
@@ -73,7 +74,6 @@ pub enum Condition {
 pub enum Helper {
     RedirectMap = 51,
     XdpAdjustTail = 65,
-    KtimeGetCoarseNs = 160,
     XdpLoadBytes = 189,
     XdpStoreBytes = 190,
 }
@@ -115,7 +115,6 @@ const STORE_CONSTANT: u8 = 0x62;
 const STORE_REGISTER: u8 = 0x63;
 const ATOMIC_64: u8 = 0xdb;
 const ARITHMETIC: u8 = 0x07;
-const SET_32: u8 = 0xb4;
 const TO_BIG_ENDIAN: u8 = 0xdc;
 const JUMP: u8 = 0x05;
 const JUMP_32: u8 = 0x06;
@@ -146,18 +145,8 @@ macro_rules! arithmetic {
 impl Assembler {
     arithmetic!(
         set "=" 0xb0, add "+=" 0x00, subtract "-=" 0x10, multiply "*=" 0x20, and "&=" 0x50, or "|=" 0x40,
-        xor "^=" 0xa0, shift_left "<<=" 0x60, shift_right ">>=" 0x70
+        shift_right ">>=" 0x70
     );
-
-    /// Sets a register to the lower 32 bits of another.
-    pub fn set_low_half(&mut self, target: Register, source: Register) -> &mut Self {
-        self.push_with_operand(SET_32, target, source.into())
-    }
-
-    /// Sets a register to a constant of 64 bits.
-    pub fn set_wide(&mut self, target: Register, value: u64) -> &mut Self {
-        self.push_wide(target, 0, [value as i32, (value >> 32) as i32])
-    }
 
     /// Sets a register to a map, as the argument of a helper.
     pub fn set_map(&mut self, target: Register, map: &Map) -> &mut Self {
@@ -261,9 +250,8 @@ impl Assembler {
         }
     }
 
-    /// Appends the double-length instruction that loads 64 bits into `target`. With `kind` 0, `first` and `second` are the
-    /// halves of a number. With 1, `first` is a map's file descriptor. With 2, `second` is also an offset into that map's
-    /// value.
+    /// Appends the double-length instruction that loads 64 bits into `target`. With `kind` 1, `first` is a map's file
+    /// descriptor. With 2, `second` is also an offset into that map's value.
     fn push_wide(&mut self, target: Register, kind: u8, [first, second]: [i32; 2]) -> &mut Self {
         self.push(LOAD_WIDE, target, kind, 0, first).push(0, Register::R0, 0, 0, second)
     }

@@ -8,12 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::thread::{CapabilitySet, capabilities};
-use signpost_core::settings::{Listener, XdpSettings};
-use tracing::warn;
+use signpost_core::settings::Listener;
 
 use super::assembler::{Action, Assembler};
 use super::bpf::{Link, Map, Program};
-use super::cache::{Cache, CacheMeter};
 use super::interface::Interface;
 use super::program;
 use super::socket::{MAX_ZERO_COPY_MTU, SocketHandle, XdpSocket};
@@ -24,20 +22,18 @@ use crate::{Server, XdpError};
 /// Time for which the XDP program may still redirect frames to an AF_XDP socket after its removal from the socket map.
 const REDIRECT_GRACE: Duration = Duration::from_millis(20);
 
-/// Returns the Linux capabilities that XDP needs and this process lacks. `cache`: the XDP response cache is enabled.
-pub fn missing_capabilities(cache: bool) -> Vec<&'static str> {
+/// Returns the Linux capabilities that XDP needs and this process lacks.
+pub fn missing_capabilities() -> Vec<&'static str> {
     let Ok(mut present) = capabilities(None).map(|sets| sets.effective) else { return Vec::new() };
     if present.contains(CapabilitySet::SYS_ADMIN) {
-        present |= CapabilitySet::BPF | CapabilitySet::PERFMON;
+        present |= CapabilitySet::BPF;
     }
     let needed = [
         (CapabilitySet::NET_RAW, "CAP_NET_RAW"),
         (CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN"),
         (CapabilitySet::BPF, "CAP_BPF"),
     ];
-    // Without CAP_PERFMON, the kernel's verifier rejects the cache's arithmetic with pointers.
-    let needed = needed.into_iter().chain(cache.then_some((CapabilitySet::PERFMON, "CAP_PERFMON")));
-    needed.filter(|(capability, _)| !present.contains(*capability)).map(|(_, name)| name).collect()
+    needed.into_iter().filter(|(capability, _)| !present.contains(*capability)).map(|(_, name)| name).collect()
 }
 
 /// XDP program and workers that run on one interface. Dropping it blocks until the remaining frames are answered.
@@ -46,7 +42,6 @@ pub(super) struct Attachment {
     socket_map: Map,
     queues: Vec<Queue>,
     stopping: Arc<AtomicBool>,
-    cache: Option<(Arc<Cache>, CacheMeter)>,
     metrics: Arc<XdpMetrics>,
 }
 
@@ -68,39 +63,24 @@ impl Attachment {
         server: &Arc<dyn Server>,
         metrics: &Arc<XdpMetrics>,
     ) -> Result<Attachment, XdpError> {
-        let any = |option: fn(&XdpSettings) -> bool| listeners.iter().filter_map(|l| l.xdp.as_ref()).any(option);
         let interface = Interface::find(name)?;
-        let missing = missing_capabilities(false);
+        let missing = missing_capabilities();
         if !missing.is_empty() {
             return Err(XdpError::Capabilities(missing));
         }
         // This comes first, because each attempt to bind a socket can reset a queue of the interface.
         let link = reserve(interface.index, link)?;
-        let copy = any(|xdp| xdp.copy) || interface.mtu > MAX_ZERO_COPY_MTU;
+        let copy = listeners.iter().flat_map(|listener| &listener.xdp).any(|xdp| xdp.copy)
+            || interface.mtu > MAX_ZERO_COPY_MTU;
         let bind = |queue| bind_socket(&interface, queue, copy);
         let sockets = (0..interface.queues).map(bind).collect::<Result<Vec<_>, _>>()?;
         let socket_map = Map::for_sockets(interface.queues).map_err(failed("create a BPF map"))?;
-        let load = |cache: Option<&Cache>| {
-            let instructions = program::assemble(interface.mac, listeners, &socket_map, cache);
-            Program::load(&instructions).map_err(failed("load the XDP program"))
-        };
-        let with_cache = any(|xdp| xdp.cache).then(|| {
-            let cache = create_cache(&interface, server)?;
-            Ok::<_, XdpError>((load(Some(&cache))?, cache))
-        });
-        let (program, cache) = match with_cache {
-            Some(Ok((program, cache))) => (program, Some(cache)),
-            Some(Err(error)) => {
-                warn!("cannot use the XDP cache on {name}, continuing without it: {error}");
-                (load(None)?, None)
-            }
-            None => (load(None)?, None),
-        };
+        let instructions = program::assemble(interface.mac, listeners, &socket_map);
+        let program = Program::load(&instructions).map_err(failed("load the XDP program"))?;
         // The map is still empty, so the sockets get all queries until the workers run.
         link.replace(&program).map_err(failed("attach the XDP program"))?;
-        let meter = |cache| (cache, CacheMeter::new(server.answer_counter()));
         let (queues, stopping, metrics) = (Vec::new(), Arc::default(), metrics.clone());
-        let mut attachment = Attachment { interface, socket_map, queues, stopping, cache: cache.map(meter), metrics };
+        let mut attachment = Attachment { interface, socket_map, queues, stopping, metrics };
         for socket in sockets {
             attachment.start_worker(socket, listeners, server).map_err(failed("start a worker"))?;
         }
@@ -112,8 +92,7 @@ impl Attachment {
     /// Starts the worker of the next queue.
     fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], server: &Arc<dyn Server>) -> io::Result<()> {
         let (queue, handle) = (self.queues.len(), socket.handle().clone());
-        let cache = self.cache.as_ref().map(|(cache, _)| cache.clone());
-        let worker = Worker::new(socket, listeners, &**server, self.metrics.clone(), cache)?;
+        let worker = Worker::new(socket, listeners, &**server, self.metrics.clone())?;
         let (server, queues, stopping) = (server.clone(), self.interface.queues as usize, self.stopping.clone());
         let worker = thread::Builder::new().name("xdp".into()).spawn(move || {
             server.pin_worker(queue, queues);
@@ -131,12 +110,7 @@ impl Attachment {
         self.queues.iter().all(|queue| queue.socket.is_zero_copy())
     }
 
-    pub fn has_cache(&self) -> bool {
-        self.cache.is_some()
-    }
-
-    /// Updates the metrics, and extends the time for which the XDP program may answer from its cache. It must therefore be
-    /// called several times per second. Returns an error if XDP has to be restarted on the interface `name`.
+    /// Updates the metrics. Returns an error if XDP has to be restarted on the interface `name`.
     pub fn check(&mut self, name: &str) -> Result<(), XdpError> {
         self.update_metrics();
         match Interface::find(name) {
@@ -149,9 +123,6 @@ impl Attachment {
             let error = worker.join().ok().and_then(Result::err);
             let error = error.unwrap_or_else(|| io::Error::other("a worker panicked; please report this"));
             return Err(XdpError::System("send answers", error));
-        }
-        if let Some((cache, _)) = &self.cache {
-            cache.renew_lease();
         }
         Ok(())
     }
@@ -170,17 +141,11 @@ impl Attachment {
                 self.metrics.add(counter, total.saturating_sub(std::mem::replace(counted, total)));
             }
         }
-        if let Some((cache, meter)) = &mut self.cache {
-            self.metrics.add(XdpCounter::CacheAnswers, meter.count_new_answers(cache));
-        }
     }
 }
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        if let Some((cache, _)) = &self.cache {
-            cache.end_lease();
-        }
         for queue in 0..self.interface.queues {
             // After an error, the kernel removes the socket when it is closed.
             let _ = self.socket_map.set_socket(queue, None);
@@ -202,14 +167,6 @@ fn bind_socket(interface: &Interface, queue: u32, copy: bool) -> Result<XdpSocke
         Some(libc::ENOBUFS) => XdpError::LockedMemory,
         _ => XdpError::System("open an AF_XDP socket", error),
     })
-}
-
-fn create_cache(interface: &Interface, server: &Arc<dyn Server>) -> Result<Arc<Cache>, XdpError> {
-    let missing = missing_capabilities(true);
-    if !missing.is_empty() {
-        return Err(XdpError::Capabilities(missing));
-    }
-    Cache::new(interface.queues, server.reader()).map_err(failed("create its memory, which needs Linux 6.0"))
 }
 
 /// Occupies the XDP hook of `interface`: keeps `link` if it is attached there, else attaches a pass-through program.

@@ -9,14 +9,14 @@ pub(super) const IP: usize = 14;
 /// Offsets of fields in the UDP header, and its length.
 pub(super) const DESTINATION_PORT: usize = 2;
 pub(super) const UDP_LENGTH: usize = 4;
-pub(super) const UDP_CHECKSUM: usize = 6;
-pub(super) const UDP_HEADER: usize = 8;
+const UDP_CHECKSUM: usize = 6;
+const UDP_HEADER: usize = 8;
 /// Offset of the IPv4 header's checksum in a frame.
-pub(super) const IPV4_CHECKSUM: usize = IP + 10;
+const IPV4_CHECKSUM: usize = IP + 10;
 
 /// IP protocol number of UDP. `UDP_WORD` is the same number as a 16-bit word of the checksum's pseudo-header.
 pub(super) const UDP: u8 = 17;
-pub(super) const UDP_WORD: u16 = (UDP as u16).to_be();
+const UDP_WORD: u16 = (UDP as u16).to_be();
 
 /// Layout of the frames of one IP version. All offsets count from the start of the frame.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) struct Layout {
     pub destination: usize,
     pub udp: usize,
     /// Template for the IP header of a reply, up to the source address. Length and checksum are filled in later.
-    pub reply_header: &'static [u8],
+    reply_header: &'static [u8],
 }
 
 /// Layout of IPv4 frames. A reply has the TTL 64 and the flag "don't fragment", so it needs no identification (RFC
@@ -152,7 +152,7 @@ impl Layout {
 
     /// Returns (offset, length) of the first MAC address, IP address and port in a frame. A reply swaps each of them with
     /// the field that follows it, which exchanges source and destination.
-    pub const fn swapped_fields(&self) -> [(usize, usize); 3] {
+    const fn swapped_fields(&self) -> [(usize, usize); 3] {
         [(0, SOURCE_MAC), (self.source, self.destination - self.source), (self.udp, DESTINATION_PORT)]
     }
 
@@ -165,7 +165,7 @@ impl Layout {
 /// Adds up `octets` for the Internet checksum; `fold` reduces the result to 16 bits. The words are read in the host's byte
 /// order, because the checksum's octets are the same in either byte order (RFC 1071 section 2).
 #[inline(always)]
-pub(super) fn sum(octets: &[u8]) -> u64 {
+fn sum(octets: &[u8]) -> u64 {
     let (words, rest) = octets.as_chunks();
     let last = u32::from_ne_bytes(std::array::from_fn(|n| rest.get(n).copied().unwrap_or(0)));
     words.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum::<u64>() + u64::from(last)
@@ -173,7 +173,7 @@ pub(super) fn sum(octets: &[u8]) -> u64 {
 
 /// Reduces a sum below 2⁴⁴ to 16 bits in ones' complement arithmetic.
 #[inline(always)]
-pub(super) fn fold(sum: u64) -> u16 {
+fn fold(sum: u64) -> u16 {
     (0..3).fold(sum, |sum, _| (sum >> 16) + (sum & 0xffff)) as u16
 }
 

@@ -4,14 +4,12 @@
 //! - [`XdpService`] keeps an `attachment` running on each configured interface.
 //! - `program` generates the XDP program with the [`assembler`], and [`bpf`] loads it.
 //! - A `worker` answers the frames of one [`socket`] with a [`Handler`]. `frame` reads and writes the headers.
-//! - `cache` lets the program itself answer frequent questions.
 //!
 //! The crate only moves datagrams. The program that uses it provides the answers, as a [`Server`].
 
 pub mod assembler;
 mod attachment;
 pub mod bpf;
-mod cache;
 mod error;
 mod frame;
 pub mod interface;
@@ -34,7 +32,7 @@ use signpost_core::settings::Listener;
 pub use self::attachment::missing_capabilities;
 pub use self::error::XdpError;
 pub use self::metrics::XdpMetrics;
-pub use self::server::{AnswerCounter, Handler, Server};
+pub use self::server::{Handler, Server};
 use self::supervisor::{Request, Supervisor};
 pub use self::worker::Batch;
 

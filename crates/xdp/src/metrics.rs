@@ -17,9 +17,7 @@ pub struct XdpMetrics {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum XdpCounter {
     AttachFailures,
-    WorkerPackets,
-    CacheAnswers,
-    CacheStores,
+    Packets,
     /// Frame with a wrong IPv4 or UDP checksum.
     Checksum,
     // The others are the kernel's `XDP_STATISTICS`.
@@ -56,12 +54,8 @@ impl XdpMetrics {
         scrape.gauge("signpost_xdp_zero_copy", help, &[interface], u64::from(self.is_zero_copy.load(Relaxed)));
         let help = "Failed attempts to start XDP, and failures while it was running.";
         scrape.counter("signpost_xdp_attach_failures_total", help, &[interface], count(XdpCounter::AttachFailures));
-        for (path, counter) in [("worker", XdpCounter::WorkerPackets), ("cache", XdpCounter::CacheAnswers)] {
-            let help = "Packets that XDP workers have received, and queries that the XDP program has answered itself.";
-            scrape.counter("signpost_xdp_packets_total", help, &[interface, ("path", path)], count(counter));
-        }
-        let help = "Responses that were stored in the cache of the XDP program.";
-        scrape.counter("signpost_xdp_cache_stores_total", help, &[interface], count(XdpCounter::CacheStores));
+        let help = "Packets that XDP workers have received.";
+        scrape.counter("signpost_xdp_packets_total", help, &[interface], count(XdpCounter::Packets));
         let help = "Times that the kernel found no free buffer for a frame.";
         scrape.counter("signpost_xdp_fill_ring_empty_total", help, &[interface], count(XdpCounter::FillRingEmpty));
         for (reason, counter) in [

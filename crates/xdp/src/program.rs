@@ -6,19 +6,18 @@ use std::net::IpAddr;
 use signpost_core::settings::Listener;
 
 use super::assembler::Condition::{AtLeast, AtMost, Equal, Greater, HasBits, NotEqual};
-use super::assembler::Register::{R1, R2, R3, R4, R5, R6, R8};
+use super::assembler::Register::{R1, R2, R3, R4, R5, R6};
 use super::assembler::Size::{U8, U16, U32};
 use super::assembler::{Action, Address, Assembler, Helper, Instruction, Label, context};
 use super::bpf::Map;
-use super::cache::Cache;
 use super::frame::{DESTINATION_PORT, ETHER_TYPE, IP, IPV4, IPV6, Layout, SOURCE_MAC, UDP, UDP_LENGTH};
 
 /// Maximum length of a frame that the XDP program handles: that for an MTU of 1500. It fits into one AF_XDP buffer.
 const MAX_FRAME: i32 = 1514;
 
-/// Builds the XDP program for the interface `mac`. It answers queries to `listeners` from `cache`, or redirects them to the
-/// AF_XDP `sockets`. Other frames go to the kernel.
-pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map, cache: Option<&Cache>) -> Vec<Instruction> {
+/// Builds the XDP program for the interface `mac`. It redirects queries for `listeners` to the AF_XDP `sockets`.
+/// Other frames go to the kernel.
+pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map) -> Vec<Instruction> {
     let mut code = Assembler::default();
     let (pass, redirect) = (code.label(), code.label());
     code.set(R6, R1);
@@ -28,12 +27,10 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map, cach
     // The lowest bit marks a multicast address.
     code.load(U8, R4, in_frame(SOURCE_MAC)).jump_if(R4, HasBits, 1, pass);
     for layout in [&IPV4, &IPV6] {
-        let (other_version, look_up) = (code.label(), code.label());
+        let other_version = code.label();
         code.jump_unless_octets(in_frame(ETHER_TYPE), &layout.ether_type, R4, other_version);
         check_headers(&mut code, layout, pass);
-        let mut cache_in_use = None;
-        let numbered = (0..).zip(listeners);
-        for (number, listener) in numbered.filter(|(_, listener)| listener.address.is_ipv4() == layout.is_ipv4) {
+        for listener in listeners.iter().filter(|listener| listener.address.is_ipv4() == layout.is_ipv4) {
             let other_listener = code.label();
             let address = match listener.address.ip() {
                 IpAddr::V4(address) => address.octets().to_vec(),
@@ -42,15 +39,9 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map, cach
             let port = listener.address.port().to_be_bytes();
             code.jump_unless_octets(in_frame(layout.destination), &address, R4, other_listener);
             code.jump_unless_octets(in_frame(layout.udp + DESTINATION_PORT), &port, R4, other_listener);
-            let cache = cache.filter(|_| listener.xdp.as_ref().is_some_and(|xdp| xdp.cache));
-            code.set(R8, number).jump(if cache.is_some() { look_up } else { redirect }).place(other_listener);
-            cache_in_use = cache_in_use.or(cache);
+            code.jump(redirect).place(other_listener);
         }
-        code.jump(pass);
-        if let Some(cache) = cache_in_use {
-            cache.assemble(code.place(look_up), layout, redirect);
-        }
-        code.place(other_version);
+        code.jump(pass).place(other_version);
     }
     code.place(pass).exit_with(Action::Pass);
     // The third argument is the action if the queue has no socket.
@@ -86,17 +77,17 @@ fn check_headers(code: &mut Assembler, layout: &Layout, pass: Label) {
 
 /// Emits code that loads the frame's start and end into `R2` and `R3`, from the XDP context in `R6`. The code jumps to
 /// `too_short` if the frame has fewer than `length` octets, and overwrites `R4`.
-pub(super) fn load_frame(code: &mut Assembler, length: usize, too_short: Label) {
+fn load_frame(code: &mut Assembler, length: usize, too_short: Label) {
     code.load(U32, R2, (R6, context::DATA)).load(U32, R3, (R6, context::DATA_END));
     require_length(code, length, too_short);
 }
 
 /// Emits a jump to `too_short` unless the frame (`R2` to `R3`) has `length` octets or more, as the BPF verifier demands.
-pub(super) fn require_length(code: &mut Assembler, length: usize, too_short: Label) {
+fn require_length(code: &mut Assembler, length: usize, too_short: Label) {
     code.set(R4, R2).add(R4, length as i32).jump_if(R4, Greater, R3, too_short);
 }
 
 /// Returns the memory operand for the frame's octet at `offset`. It is valid after the code of [`load_frame`].
-pub(super) fn in_frame(offset: usize) -> Address {
+fn in_frame(offset: usize) -> Address {
     (R2, offset as i32)
 }

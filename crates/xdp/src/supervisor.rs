@@ -166,8 +166,7 @@ impl Supervised {
 
     fn attach(&mut self, name: &str, server: &Arc<dyn Server>) -> Result<(), XdpError> {
         let attachment = Attachment::start(name, &self.listeners, &mut self.link, server, &self.metrics)?;
-        let (queues, zero_copy, cache) = (attachment.queues(), attachment.is_zero_copy(), attachment.has_cache());
-        info!(queues, zero_copy, cache, "XDP is active on {name}");
+        info!(queues = attachment.queues(), zero_copy = attachment.is_zero_copy(), "XDP is active on {name}");
         (self.attachment, self.attached_at) = (Some(attachment), Instant::now());
         Ok(())
     }

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use signpost_core::model::ListenerPolicy;
 use signpost_core::settings::Listener;
 use signpost_core::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE, TIMING_INTERVAL};
 
-use super::cache::{Cache, CacheFiller};
 use super::frame::{self, FrameError};
 use super::socket::{Frame, XdpSocket};
 use crate::metrics::{XdpCounter, XdpMetrics};
@@ -26,10 +24,9 @@ const MAX_STOP_TIME: Duration = Duration::from_millis(500);
 /// Worker of one receive queue.
 pub(super) struct Worker {
     socket: XdpSocket,
-    /// Listeners of the interface. The position of a listener is its number in the keys of the cache.
+    /// Listeners of the interface.
     listeners: Vec<ListenerQueue>,
     frames: Vec<Frame>,
-    cache: Option<CacheFiller>,
     metrics: Arc<XdpMetrics>,
     /// Number of batches of queries that this worker has handled. It wraps around.
     batches: u32,
@@ -38,8 +35,6 @@ pub(super) struct Worker {
 /// Listener with its queries of the current batch.
 struct ListenerQueue {
     address: SocketAddr,
-    /// View and client-subnet policy with which the listener's responses are cached; `None`: it does not use the cache.
-    cached_policy: Option<ListenerPolicy>,
     handler: Box<dyn Handler>,
     batch: Batch,
 }
@@ -70,19 +65,15 @@ impl Worker {
         listeners: &[Listener],
         server: &dyn Server,
         metrics: Arc<XdpMetrics>,
-        cache: Option<Arc<Cache>>,
     ) -> io::Result<Worker> {
         let queue = |listener: &Listener| {
             let handler = server.handler(listener)?;
             let slot = Slot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
             let batch = Batch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) };
-            let cached_policy = listener.xdp.as_ref().filter(|xdp| xdp.cache).map(|_| listener.policy);
-            Ok(ListenerQueue { address: listener.address, cached_policy, handler, batch })
+            Ok(ListenerQueue { address: listener.address, handler, batch })
         };
         let listeners = listeners.iter().map(queue).collect::<io::Result<_>>()?;
-        let seed = getrandom::u64()?;
-        let cache = cache.map(|cache| CacheFiller::new(cache, server.reader().clone(), metrics.clone(), seed));
-        Ok(Worker { socket, listeners, frames: Vec::with_capacity(BATCH), cache, metrics, batches: 0 })
+        Ok(Worker { socket, listeners, frames: Vec::with_capacity(BATCH), metrics, batches: 0 })
     }
 
     /// Runs until `stopping` is set, then answers the remaining frames. Returns an error if the socket is unusable.
@@ -108,7 +99,7 @@ impl Worker {
     fn handle_batch(&mut self) -> io::Result<()> {
         let started = self.batches.is_multiple_of(TIMING_INTERVAL).then(Instant::now);
         self.batches = self.batches.wrapping_add(1);
-        self.metrics.add(XdpCounter::WorkerPackets, self.frames.len() as u64);
+        self.metrics.add(XdpCounter::Packets, self.frames.len() as u64);
         self.distribute_frames();
         let mut answers = 0;
         for ListenerQueue { handler, batch, .. } in &mut self.listeners {
@@ -150,10 +141,7 @@ impl Worker {
             };
             match found {
                 Ok((number, packet)) => {
-                    let ListenerQueue { cached_policy, batch, .. } = &mut self.listeners[number];
-                    if let (Some(cache), Some(policy)) = (&mut self.cache, cached_policy) {
-                        cache.count_query(number as u8, *policy, packet.source.ip(), packet.message);
-                    }
+                    let batch = &mut self.listeners[number].batch;
                     let slot = &mut batch.slots[batch.frames.len()];
                     slot.buffer[..packet.message.len()].copy_from_slice(packet.message);
                     (slot.source, slot.length, slot.reply_length) = (Some(packet.source), packet.message.len(), None);

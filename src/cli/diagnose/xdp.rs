@@ -1,6 +1,6 @@
 //! Checks of the interfaces that listeners name in `xdp`. They change nothing, so a server can be running.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
@@ -13,15 +13,11 @@ use signpost_xdp::{XdpError, missing_capabilities};
 
 /// Checks each network interface on which a listener uses XDP. Returns the findings, each with its interface's name.
 pub(super) fn check_interfaces(listeners: &[Listener]) -> Vec<(&str, Finding)> {
-    let mut uses_cache: BTreeMap<&str, bool> = BTreeMap::new();
-    for xdp in listeners.iter().filter_map(|listener| listener.xdp.as_ref()) {
-        *uses_cache.entry(&xdp.interface).or_default() |= xdp.cache;
-    }
-    let check = |(name, cache)| check_interface(name, cache).into_iter().map(move |finding| (name, finding));
-    uses_cache.into_iter().flat_map(check).collect()
+    let names = BTreeSet::from_iter(listeners.iter().filter_map(|listener| Some(&*listener.xdp.as_ref()?.interface)));
+    names.into_iter().flat_map(|name| check_interface(name).into_iter().map(move |finding| (name, finding))).collect()
 }
 
-fn check_interface(name: &str, cache: bool) -> Vec<Finding> {
+fn check_interface(name: &str) -> Vec<Finding> {
     let interface = match Interface::find(name) {
         Ok(interface) => interface,
         Err(error) => return vec![Finding::failed(error.to_string())],
@@ -36,7 +32,7 @@ fn check_interface(name: &str, cache: bool) -> Vec<Finding> {
         None => Finding::warned(format!("{facts}: Linux before 6.3 does not report XDP support; see the server's log")),
     }];
     // The server may have other rights than this command, so these are no failures.
-    let missing = missing_capabilities(cache);
+    let missing = missing_capabilities();
     let can_lock_all = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
     let needed = LOCKED_MEMORY as u64 * u64::from(interface.queues);
     let lacks_memory = !can_lock_all && getrlimit(Resource::Memlock).current.is_some_and(|limit| limit < needed);

@@ -46,9 +46,7 @@ fn a_missing_interface_is_reported() {
 fn missing_capabilities_are_named() {
     let findings = xdp_findings(&VethPair::new(QUEUES), &files(), "-all,+net_raw,+ipc_lock");
     let warning = findings.iter().find(|line| line.starts_with("WARNED")).expect("a warning");
-    for (capability, is_missing) in
-        [("CAP_NET_RAW", false), ("CAP_NET_ADMIN", true), ("CAP_BPF", true), ("CAP_PERFMON", true)]
-    {
+    for (capability, is_missing) in [("CAP_NET_RAW", false), ("CAP_NET_ADMIN", true), ("CAP_BPF", true)] {
         assert_eq!(warning.contains(capability), is_missing, "{capability} in {warning}");
     }
 }

@@ -1,4 +1,4 @@
-//! DNS cookies and the response rate limit, through AF_XDP and with the cache.
+//! DNS cookies and the response rate limit through AF_XDP.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -6,14 +6,13 @@ use std::time::Instant;
 use signpost_testkit::frames::FrameClient;
 use signpost_testkit::veth::VethPair;
 
-use super::server::{CACHE, Files, PORTS, QUEUES, SOCKETS, WORKER, XdpServer, answer_data, query};
+use super::server::{Files, PORTS, QUEUES, WORKER, XdpServer, answer_data, query};
 
 /// Responses per second to one network.
 const LIMIT: usize = 20;
 /// Number of queries in a flood.
 const FLOOD: usize = 1000;
-/// Additional responses at the start of a flood. The cache and the worker of each queue have full buckets, and the
-/// workers count only a sample of the responses until they notice the flood.
+/// Additional responses at the start of a flood. The workers count only a sample of the responses until they notice it.
 const BURST: usize = 250;
 const COOKIE_OPTION: u16 = 10;
 const CLIENT_COOKIE: &[u8] = b"12345678";
@@ -48,28 +47,21 @@ fn a_flood_is_limited_for_its_network_only() {
     let server = start(&pair);
     let client = FrameClient::open(&pair);
     let wire = query("one.n A").to_vec();
-    server.store(&client, &[source("9.9.1.1"), source("2620:fe:1::1")], std::slice::from_ref(&wire));
     let mut limited = 0;
-    for (port, address, same_network, other_network) in [
-        (WORKER, "9.9.2.1", "9.9.2.200", "9.9.3.1"),
-        (CACHE, "9.9.4.1", "9.9.4.200", "9.9.5.1"),
-        (WORKER, "2620:fe:2::1", "2620:fe:2:ff::1", "2620:fe:2:100::1"),
-        (CACHE, "2620:fe:3::1", "2620:fe:3:ff::1", "2620:fe:3:100::1"),
-    ] {
+    for (address, same_network, other_network) in
+        [("9.9.2.1", "9.9.2.200", "9.9.3.1"), ("2620:fe:2::1", "2620:fe:2:ff::1", "2620:fe:2:100::1")]
+    {
         // The first flood has emptied the buckets of the second one.
         for (address, burst) in [(address, BURST), (same_network, LIMIT)] {
-            let (complete, permitted) = flood(&server, &client, address, port, &wire);
-            assert!(complete <= permitted + burst, "{complete} answers to {address} on port {port}");
+            let (complete, permitted) = flood(&server, &client, address, WORKER, &wire);
+            assert!(complete <= permitted + burst, "{complete} answers to {address}");
             limited += FLOOD - complete;
         }
-        let counts = server.count_paths(|| {
-            assert_eq!(answer_data(&server.ask(&client, source(other_network), port, &wire)), ["8.8.1.1"]);
-        });
-        assert_eq!(counts.cache, u64::from(port == CACHE), "{other_network}");
+        assert_eq!(answer_data(&server.ask(&client, source(other_network), WORKER, &wire)), ["8.8.1.1"]);
     }
     server.wait_for_metric("signpost_responses_limited_total", r#"action="slipped""#, limited as u64);
-    for (exempt, port) in ["9.9.7.7", "10.98.0.1", "fd98::1"].into_iter().flat_map(|a| [(a, WORKER), (a, CACHE)]) {
-        assert_eq!(flood(&server, &client, exempt, port, &wire).0, FLOOD, "{exempt} on port {port}");
+    for exempt in ["9.9.7.7", "10.98.0.1", "fd98::1"] {
+        assert_eq!(flood(&server, &client, exempt, WORKER, &wire).0, FLOOD, "{exempt}");
     }
 }
 
@@ -80,24 +72,19 @@ fn cookies_are_valid_on_all_paths_and_lift_the_limit() {
     let server = start(&pair);
     let client = FrameClient::open(&pair);
     let with_cookie = |cookie: &[u8]| query("one.n A").edns(1232).option(COOKIE_OPTION, cookie).to_vec();
-    // The cache has the same question without a cookie.
-    server.store(&client, &[source("9.9.1.1")], &[query("one.n A").edns(1232).to_vec()]);
-    let counts = server.count_paths(|| {
-        for (network, issuer) in PORTS.into_iter().enumerate() {
-            let address = format!("9.9.{}.1", 10 + network);
-            let response = server.ask(&client, source(&address), issuer, &with_cookie(CLIENT_COOKIE));
-            // The option is the end of the response: 8 octets of the client and 16 of the server.
-            let cookie = &response[response.len() - 24..];
-            assert!(cookie.starts_with(CLIENT_COOKIE), "{response:02x?}");
-            for port in [SOCKETS, WORKER, CACHE] {
-                let (complete, _) = flood(&server, &client, &address, port, &with_cookie(cookie));
-                assert_eq!(complete, FLOOD, "cookie of port {issuer} on port {port}");
-            }
-            // The cookie is not valid for another address.
-            let (complete, permitted) = flood(&server, &client, &format!("{address}0"), issuer, &with_cookie(cookie));
-            assert!(complete <= permitted + BURST, "{complete} answers on port {issuer}");
+    for (network, issuer) in PORTS.into_iter().enumerate() {
+        let address = format!("9.9.{}.1", 10 + network);
+        let response = server.ask(&client, source(&address), issuer, &with_cookie(CLIENT_COOKIE));
+        // The option is the end of the response: 8 octets of the client and 16 of the server.
+        let cookie = &response[response.len() - 24..];
+        assert!(cookie.starts_with(CLIENT_COOKIE), "{response:02x?}");
+        for port in PORTS {
+            let (complete, _) = flood(&server, &client, &address, port, &with_cookie(cookie));
+            assert_eq!(complete, FLOOD, "cookie of port {issuer} on port {port}");
         }
-    });
-    assert_eq!(counts.cache, 0);
+        // The cookie is not valid for another address.
+        let (complete, permitted) = flood(&server, &client, &format!("{address}0"), issuer, &with_cookie(cookie));
+        assert!(complete <= permitted + BURST, "{complete} answers on port {issuer}");
+    }
     assert!(server.metric("signpost_queries_total", r#"rcode="BADCOOKIE""#) > 0);
 }

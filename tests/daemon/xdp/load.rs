@@ -26,7 +26,7 @@ const ROUNDS_PER_STEP: usize = 25;
 /// Longest wait for late answers at the end.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Thread that sends about 5,000 queries per second.
+/// Thread that sends about 3,000 queries per second.
 pub struct Load {
     progress: Arc<Progress>,
     thread: Option<JoinHandle<Vec<Flow>>>,

@@ -1,26 +1,22 @@
-//! A million mutated queries get the same responses from the sockets, the AF_XDP workers and the cache.
+//! A million mutated queries get the same responses from the sockets and the AF_XDP workers.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::thread;
 
 use signpost_core::random::Random;
 use signpost_core::test_support::test_query::TestQuery;
-use signpost_testkit::frames::{FrameClient, encode};
 use signpost_testkit::veth::{SERVER, VethPair};
 
-use super::server::{ANSWERS_UNTIL_STORED, CACHE, Files, PORTS, QUEUES, SOURCES, XdpServer, connect, query};
+use super::server::{Files, PORTS, QUEUES, XdpServer, connect, query};
 
-/// Number of queries that are sent before the responses are read. All three paths together fit into a veth ring.
+/// Number of queries that are sent before the responses are read. Both paths together fit into a veth ring.
 const BATCH: usize = 50;
 /// Batches for each address family.
 const BATCHES: usize = 10_000;
-/// One batch in this many is repeated on the port of the cache until its responses can be stored.
-const REPEATED: usize = 50;
 const HEADER: usize = 12;
 const COOKIE_OPTION: u16 = 10;
 
-/// Returns queries whose responses the cache stores.
-fn stored_queries() -> Vec<Vec<u8>> {
+fn simple_queries() -> Vec<Vec<u8>> {
     let questions = ["one.n A", "three.n A", "one.n AAAA", "odd TXT", "even TXT", "ns1 A", "no.n A", "x.any A"];
     questions.iter().flat_map(|question| [query(question).to_vec(), query(question).edns(1232).to_vec()]).collect()
 }
@@ -111,21 +107,17 @@ fn receive(socket: &UdpSocket, batch: &[Vec<u8>]) -> Vec<Vec<u8>> {
     responses
 }
 
-fn assert_same(path: &str, batch: &[Vec<u8>], expected: &[Vec<u8>], actual: &[Vec<u8>]) {
+fn assert_same(batch: &[Vec<u8>], expected: &[Vec<u8>], actual: &[Vec<u8>]) {
     for ((query, expected), actual) in batch.iter().zip(expected).zip(actual) {
         let is_same = expected == actual || normalized(expected) == normalized(actual);
-        assert!(is_same, "query: {query:02x?}\nsockets: {expected:02x?}\n{path}: {actual:02x?}");
+        assert!(is_same, "query: {query:02x?}\nsockets: {expected:02x?}\nAF_XDP: {actual:02x?}");
     }
 }
 
-/// Compares the three paths of one address.
+/// Compares the two paths of one address.
 fn compare_paths(pair: &VethPair, address: IpAddr) {
-    let originals = [stored_queries(), other_queries()].concat();
+    let originals = [simple_queries(), other_queries()].concat();
     let sockets = PORTS.map(|port| connect(pair, SocketAddr::new(address, port)));
-    let frames = FrameClient::open(pair);
-    let (client, cache) = (sockets[2].local_addr().expect("a bound socket"), SocketAddr::new(address, CACHE));
-    // Only the padding of frames gives the cache room for all responses.
-    let send_to_cache = |batch: &[Vec<u8>]| batch.iter().for_each(|query| frames.send(&encode(client, cache, query)));
     let mut random = Random::new(u64::from(address.is_ipv6()));
     for number in 0..BATCHES {
         let mutated = |index: usize| {
@@ -135,17 +127,9 @@ fn compare_paths(pair: &VethPair, address: IpAddr) {
             query
         };
         let batch: Vec<Vec<u8>> = (0..BATCH).map(mutated).collect();
-        sockets[..2].iter().for_each(|socket| send(socket, &batch));
-        send_to_cache(&batch);
-        let [expected, of_worker, of_cache] = sockets.each_ref().map(|socket| receive(socket, &batch));
-        assert_same("worker", &batch, &expected, &of_worker);
-        assert_same("cache", &batch, &expected, &of_cache);
-        if number % REPEATED == 0 {
-            for _ in 0..=ANSWERS_UNTIL_STORED {
-                send_to_cache(&batch);
-                assert_same("cache, repeated", &batch, &expected, &receive(&sockets[2], &batch));
-            }
-        }
+        sockets.iter().for_each(|socket| send(socket, &batch));
+        let [expected, of_worker] = sockets.each_ref().map(|socket| receive(socket, &batch));
+        assert_same(&batch, &expected, &of_worker);
     }
 }
 
@@ -154,19 +138,11 @@ fn compare_paths(pair: &VethPair, address: IpAddr) {
 fn a_million_mutated_queries_get_the_same_responses_on_all_paths() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
-    server.store(&FrameClient::open(&pair), &SOURCES, &stored_queries());
-    let queries = (2 * BATCHES * BATCH) as u64;
-    let counts = server.count_paths(|| {
-        thread::scope(|scope| {
-            for address in SERVER.addresses() {
-                let pair = &pair;
-                scope.spawn(move || compare_paths(pair, address));
-            }
-        });
-        server.expect_packets(2 * queries + queries / REPEATED as u64 * (ANSWERS_UNTIL_STORED as u64 + 1));
+    thread::scope(|scope| {
+        for address in SERVER.addresses() {
+            let pair = &pair;
+            scope.spawn(move || compare_paths(pair, address));
+        }
     });
-    let stores = server.metric("signpost_xdp_cache_stores_total", "");
-    println!("{queries} queries: {counts:?}, {stores} stored responses");
-    assert!(counts.worker > queries && counts.cache > queries / 20, "{counts:?}");
-    assert!(stores > 1000, "only {stores} responses to mutated queries were stored");
+    assert_eq!(server.packets(), (2 * BATCHES * BATCH) as u64);
 }

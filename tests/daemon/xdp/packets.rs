@@ -8,9 +8,7 @@ use signpost_testkit::frames::{ETHERNET_HEADER, FrameClient, UDP_HEADER, encode,
 use signpost_testkit::veth::{SERVER, VethPair};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::server::{
-    CACHE, Files, PathCounts, QUEUES, SOCKETS, SOURCES, WORKER, XdpServer, answer_data, connect, query, server_address,
-};
+use super::server::{Files, QUEUES, SOCKETS, SOURCES, WORKER, XdpServer, answer_data, connect, query, server_address};
 use crate::server::DEADLINE;
 
 /// EDNS option that makes a query longer (RFC 7830).
@@ -28,9 +26,8 @@ fn dig_gets_answers_through_af_xdp_and_over_tcp() {
         for dig in [dig(WORKER), dig(WORKER).with("+tcp"), dig(SOCKETS)] {
             assert_eq!(dig.address_set("three.n.example.com", "A"), expected);
         }
-        server.expect_packets(1);
     }
-    assert_eq!(server.settled_counts(), PathCounts { worker: 2, cache: 0 });
+    assert_eq!(server.packets(), 2);
     server.wait_for_metric("signpost_queries_total", r#"transport="udp""#, 4);
     assert_eq!(server.metric("signpost_xdp_zero_copy", ""), 0, "veth has no zero-copy mode");
     let log = server.log();
@@ -50,7 +47,7 @@ fn each_queue_has_a_worker() {
             assert_eq!(answer_data(&response), ["8.8.1.1"]);
         }
     }
-    assert_eq!(server.settled_counts(), PathCounts { worker: 200, cache: 0 });
+    assert_eq!(server.packets(), 200);
 }
 
 #[test]
@@ -62,13 +59,13 @@ fn fragments_and_ip_options_reach_the_sockets() {
     let server = XdpServer::start(&pair, Files::new());
     let client = FrameClient::open(&pair);
     for (source, options) in SOURCES.into_iter().zip(OPTIONS) {
-        let destination = server_address(source.ip(), CACHE);
+        let destination = server_address(source.ip(), WORKER);
         client.send(&encode_with_options(source, destination, options, &query("one.n A").to_vec()));
         assert_eq!(answer_data(&client.receive(DEADLINE).expect("a reply").payload), ["8.8.1.1"]);
     }
     // Only the first query of each family fits into the MTU of 1,500 octets.
     for (address, largest) in SERVER.addresses().into_iter().zip([1472, 1452]) {
-        let socket = connect(&pair, SocketAddr::new(address, CACHE));
+        let socket = connect(&pair, SocketAddr::new(address, WORKER));
         for length in [largest, largest + 1, 2000] {
             let padded = |octets| query("one.n A").edns(1232).option(PADDING, &vec![0; octets]).to_vec();
             socket.send(&padded(length - padded(0).len())).expect("the query is sent");
@@ -76,10 +73,9 @@ fn fragments_and_ip_options_reach_the_sockets() {
             let received = socket.recv(&mut response).unwrap_or_else(|error| panic!("{length} octets: {error}"));
             assert_eq!(answer_data(&response[..received]), ["8.8.1.1"]);
         }
-        server.expect_packets(1);
     }
     server.wait_for_metric("signpost_queries_total", r#"transport="udp""#, 8);
-    assert_eq!(server.settled_counts(), PathCounts { worker: 2, cache: 0 });
+    assert_eq!(server.packets(), 2);
 }
 
 #[test]
@@ -114,7 +110,7 @@ fn other_ports_other_addresses_and_ping_are_unaffected() {
         while socket.read(&mut reply).expect("an echo reply") != offset + request.len() || reply[offset] != reply_type {
         }
     }
-    assert_eq!(server.path_counts(), PathCounts { worker: 0, cache: 0 });
+    assert_eq!(server.packets(), 0);
 }
 
 #[test]
@@ -124,12 +120,10 @@ fn packets_with_wrong_checksums_are_dropped_and_counted() {
     let server = XdpServer::start(&pair, Files::new());
     let client = FrameClient::open(&pair);
     let good = query("one.n A").to_vec();
-    // A stored answer must not bypass the checks.
-    server.store(&client, &SOURCES, std::slice::from_ref(&good));
     let bad = [&[0xba, 0xad], &good[2..]].concat();
     let mut dropped = 0;
-    for (source, port) in SOURCES.into_iter().flat_map(|source| [(source, WORKER), (source, CACHE)]) {
-        let frame = encode(source, server_address(source.ip(), port), &bad);
+    for source in SOURCES {
+        let frame = encode(source, server_address(source.ip(), WORKER), &bad);
         let udp_checksum = frame.len() - bad.len() - UDP_HEADER + 6;
         let with = |at: usize, value: [u8; 2]| [&frame[..at], &value, &frame[at + 2..]].concat();
         let with_error = |at: usize| with(at, [frame[at] ^ 0x10, frame[at + 1]]);
@@ -137,7 +131,7 @@ fn packets_with_wrong_checksums_are_dropped_and_counted() {
         // Only IPv4 has a header checksum, and only IPv4 permits datagrams without a checksum.
         client.send(&if source.is_ipv4() { with_error(ETHERNET_HEADER + 10) } else { with(udp_checksum, [0, 0]) });
         dropped += 2;
-        assert_eq!(server.ask(&client, source, port, &good)[..2], good[..2], "{source} to port {port}");
+        assert_eq!(server.ask(&client, source, WORKER, &good)[..2], good[..2], "{source}");
         server.wait_for_metric("signpost_xdp_dropped_total", r#"reason="checksum""#, dropped);
         if source.is_ipv4() {
             client.send(&with(udp_checksum, [0, 0]));
@@ -155,16 +149,13 @@ fn replies_have_a_checksum_if_its_value_is_zero() {
     let server = XdpServer::start(&pair, Files::new());
     let client = FrameClient::open(&pair);
     let mut wire = query("odd TXT").to_vec();
-    server.store(&client, &SOURCES, std::slice::from_ref(&wire));
-    let counts = server.count_paths(|| {
-        for (source, port) in SOURCES.into_iter().flat_map(|source| [(source, WORKER), (source, CACHE)]) {
-            // With the checksum of the first response as its ID, the second one has the checksum 0.
-            wire[..2].fill(0);
-            let response = server.ask(&client, source, port, &wire);
-            let frame = encode(server_address(source.ip(), port), source, &response);
-            wire[..2].copy_from_slice(&frame[frame.len() - response.len() - 2..][..2]);
-            server.ask(&client, source, port, &wire);
-        }
-    });
-    assert_eq!(counts, PathCounts { worker: 4, cache: 4 });
+    for source in SOURCES {
+        // With the checksum of the first response as its ID, the second one has the checksum 0.
+        wire[..2].fill(0);
+        let response = server.ask(&client, source, WORKER, &wire);
+        let frame = encode(server_address(source.ip(), WORKER), source, &response);
+        wire[..2].copy_from_slice(&frame[frame.len() - response.len() - 2..][..2]);
+        server.ask(&client, source, WORKER, &wire);
+    }
+    assert_eq!(server.packets(), 4);
 }

@@ -21,15 +21,11 @@ use crate::server::{DEADLINE, PROGRAM};
 pub const SOCKETS: u16 = 5300;
 /// Port with AF_XDP.
 pub const WORKER: u16 = 5301;
-/// Port with AF_XDP and the cache.
-pub const CACHE: u16 = 5302;
-pub const PORTS: [u16; 3] = [SOCKETS, WORKER, CACHE];
+pub const PORTS: [u16; 2] = [SOCKETS, WORKER];
 const ADMIN: u16 = 8055;
 
 /// Receive queues of the server's interface.
 pub const QUEUES: usize = 2;
-/// Number of answers after which a question is in the cache.
-pub const ANSWERS_UNTIL_STORED: usize = 3;
 
 /// IPv4 and IPv6 source of frames. No interface has these addresses, so the replies cause no ICMP errors.
 pub const SOURCES: [SocketAddr; 2] = [
@@ -48,7 +44,6 @@ clusters:
 - {name: south, manifests: south, region: sa-east-1}
 listeners:
 - {addresses: ['10.99.0.2:5301', '[fd99::2]:5301'], xdp: veth1}
-- {addresses: ['10.99.0.2:5302', '[fd99::2]:5302'], xdp: {interface: veth1, cache: true}}
 - {addresses: ['10.99.0.2:5300', '[fd99::2]:5300']}
 admin: {address: '127.0.0.1:8055'}
 limits: {udpWorkers: 1}
@@ -164,13 +159,6 @@ pub fn connect(pair: &VethPair, server: SocketAddr) -> UdpSocket {
     socket
 }
 
-/// Numbers of packets that the workers have received, and that the cache has answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PathCounts {
-    pub worker: u64,
-    pub cache: u64,
-}
-
 /// Running `signpost serve` in the server's namespace.
 pub struct XdpServer<'a> {
     pub pair: &'a VethPair,
@@ -178,13 +166,11 @@ pub struct XdpServer<'a> {
     pub process: Process,
     /// ID of the process that answers. It changes with each handover.
     pid: Cell<u32>,
-    /// Number of packets that the XDP program should have taken.
-    expected_packets: Cell<u64>,
 }
 
 impl<'a> XdpServer<'a> {
     /// Capabilities that docs/xdp.md lists.
-    pub const CAPABILITIES: &'static str = "-all,+net_raw,+net_admin,+bpf,+perfmon,+ipc_lock";
+    pub const CAPABILITIES: &'static str = "-all,+net_raw,+net_admin,+bpf,+ipc_lock";
 
     /// Starts the server and waits until XDP is active.
     pub fn start(pair: &'a VethPair, files: Files) -> XdpServer<'a> {
@@ -202,7 +188,7 @@ impl<'a> XdpServer<'a> {
             directory: files.directory.path(),
             namespace: Some(&pair.server),
         });
-        let server = XdpServer { pair, files, pid: Cell::new(process.id()), process, expected_packets: Cell::new(0) };
+        let server = XdpServer { pair, files, pid: Cell::new(process.id()), process };
         let config = fs::read_to_string(server.files.path("signpost.yaml")).expect("the configuration exists");
         if config.contains(&loopback(ADMIN).to_string()) {
             wait_for("readiness", DEADLINE, || {
@@ -233,54 +219,18 @@ impl<'a> XdpServer<'a> {
         self.wait_for_metric("signpost_xdp_queues", r#"interface="veth1""#, queues as u64);
     }
 
-    /// Returns the current counters. The count of the cache can be 250 ms old.
-    pub fn path_counts(&self) -> PathCounts {
-        let count = |path| self.metric("signpost_xdp_packets_total", &format!(r#"path="{path}""#));
-        PathCounts { worker: count("worker"), cache: count("cache") }
-    }
-
-    /// Records that the test has sent packets which the XDP program must take.
-    pub fn expect_packets(&self, count: u64) {
-        self.expected_packets.set(self.expected_packets.get() + count);
-    }
-
-    /// Waits until the counters include exactly the expected packets, and returns them.
-    pub fn settled_counts(&self) -> PathCounts {
-        wait_for("the counters of all packets", DEADLINE, || {
-            let counts = self.path_counts();
-            check_equal(counts.worker + counts.cache, self.expected_packets.get()).map(|()| counts)
-        })
-    }
-
-    /// Returns how the counters change while `action` runs.
-    pub fn count_paths(&self, action: impl FnOnce()) -> PathCounts {
-        let before = self.settled_counts();
-        action();
-        let after = self.settled_counts();
-        PathCounts { worker: after.worker - before.worker, cache: after.cache - before.cache }
+    /// Returns the number of packets that the XDP workers have received.
+    pub fn packets(&self) -> u64 {
+        self.metric("signpost_xdp_packets_total", "")
     }
 
     /// Sends a query as a frame and returns the response. Verifies the checksums of responses from XDP.
     pub fn ask(&self, client: &FrameClient, source: SocketAddr, port: u16, query: &[u8]) -> Vec<u8> {
         let reply = client.exchange(source, server_address(source.ip(), port), query);
         if port != SOCKETS {
-            self.expect_packets(1);
             assert!(reply.has_valid_checksums, "wrong checksum in {reply:02x?}");
         }
         reply.payload
-    }
-
-    /// Repeats queries until the cache answers all of them.
-    pub fn store(&self, client: &FrameClient, sources: &[SocketAddr], queries: &[Vec<u8>]) {
-        let ask_all = || {
-            for (source, query) in sources.iter().flat_map(|source| queries.iter().map(move |query| (source, query))) {
-                self.ask(client, *source, CACHE, query);
-            }
-        };
-        wait_for("answers from the cache", DEADLINE, || {
-            (0..ANSWERS_UNTIL_STORED).for_each(|_| ask_all());
-            check_equal(self.count_paths(ask_all).worker, 0)
-        });
     }
 
     /// Returns the complete log.

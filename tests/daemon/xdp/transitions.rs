@@ -15,14 +15,11 @@ use crate::server::DEADLINE;
 const FAILURES: &str = "signpost_xdp_attach_failures_total";
 const WARNING: &str = "cannot use XDP on veth1";
 
-/// Waits until the workers and the cache have both answered further queries of a running load.
-fn wait_for_both_paths(server: &XdpServer<'_>) {
+/// Waits until the workers have answered further queries of a running load.
+fn wait_for_workers(server: &XdpServer<'_>) {
     server.wait_for_queues(QUEUES);
-    let before = server.path_counts();
-    wait_for("answers from the workers and the cache", DEADLINE, || match server.path_counts() {
-        now if now.worker > before.worker && now.cache > before.cache => Ok(()),
-        now => Err(format!("{before:?}, then {now:?}")),
-    });
+    let before = server.packets();
+    wait_for("answers from the workers", DEADLINE, || check_equal(server.packets() > before, true));
 }
 
 /// Waits until the server has failed to attach twice, and returns its only warning about that.
@@ -41,32 +38,23 @@ fn reloads_lose_no_query() {
     let pair = VethPair::new(QUEUES);
     let server = XdpServer::start(&pair, Files::new());
     let load = Load::start(&pair);
-    let reload_with = |edits: &[(&str, &str)]| {
-        edits.iter().for_each(|(from, to)| server.files.edit_config(from, to));
+    let reload_with = |from, to| {
+        server.files.edit_config(from, to);
         server.reload();
         load.advance();
     };
     let program = pair.xdp_program();
-    reload_with(&[("ttl: 30", "ttl: 40")]);
-    wait_for_both_paths(&server);
+    reload_with("ttl: 30", "ttl: 40");
+    wait_for_workers(&server);
     assert_eq!(pair.xdp_program(), program, "an unrelated change keeps the program");
     for _ in 0..2 {
-        reload_with(&[("cache: true", "cache: false")]);
-        // The listener of the cache gets a third of the load.
-        wait_for("the end of the answers from the cache", DEADLINE, || {
-            let before = server.path_counts().cache;
-            (0..6).for_each(|_| _ = load.advance());
-            check_equal(server.path_counts().cache, before)
-        });
-        reload_with(&[("cache: false", "cache: true")]);
-        wait_for_both_paths(&server);
-
-        let off = [("], xdp: veth1}", "] }"), ("], xdp: {interface: veth1, cache: true}}", "]  }")];
-        reload_with(&off);
+        reload_with("xdp: veth1", "xdp: {interface: veth1, copy: true}");
+        wait_for_workers(&server);
+        reload_with("xdp: {interface: veth1, copy: true}", "xdp: null");
         wait_for("an interface without a program", DEADLINE, || check_equal(pair.xdp_program(), None));
         load.advance();
-        reload_with(&off.map(|(with, without)| (without, with)));
-        wait_for_both_paths(&server);
+        reload_with("xdp: null", "xdp: veth1");
+        wait_for_workers(&server);
     }
     load.assert_no_loss();
 }
@@ -80,7 +68,7 @@ fn handovers_lose_no_query() {
     for _ in 0..5 {
         server.hand_over();
         assert!(pair.xdp_program().is_some(), "the program stays attached, so that the driver is not reset");
-        wait_for_both_paths(&server);
+        wait_for_workers(&server);
     }
     load.assert_no_loss();
     let log = server.log();
@@ -94,13 +82,13 @@ fn a_killed_process_leaves_no_program_behind() {
     let pair = VethPair::new(QUEUES);
     let killed = XdpServer::start(&pair, Files::new());
     let load = Load::start(&pair);
-    wait_for_both_paths(&killed);
+    wait_for_workers(&killed);
     let last_round_before = load.advance();
     killed.process.kill();
     wait_for("an interface without a program", DEADLINE, || check_equal(pair.xdp_program(), None));
     let server = XdpServer::start_with(&pair, Files::new(), XdpServer::CAPABILITIES);
     let first_round_after = load.advance();
-    wait_for_both_paths(&server);
+    wait_for_workers(&server);
     let losses = load.finish(first_round_after);
     let of_sockets = losses.iter().filter(|loss| loss.server.port() == SOCKETS);
     let outage = last_round_before..=of_sockets.map(|loss| loss.round).max().expect("the sockets lose queries");
@@ -124,7 +112,7 @@ fn the_sockets_answer_while_another_program_is_attached() {
     assert!(warning.contains("another XDP program is attached"), "{warning}");
     assert_eq!(pair.xdp_program(), program, "the other program stays attached");
     drop(link);
-    wait_for_both_paths(&server);
+    wait_for_workers(&server);
     load.assert_no_loss();
 }
 
@@ -144,7 +132,7 @@ fn the_sockets_answer_while_another_instance_has_the_queues() {
     assert!(warning.contains("another XDP program is attached"), "{warning}");
     assert_eq!(pair.xdp_program(), program, "the other program stays attached");
     assert!(other.process.terminate(DEADLINE).success(), "{}", other.log());
-    wait_for_both_paths(&server);
+    wait_for_workers(&server);
     load.assert_no_loss();
     assert!(server.log().contains("XDP is active on veth1"));
 }
@@ -159,7 +147,7 @@ fn the_sockets_answer_while_another_socket_has_a_queue() {
     let warning = wait_for_warning(&server);
     assert!(warning.contains("another AF_XDP socket uses queue 1"), "{warning}");
     drop(other);
-    wait_for_both_paths(&server);
+    wait_for_workers(&server);
     load.assert_no_loss();
 }
 
@@ -177,20 +165,6 @@ fn the_sockets_answer_without_capabilities() {
 
 #[test]
 #[ignore = "needs root and BPF: run `make test`"]
-fn only_the_cache_needs_cap_perfmon() {
-    let pair = VethPair::new(QUEUES);
-    let server = XdpServer::start_with(&pair, Files::new(), &XdpServer::CAPABILITIES.replace(",+perfmon", ""));
-    let load = Load::start(&pair);
-    wait_for("a warning", DEADLINE, || check_equal(server.log().contains("CAP_PERFMON"), true));
-    server.files.edit_config("cache: true", "cache: false");
-    server.reload();
-    server.wait_for_queues(QUEUES);
-    load.assert_no_loss();
-    assert!(server.path_counts().worker > 0);
-}
-
-#[test]
-#[ignore = "needs root and BPF: run `make test`"]
 fn an_interface_is_used_as_soon_as_it_has_the_configured_name() {
     let pair = VethPair::new(QUEUES);
     let files = Files::new();
@@ -202,7 +176,7 @@ fn an_interface_is_used_as_soon_as_it_has_the_configured_name() {
     pair.server.run("ip link property add dev veth1 altname later");
     server.wait_for_metric("signpost_xdp_queues", r#"interface="later""#, QUEUES as u64);
     load.assert_no_loss();
-    assert!(server.path_counts().worker > 0);
+    assert!(server.packets() > 0);
 }
 
 #[test]
@@ -219,5 +193,5 @@ fn a_recreated_interface_is_used_with_its_new_queues() {
         let reply = client.exchange(source, server_address(source.ip(), WORKER), &query("one.n A").to_vec());
         assert!(reply.has_valid_checksums && answer_data(&reply.payload) == ["8.8.1.1"], "{reply:02x?}");
     }
-    server.wait_for_metric("signpost_xdp_packets_total", r#"path="worker""#, 2);
+    server.wait_for_metric("signpost_xdp_packets_total", "", 2);
 }

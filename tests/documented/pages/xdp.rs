@@ -31,7 +31,7 @@ pub const STEPS: &[Step] = &[
         w.machine().write("xdp-patch.yaml", patch);
         let command = "kubectl --namespace signpost patch deployment signpost --patch-file xdp-patch.yaml \
                        --dry-run=server --output yaml";
-        contains(&w.machine().run(command)?, "- PERFMON")
+        contains(&w.machine().run(command)?, "- BPF")
     }),
     Step::command("ip link show eth0").check_output(|w, output| {
         w.neighbour = None;
@@ -53,5 +53,5 @@ fn connect_eth0(w: &Walkthrough) -> NetworkNamespace {
 fn send_query(w: &mut Walkthrough) -> Outcome {
     let neighbour = w.neighbour.as_ref().ok_or("the machine has no interface eth0")?;
     check_answer(&Dig::in_namespace(neighbour, dns_address("192.0.2.1")), CART, &INGRESS)?;
-    w.wait_for_output(&format!("{METRICS} | grep --invert-match ' 0$'"), "path=\"worker\"").map(drop)
+    w.wait_for_output(&format!("{METRICS} | grep --invert-match ' 0$'"), "signpost_xdp_packets_total").map(drop)
 }

@@ -1,5 +1,4 @@
-//! Each case gets the same response from a UDP socket, an AF_XDP worker and the cache in the XDP program. This test
-//! needs root.
+//! Each case gets the same response from a UDP socket and an AF_XDP worker. This test needs root.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -26,8 +25,8 @@ use super::{Case, CaseFederation, MIN_CASES, ObjectSource, REPETITIONS, read_cas
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Number of veth pairs that are used at the same time. Most of the time is spent waiting for the kernel.
 const PAIRS: usize = 3;
-/// Number of endpoints that are served at the same time. Each needs two of the eight XDP addresses of an interface.
-const ENDPOINTS_PER_PROGRAM: usize = 4;
+/// Number of endpoints that are served at the same time. Each needs one of the eight XDP addresses of an interface.
+const ENDPOINTS_PER_PROGRAM: usize = 8;
 /// Client that replaces 127.0.0.1, which cannot send through an interface. No case gives it a location or a view.
 const DEFAULT_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 98, 0, 1);
 
@@ -43,10 +42,10 @@ impl Endpoint {
         Endpoint { address: SERVER.addresses()[usize::from(source(client).is_ipv6())], policy: client.policy }
     }
 
-    /// Returns the listeners for the socket, the worker and the cache.
-    fn listeners(self, number: usize) -> [Listener; 3] {
-        let xdp = |cache| Some(XdpSettings { interface: SERVER.interface.to_owned(), copy: false, cache });
-        [(5300, None), (5400, xdp(false)), (5500, xdp(true))].map(|(first_port, xdp)| Listener {
+    /// Returns the listeners for the socket and the worker.
+    fn listeners(self, number: usize) -> [Listener; 2] {
+        let xdp = Some(XdpSettings { interface: SERVER.interface.to_owned(), copy: false });
+        [(5300, None), (5400, xdp)].map(|(first_port, xdp)| Listener {
             xdp,
             ..Listener::new(SocketAddr::new(self.address, first_port + number as u16), self.policy)
         })
@@ -58,11 +57,10 @@ fn source(client: Client) -> SocketAddr {
     SocketAddr::new(address, 40_000)
 }
 
-/// Returns the value of an XDP metric. `labels` follow the label of the interface.
-fn xdp_metric(metrics: &Metrics, name: &str, labels: &str) -> usize {
+/// Returns the value of an XDP metric.
+fn xdp_metric(metrics: &Metrics, name: &str) -> usize {
     let text = metrics.text().expect("the metrics can be encoded");
-    metric(&text, &format!(r#"signpost_xdp_{name}{{interface="{}"{labels}}}"#, SERVER.interface)).unwrap_or(0.0)
-        as usize
+    metric(&text, &format!(r#"signpost_xdp_{name}{{interface="{}"}}"#, SERVER.interface)).unwrap_or(0.0) as usize
 }
 
 /// Returns the parts of a response that do not depend on the order of its records: header, question and EDNS.
@@ -71,11 +69,11 @@ fn fixed_parts(response: &[u8]) -> (&[u8], Option<hickory_proto::op::Edns>) {
     (&response[..12 + name + 5], Message::from_vec(response).expect("a valid response").edns)
 }
 
-/// Asks all three listeners. The responses must be the expected ones, and equal in everything that a case leaves open.
-fn check_case(frames: &FrameClient, case: &Case, client: Client, listeners: &[Listener; 3]) {
+/// Asks both listeners. The responses must be the expected ones, and equal in everything that a case leaves open.
+fn check_case(frames: &FrameClient, case: &Case, client: Client, listeners: &[Listener; 2]) {
     let query = case.encode_query();
     let replies = listeners.each_ref().map(|listener| frames.exchange(source(client), listener.address, &query));
-    for (path, reply) in ["socket", "worker", "cache"].into_iter().zip(&replies) {
+    for (path, reply) in ["socket", "worker"].into_iter().zip(&replies) {
         let Case { title, query, view, .. } = case;
         let place = format!("{title} ({query}, view {view}, {path})");
         case.compare(client, &reply.payload).unwrap_or_else(|difference| panic!("{place}:\n{difference}"));
@@ -84,10 +82,10 @@ fn check_case(frames: &FrameClient, case: &Case, client: Client, listeners: &[Li
     }
 }
 
-/// Serves some endpoints and checks their cases. Returns the number of answers from the cache.
-fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint], cases: &[(&Case, Client)]) -> usize {
+/// Serves some endpoints and checks their cases.
+fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint], cases: &[(&Case, Client)]) {
     let metrics = Metrics::new();
-    let listeners: Vec<[Listener; 3]> =
+    let listeners: Vec<[Listener; 2]> =
         endpoints.iter().enumerate().map(|(n, endpoint)| endpoint.listeners(n)).collect();
     let start = || {
         XdpService::start(Resources {
@@ -99,7 +97,7 @@ fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint]
     };
     let mut service = pair.server.enter(start).expect("a new thread");
     service.configure(listeners.as_flattened());
-    wait_for("the XDP program", DEADLINE, || check_equal(xdp_metric(&metrics, "queues", ""), 1));
+    wait_for("the XDP program", DEADLINE, || check_equal(xdp_metric(&metrics, "queues"), 1));
     let frames = FrameClient::open(pair);
     let mut sent = 0;
     for (endpoint, listeners) in endpoints.iter().zip(&listeners) {
@@ -111,21 +109,18 @@ fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint]
         for _ in 0..REPETITIONS {
             for (case, client) in cases.iter().filter(|(_, client)| Endpoint::of(*client) == *endpoint) {
                 check_case(&frames, case, *client, listeners);
-                sent += 2;
+                sent += 1;
             }
         }
         stopper.stop();
         thread.join().expect("the worker does not panic").expect("the worker does not fail");
     }
-    let count = |path: &str| xdp_metric(&metrics, "packets_total", &format!(r#",path="{path}""#));
-    wait_for("the counters of all packets", DEADLINE, || check_equal(count("worker") + count("cache"), sent));
-    let from_cache = count("cache");
+    assert_eq!(xdp_metric(&metrics, "packets_total"), sent);
     service.stop();
-    from_cache
 }
 
-/// Checks all cases of a federation. Returns the number of answers from the cache.
-fn check_federation(pair: &VethPair, federation: &CaseFederation) -> usize {
+/// Checks all cases of a federation.
+fn check_federation(pair: &VethPair, federation: &CaseFederation) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut loaded = federation.load_config(directory.path());
     Arc::make_mut(&mut loaded.config).rate_limit = None;
@@ -137,12 +132,12 @@ fn check_federation(pair: &VethPair, federation: &CaseFederation) -> usize {
             endpoints.push(endpoint);
         }
     }
-    endpoints.chunks(ENDPOINTS_PER_PROGRAM).map(|some| check_endpoints(pair, &test.reader, some, &cases)).sum()
+    endpoints.chunks(ENDPOINTS_PER_PROGRAM).for_each(|some| check_endpoints(pair, &test.reader, some, &cases));
 }
 
 #[test]
 #[ignore = "needs root and BPF: run `make test`"]
-fn cases_over_sockets_af_xdp_and_the_cache() {
+fn cases_over_sockets_and_af_xdp() {
     let federations: Vec<CaseFederation> = read_case_files().into_values().flat_map(|file| file.federations).collect();
     let cases: usize = federations.iter().map(|federation| federation.cases.len()).sum();
     assert!(cases >= MIN_CASES, "expected at least {MIN_CASES} cases, found {cases}");
@@ -150,12 +145,7 @@ fn cases_over_sockets_af_xdp_and_the_cache() {
     let next = || queue.lock().expect("no thread panics with the lock").next();
     let check_some = || {
         let pair = VethPair::new(1);
-        std::iter::from_fn(next).map(|federation| check_federation(&pair, federation)).sum::<usize>()
+        std::iter::from_fn(next).for_each(|federation| check_federation(&pair, federation));
     };
-    let from_cache: usize = thread::scope(|scope| {
-        let threads = [(); PAIRS].map(|()| scope.spawn(check_some));
-        threads.into_iter().map(|thread| thread.join().expect("all cases pass")).sum()
-    });
-    println!("{cases} cases, {from_cache} of {} answers on the cache's port came from the cache", cases * REPETITIONS);
-    assert!(from_cache > cases, "only {from_cache} answers for {cases} cases came from the cache");
+    thread::scope(|scope| (0..PAIRS).for_each(|_| drop(scope.spawn(check_some))));
 }

@@ -140,11 +140,6 @@ impl ServiceRrset<'_> {
         matches!(self.data, RrsetData::Alias(_))
     }
 
-    /// Reports whether these are the A records of the whole service, and not those of one cluster or pod.
-    pub fn is_ipv4_of_service(&self) -> bool {
-        matches!(self.data, RrsetData::Addresses { v4: true, source: AddressSource::Service })
-    }
-
     /// Reports whether content or order depends on the client's location.
     pub fn depends_on_location(&self) -> bool {
         self.selection.is_some()

@@ -90,19 +90,6 @@ impl<'a> ServiceView<'a> {
         scratch.addresses[..count].iter().map(move |address| entry.address(address.offset, v4))
     }
 
-    /// Returns the IPv4 addresses of the most preferred clusters, if each is equally likely to come first in an answer.
-    /// Returns `None` otherwise, for example if their weights differ or a cluster sheds load.
-    pub fn equally_likely_ipv4(&self, scratch: &mut Scratch) -> Option<impl ExactSizeIterator<Item = &'a [u8]>> {
-        if !scratch.is_simple || scratch.summary.is_loaded() {
-            return None;
-        }
-        self.collect_addresses(true, AddressSource::Service, scratch);
-        let best = scratch.addresses.chunk_by(|a, b| a.group == b.group).next()?;
-        let entry = self.entry;
-        let has_equal_weights = best.iter().all(|address| address.weight == best[0].weight);
-        has_equal_weights.then(|| best.iter().map(move |address| entry.address(address.offset, true)))
-    }
-
     /// Returns the limit for the number of pod addresses in an answer, or `None` if the answer has no pod addresses.
     fn pod_limit(&self, has_pods: bool) -> Option<u16> {
         has_pods.then_some(self.max_pods)

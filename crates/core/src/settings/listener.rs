@@ -40,8 +40,6 @@ pub struct XdpSettings {
     pub interface: String,
     /// True if frames are copied even if the driver supports zero copy. It is the same for all listeners of an interface.
     pub copy: bool,
-    /// True if the XDP program answers frequent questions itself.
-    pub cache: bool,
 }
 
 impl Listener {
@@ -63,9 +61,8 @@ impl Listener {
 impl XdpSettings {
     /// Reads a listener's `xdp` setting: the name of a network interface, or a mapping with the name and options.
     fn read(at: &Key<'_>) -> Option<XdpSettings> {
-        let option = |name| at.is_mapping() && at.key(name).flag() == Some(true);
         let name = if at.is_mapping() { at.required("interface") } else { at.clone() };
-        let (copy, cache, interface) = (option("copy"), option("cache"), name.text()?);
+        let (copy, interface) = (at.is_mapping() && at.key("copy").flag() == Some(true), name.text()?);
         // `xdp: true` looks like a switch, but would name an interface that does not exist.
         let is_switch = interface.to_ascii_lowercase().parse::<bool>().is_ok() || interface.parse::<u64>().is_ok();
         at.report_if(is_switch && !at.is_mapping(), "expected the name of a network interface, or `{interface: NAME}`");
@@ -74,7 +71,7 @@ impl XdpSettings {
             let syntax = "it has 1 to 15 characters, without `/`, `:` and spaces";
             at.report(is_not(interface, &format!("the name of a network interface, as in eth0: {syntax}")));
         }
-        Some(XdpSettings { interface: interface.to_owned(), copy, cache })
+        Some(XdpSettings { interface: interface.to_owned(), copy })
     }
 }
 
@@ -134,13 +131,6 @@ impl Listeners {
         }
         if let Some(xdp) = &xdp {
             self.check_interface(xdp, &at.key("xdp"));
-            for (other, is_used) in
-                [("proxyProtocol", !proxies.is_empty()), ("view: bySource", view == ViewRule::BySource)]
-            {
-                let reason = "the XDP program does not know the client's view";
-                at.key("xdp")
-                    .report_if(xdp.cache && is_used, format!("`cache: true` is not possible with `{other}`: {reason}"));
-            }
         }
         addresses.len()
     }

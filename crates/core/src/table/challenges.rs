@@ -34,9 +34,6 @@ pub struct ChallengePublisher(pub(super) TableReader);
 
 impl ChallengePublisher {
     pub fn publish(&self, challenges: Challenges) {
-        if **self.0.challenges.load() != challenges {
-            let _change = self.0.observers.begin_change();
-            self.0.challenges.store(Arc::new(challenges));
-        }
+        self.0.challenges.store(Arc::new(challenges));
     }
 }

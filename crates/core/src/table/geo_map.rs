@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 
 use ipnet::IpNet;
 
-use super::changes::Observers;
 use super::{AnswerTable, Retired};
 use crate::latency::ClusterTimes;
 use crate::location::{
@@ -174,7 +173,6 @@ pub fn cluster_clients(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocat
 /// keeps the others. It returns the old map, or `None` if nothing changed or the table no longer exists.
 pub struct GeoMapPublisher {
     pub(super) table: Weak<AnswerTable>,
-    pub(super) observers: Observers,
 }
 
 impl GeoMapPublisher {
@@ -198,7 +196,6 @@ impl GeoMapPublisher {
         loop {
             let old = table.geo_map.load_full();
             let new = Arc::new(change(&old)?);
-            let _change = self.observers.begin_change();
             if Arc::ptr_eq(&table.geo_map.compare_and_swap(&old, new), &old) {
                 return Some(Retired(old));
             }

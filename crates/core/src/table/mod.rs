@@ -16,7 +16,6 @@
 
 mod arena;
 mod challenges;
-mod changes;
 mod cluster_state;
 mod compile;
 pub(crate) mod entry;
@@ -42,7 +41,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
-pub use changes::{ChangeObserver, ChangedServices};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
 pub use compile::RuntimeOverrides;
@@ -55,7 +53,7 @@ pub use ingress::IngressAddresses;
 use ipnet::IpNet;
 use map::NameKey;
 pub use negative_soa::NegativeSoa;
-pub use publisher::{Publisher, Retired};
+pub use publisher::{ChangedServices, Publisher, Retired};
 pub use reader::{ClientContext, NameHash, PinnedTable, TableReader, ZoneIndex};
 pub use response_limit::{ClientNetwork, LimitExemption, ResponseLimit, ResponseRate};
 pub use rrsets::{PreparedRrset, PreparedRrsets};

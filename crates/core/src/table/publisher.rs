@@ -1,12 +1,11 @@
 //! Writing side of the table.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 
-use super::changes::{Change, ChangedServices, Observers};
 use super::cluster_state::{
     MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SurvivingServices, UNRESPONSIVE,
 };
@@ -50,6 +49,14 @@ pub struct Publisher {
     changed: Option<ChangedServices>,
 }
 
+/// Services and host names whose answers may have changed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ChangedServices {
+    pub keys: BTreeSet<FederatedKey>,
+    /// True if any service may have changed, for example because a whole cluster sheds load.
+    pub all: bool,
+}
+
 /// Function that returns the number of a zone in metrics, see [`Publisher::label_zones`].
 type ZoneLabeler = dyn Fn(&str) -> u8 + Send + Sync;
 
@@ -59,11 +66,7 @@ impl Publisher {
     pub fn new(config: Arc<Config>, zones: &[ZoneData], seed: u64) -> (Publisher, TableReader) {
         let (table, names) = AnswerTable::new(&config, zones, seed, None);
         let table = Arc::new(table);
-        let reader = TableReader {
-            published: Arc::new(ArcSwap::from(table.clone())),
-            observers: Observers::default(),
-            challenges: Arc::default(),
-        };
+        let reader = TableReader { published: Arc::new(ArcSwap::from(table.clone())), challenges: Arc::default() };
         (Publisher::with_table(config, table, names, reader.clone()), reader)
     }
 
@@ -91,11 +94,6 @@ impl Publisher {
         }
     }
 
-    /// Invalidates the caches of answers, now and when the returned guard is dropped. Hold it during each change.
-    fn begin_change(&self) -> Change {
-        self.reader.observers.begin_change()
-    }
-
     /// Replaces the table by a new one for `config` and returns the old one.
     ///
     /// `fill` publishes all services in the new table before it is swapped in. `synced` reports whether a
@@ -118,7 +116,6 @@ impl Publisher {
                 next.set_synced(id);
             }
         }
-        let _change = self.begin_change();
         let old = next.reader.published.swap(next.table.clone());
         *self = next;
         Retired(old)
@@ -136,7 +133,6 @@ impl Publisher {
         service: Option<&FederatedService>,
         overrides: &RuntimeOverrides<'_>,
     ) -> Vec<Note> {
-        let _change = self.begin_change();
         self.record_change(key);
         let Publisher { config, table, names, compiler, name, .. } = self;
         let mut notes = service.map(|service| service.notes.clone()).unwrap_or_default();
@@ -202,7 +198,7 @@ impl Publisher {
     /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones.
     fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
         self.record_change(key);
-        let Publisher { table, names, name, entry_buffer, reader, .. } = self;
+        let Publisher { table, names, name, entry_buffer, .. } = self;
         for zone in table.zones_of(key) {
             if write_owner(name, key, zone).is_err() {
                 // Names that are too long were never added.
@@ -213,7 +209,6 @@ impl Publisher {
             let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
             entry.write_with_states(entry_buffer, &change);
             if *entry_buffer != *entry.octets() {
-                let _change = reader.observers.begin_change();
                 names.map.insert(hash, entry_buffer);
             }
         }
@@ -222,7 +217,6 @@ impl Publisher {
     /// Stops waiting for a cluster, because it has synced or has missed its deadline. Until this call, unknown names that
     /// the cluster might have get SERVFAIL instead of NXDOMAIN.
     pub fn set_synced(&mut self, cluster: ClusterId) {
-        let _change = self.begin_change();
         let cluster_state = &self.table.cluster_states[cluster.index()];
         if !cluster_state.synced.swap(true, Ordering::AcqRel) {
             self.table.unsynced.fetch_sub(1, Ordering::Release);
@@ -232,7 +226,6 @@ impl Publisher {
     /// Stops waiting for the list of Secrets that register further clusters. From now on, names that only those clusters
     /// could have count as nonexistent.
     pub fn ignore_pending_registrations(&mut self) {
-        let _change = self.begin_change();
         if self.table.awaits_registrations.swap(false, Ordering::AcqRel) {
             self.table.unsynced.fetch_sub(1, Ordering::Release);
         }
@@ -241,7 +234,6 @@ impl Publisher {
     /// Sets whether a cluster's data is from a snapshot. Its answers then have the extended error Stale
     /// Answer (RFC 8914).
     pub fn set_from_snapshot(&mut self, cluster: ClusterId, from_snapshot: bool) {
-        let _change = self.begin_change();
         let before = self.table.cluster_states[cluster.index()].from_snapshot.swap(from_snapshot, Ordering::AcqRel);
         self.count_full_path_reason(before, from_snapshot);
     }
@@ -276,7 +268,6 @@ impl Publisher {
     /// Removes all services of a cluster from answers at once, except `survivors` (at most [`MAX_SURVIVING_SERVICES`]).
     /// This bridges the time after a mass deletion until each service's table entry is rebuilt. `None` ends the hiding.
     pub fn set_surviving_services(&mut self, cluster: ClusterId, survivors: Option<Vec<ServiceKey>>) {
-        let _change = self.begin_change();
         let cluster_state = &self.table.cluster_states[cluster.index()];
         let (before, now) = (cluster_state.has_mass_loss(), survivors.is_some());
         if let Some(mut survivors) = survivors {
@@ -316,7 +307,6 @@ impl Publisher {
         if after == before {
             return;
         }
-        let _change = self.begin_change();
         impairments.store(after, Ordering::Release);
         self.changed.iter_mut().for_each(|changed| changed.all = true);
         match (before, after) {
@@ -341,7 +331,6 @@ impl Publisher {
     }
 
     fn apply_zone_labels(&self) {
-        let _change = self.begin_change();
         let Some(label) = &self.zone_labeler else { return };
         for zone in &self.table.zones {
             zone.set_label(label(&self.config.zones[zone.config_index].name.to_string()));
@@ -350,13 +339,12 @@ impl Publisher {
 
     /// Sets the geo map, which must match the clusters of the current configuration.
     pub fn set_geo_map(&mut self, geo_map: GeoMap) {
-        let _change = self.begin_change();
         self.table.geo_map.store(Arc::new(geo_map));
     }
 
     /// Returns a handle for updating the map of client locations. It is valid until [`replace`](Publisher::replace).
     pub fn geo_map_publisher(&self) -> GeoMapPublisher {
-        GeoMapPublisher { table: Arc::downgrade(&self.table), observers: self.reader.observers.clone() }
+        GeoMapPublisher { table: Arc::downgrade(&self.table) }
     }
 
     /// Returns the cache of DNSSEC signatures, or `None` if no zone is signed.

@@ -1,12 +1,11 @@
 //! Reading side of the table.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, Guard};
 
-use super::changes::{ChangeObserver, Observers};
 use super::map::NameKey;
 use super::namespaces::decode_namespace;
 use super::{
@@ -23,16 +22,10 @@ use crate::wire::Question;
 #[derive(Clone)]
 pub struct TableReader {
     pub(super) published: Arc<ArcSwap<AnswerTable>>,
-    pub(super) observers: Observers,
     pub(super) challenges: Arc<ArcSwap<Challenges>>,
 }
 
 impl TableReader {
-    /// Registers an observer that is notified of each change of the answer table, until the observer is dropped.
-    pub fn observe(&self, observer: Weak<dyn ChangeObserver>) {
-        self.observers.add(observer);
-    }
-
     /// Calls `read` with the published table, usually for a batch of queries. Replaced entries stay in memory
     /// until `read` returns, so it must not wait.
     pub fn with<T>(&self, read: impl FnOnce(&PinnedTable<'_>) -> T) -> T {

@@ -10,7 +10,6 @@ use crate::settings::{Config, RateLimitConfig};
 /// Settings of the limit for responses to each client network. `net::rate_limit` applies them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResponseLimit {
-    responses_per_second: u32,
     /// Permitted rate of responses to one client network, for all worker threads together.
     pub rate: ResponseRate,
     /// One in this many responses above the limit is sent truncated or as BADCOOKIE; the others are dropped.
@@ -31,10 +30,8 @@ pub struct ResponseRate {
 }
 
 impl ResponseRate {
-    fn share(responses_per_second: u32, queues: u16) -> ResponseRate {
-        let ticks = u64::from(ResponseLimit::TICKS_PER_SECOND);
-        let interval = ticks * u64::from(queues.max(1)) / u64::from(responses_per_second.max(1));
-        let interval = interval.clamp(1, ticks) as u32;
+    fn new(responses_per_second: u32) -> ResponseRate {
+        let interval = (ResponseLimit::TICKS_PER_SECOND / responses_per_second.max(1)).max(1);
         ResponseRate { interval, capacity: ResponseLimit::TICKS_PER_SECOND.max(interval * ResponseLimit::MIN_BURST) }
     }
 }
@@ -60,18 +57,11 @@ impl ResponseLimit {
     pub(super) fn new(config: &Config) -> Option<ResponseLimit> {
         let RateLimitConfig { responses_per_second, slip, log_only, exempt } = config.rate_limit.as_ref()?;
         Some(ResponseLimit {
-            responses_per_second: *responses_per_second,
-            rate: ResponseRate::share(*responses_per_second, 1),
+            rate: ResponseRate::new(*responses_per_second),
             slip: (*slip).max(1),
             log_only: *log_only,
             exempt: exempt.as_slice().into(),
         })
-    }
-
-    /// Returns the rate limit for one of the `queues` receive queues of the XDP cache: an equal share of the configured
-    /// rate, but at least one response per second. Queries above it go to the worker threads.
-    pub fn among(&self, queues: u16) -> ResponseRate {
-        ResponseRate::share(self.responses_per_second, queues)
     }
 
     /// Reports why a client has no limit. `is_cluster_client` states whether it is inside a cluster.

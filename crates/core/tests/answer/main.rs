@@ -11,6 +11,5 @@ mod packets;
 mod properties;
 mod service_records;
 mod session_affinity;
-mod shared_responses;
 mod static_data;
 mod unhealthy_addresses;

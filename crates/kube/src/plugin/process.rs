@@ -60,7 +60,7 @@ impl PluginGroups {
 #[allow(unsafe_code, reason = "only the child process may lose them, because a successor needs them")]
 fn clear_ambient_capabilities(command: &mut Command) {
     // The hook makes the start of a process much slower. Ambient capabilities are always inheritable, too.
-    let for_xdp = CapabilitySet::NET_RAW | CapabilitySet::NET_ADMIN | CapabilitySet::BPF | CapabilitySet::PERFMON;
+    let for_xdp = CapabilitySet::NET_RAW | CapabilitySet::NET_ADMIN | CapabilitySet::BPF;
     if capabilities(None).is_ok_and(|sets| !sets.inheritable.intersects(for_xdp)) {
         return;
     }
