@@ -307,10 +307,6 @@ rateLimit:
   # Maximum number of responses per second to one network for one name, for names that do not exist in one
   # zone, and for errors. 1 to 100000. Default: 200.
   responsesPerSecond: 200
-  # One in this many responses above the limit is sent in a short form, so that genuine clients repeat the
-  # query with a cookie or over TCP. The others are dropped. With 1, a flood of queries with cookies gets slightly
-  # more traffic back than it brings. 1 to 10. Default: 2.
-  slip: 2
   # Further clients without a limit, for example a load balancer that hides the addresses of its clients. Up
   # to 256 CIDRs. Default: none.
   exemptCidrs: []

@@ -85,7 +85,7 @@ fn test_server() -> TestServer {
     config.zones[0].families = signpost_core::settings::FamilyRule::Any;
     config.explain_to = vec!["127.0.0.0/8".parse().expect("a CIDR")];
     // The loopback addresses of the test have no limit, but all responses are counted.
-    config.rate_limit = Some(RateLimitConfig { responses_per_second: 1, slip: 1, log_only: false, exempt: vec![] });
+    config.rate_limit = Some(RateLimitConfig { responses_per_second: 1, log_only: false, exempt: vec![] });
     config.clusters[19].namespaces = signpost_core::settings::Namespaces::Only(vec![label("late")]);
     let static_data = "www CNAME svc.ns\nold DNAME ns\n*.w TXT wild\nsub NS ns.sub\nns.sub A 192.0.2.7\n";
     let mut server = TestServer::new(config, &format!("{ZONE_FILE}{static_data}"));

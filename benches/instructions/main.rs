@@ -102,8 +102,7 @@ fn start_server(with_location: bool) -> TestServer {
     let region = |n: usize| if with_location { REGIONS[n % REGIONS.len()] } else { "r" };
     let clusters = (0..12).map(|n| cluster(&format!("cluster-{n}"), region(n))).collect();
     let mut config = config(clusters);
-    config.rate_limit =
-        Some(RateLimitConfig { responses_per_second: 200, slip: 2, log_only: false, exempt: Vec::new() });
+    config.rate_limit = Some(RateLimitConfig { responses_per_second: 200, log_only: false, exempt: Vec::new() });
     if with_location {
         config.zones[0].external_mode = AnswerMode::Ordered;
     }

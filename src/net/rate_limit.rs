@@ -1,7 +1,7 @@
 //! Response rate limiting: a limit for the UDP responses to each client network.
 //!
 //! An attacker can send queries with a victim's address, so that the longer responses reach the victim. Above the
-//! limit, most responses are dropped. The others are short and make genuine clients repeat their query with a cookie or
+//! limit, every second one is dropped. The others are short and make genuine clients repeat their query with a cookie or
 //! over TCP, which have no limit.
 //!
 //! All workers count in one table of token buckets of fixed size, because the source port of a query selects its worker.
@@ -66,8 +66,8 @@ pub struct RateLimiter {
     sampling: u32,
     /// Last time, in ticks of about 1 µs, at which a client network had emptied its token bucket.
     busy_at: u32,
-    /// Number of rate-limited responses to drop before the next one is sent in a short form ("slip").
-    until_slip: u32,
+    /// True if the latest response above the limit was sent in a short form ("slipped"). The next one is then dropped.
+    has_slipped: bool,
 }
 
 /// Token buckets that share one cache line.
@@ -121,7 +121,7 @@ impl RateLimiter {
             horizon: 0,
             sampling: SAMPLING,
             busy_at: 0,
-            until_slip: 0,
+            has_slipped: false,
         }
     }
 
@@ -231,12 +231,11 @@ impl RateLimiter {
             counters.count_limited(LimitAction::Sent);
             return ResponseAction::Send { length, outcome: AnswerOutcome { is_limited: true, ..outcome } };
         }
-        if self.until_slip > 0 {
-            self.until_slip -= 1;
+        self.has_slipped = !self.has_slipped;
+        if !self.has_slipped {
             counters.count_limited(LimitAction::Dropped);
             return ResponseAction::Drop(DropReason::RateLimit);
         }
-        self.until_slip = limit.slip - 1;
         counters.count_limited(LimitAction::Slipped);
         let (length, rcode) = responder.shorten(index, buffer, length);
         let truncated = rcode != RcodeClass::BadCookie;

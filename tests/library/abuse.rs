@@ -199,12 +199,7 @@ impl UdpServer {
 }
 
 fn limit(responses_per_second: u32) -> RateLimitConfig {
-    RateLimitConfig {
-        responses_per_second,
-        slip: 2,
-        log_only: false,
-        exempt: vec!["104.30.0.0/16".parse().expect("a CIDR")],
-    }
+    RateLimitConfig { responses_per_second, log_only: false, exempt: vec!["104.30.0.0/16".parse().expect("a CIDR")] }
 }
 
 fn address(text: &str) -> IpAddr {
@@ -344,25 +339,22 @@ fn the_limit_does_not_depend_on_the_workers_that_a_client_reaches() {
 
 #[test]
 fn limited_responses_are_dropped_or_short() {
-    for (slip, expected) in [(1, [0, 800]), (4, [600, 200])] {
-        let mut server = UdpServer::new(Some(RateLimitConfig { slip, ..limit(100) }));
-        let query = parse_query("s1.ns A").edns(1232).option(3, &[]).option(8, &[0, 1, 24, 0, 198, 51, 100]).to_vec();
-        let mut counts = [0_u64; 2];
-        for _ in 0..2000 {
-            match server.exchange(address(VICTIM), &query) {
-                None => counts[0] += 1,
-                Some((response, outcome)) if outcome.is_limited => {
-                    counts[1] += 1;
-                    assert!(response.len() <= query.len() && response[2] & 2 != 0, "{response:?}");
-                }
-                Some(_) => {}
+    let mut server = UdpServer::new(Some(limit(100)));
+    let query = parse_query("s1.ns A").edns(1232).option(3, &[]).option(8, &[0, 1, 24, 0, 198, 51, 100]).to_vec();
+    let mut counts = [0_u64; 2];
+    for _ in 0..2000 {
+        match server.exchange(address(VICTIM), &query) {
+            None => counts[0] += 1,
+            Some((response, outcome)) if outcome.is_limited => {
+                counts[1] += 1;
+                assert!(response.len() <= query.len() && response[2] & 2 != 0, "{response:?}");
             }
+            Some(_) => {}
         }
-        // The first responses use the capacity of the buckets.
-        assert!(counts[0] >= expected[0] && counts[1] >= expected[1], "slip {slip}: {counts:?}");
-        assert!(counts[0].abs_diff(counts[1] * (u64::from(slip) - 1)) <= u64::from(slip), "slip {slip}: {counts:?}");
-        assert_eq!(counts, [server.limited("dropped"), server.limited("slipped")]);
     }
+    // The first responses use the capacity of the buckets.
+    assert!(counts[0] >= 400 && counts[0].abs_diff(counts[1]) <= 1, "{counts:?}");
+    assert_eq!(counts, [server.limited("dropped"), server.limited("slipped")]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn responses_to_an_external_network_are_limited() {
     const BATCHES: usize = 4;
     let (address, sockets) = bind_some(1);
     let client = UdpSocket::bind(ANY_PORT).unwrap();
-    let rate_limit = RateLimitConfig { responses_per_second: 1, slip: 2, log_only: false, exempt: vec![] };
+    let rate_limit = RateLimitConfig { responses_per_second: 1, log_only: false, exempt: vec![] };
     let config = Config { rate_limit: Some(rate_limit), ..Config::with_clusters(Vec::new()) };
     let (_publisher, reader) = Publisher::new(Arc::new(config), &[], 0);
     let query = b"\0\0\0\0\0\x01\0\0\0\0\0\0\x07nowhere\0\0\x01\0\x01".to_vec();

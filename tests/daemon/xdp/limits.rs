@@ -1,26 +1,29 @@
 //! DNS cookies and the response rate limit through AF_XDP.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use signpost_testkit::frames::FrameClient;
+use signpost_testkit::frames::{FrameClient, encode};
 use signpost_testkit::veth::VethPair;
+use signpost_testkit::{check_equal, wait_for};
 
-use super::server::{Files, PORTS, QUEUES, WORKER, XdpServer, answer_data, query};
+use super::server::{Files, PORTS, QUEUES, WORKER, XdpServer, answer_data, query, server_address};
+use crate::server::DEADLINE;
 
 /// Responses per second to one network.
 const LIMIT: usize = 20;
 /// Number of queries in a flood.
 const FLOOD: usize = 1000;
+/// Number of queries that are sent before the responses are read.
+const BATCH: usize = 100;
 /// Additional responses at the start of a flood. The workers count only a sample of the responses until they notice it.
 const BURST: usize = 250;
 const COOKIE_OPTION: u16 = 10;
 const CLIENT_COOKIE: &[u8] = b"12345678";
 
-/// Starts a server that shortens all responses above the limit, so that no test waits for a dropped one.
 fn start(pair: &VethPair) -> XdpServer<'_> {
     let files = Files::new();
-    files.edit_config("{mode: off}", &format!("{{responsesPerSecond: {LIMIT}, slip: 1, exemptCidrs: [9.9.7.7/32]}}"));
+    files.edit_config("{mode: off}", &format!("{{responsesPerSecond: {LIMIT}, exemptCidrs: [9.9.7.7/32]}}"));
     XdpServer::start(pair, files)
 }
 
@@ -31,12 +34,19 @@ fn source(address: &str) -> SocketAddr {
 /// Sends a flood from many ports. Returns the number of complete answers, and the number that the limit permits in the
 /// time of the flood.
 fn flood(server: &XdpServer<'_>, client: &FrameClient, address: &str, port: u16, query: &[u8]) -> (usize, usize) {
-    let start = Instant::now();
-    let is_complete = |n: &usize| {
-        let source = SocketAddr::new(source(address).ip(), 1024 + *n as u16);
-        server.ask(client, source, port, query)[7] == 1
-    };
-    let complete = (0..FLOOD).filter(is_complete).count();
+    let dropped = || server.metric("signpost_responses_limited_total", r#"action="dropped""#) as usize;
+    let (address, dropped_before, start) = (source(address).ip(), dropped(), Instant::now());
+    let mut replies = Vec::new();
+    for sent in 1..=FLOOD {
+        client.send(&encode(SocketAddr::new(address, 1024 + sent as u16), server_address(address, port), query));
+        if sent.is_multiple_of(BATCH) {
+            wait_for("the responses that are not dropped", DEADLINE, || {
+                replies.extend(std::iter::from_fn(|| client.receive(Duration::ZERO)));
+                check_equal(replies.len() + dropped() - dropped_before, sent)
+            });
+        }
+    }
+    let complete = replies.iter().filter(|reply| reply.payload[7] == 1).count();
     (complete, (LIMIT as f64 * (1.0 + start.elapsed().as_secs_f64())) as usize)
 }
 
@@ -59,7 +69,7 @@ fn a_flood_is_limited_for_its_network_only() {
         }
         assert_eq!(answer_data(&server.ask(&client, source(other_network), WORKER, &wire)), ["8.8.1.1"]);
     }
-    server.wait_for_metric("signpost_responses_limited_total", r#"action="slipped""#, limited as u64);
+    server.wait_for_metric("signpost_responses_limited_total", "", limited as u64);
     for exempt in ["9.9.7.7", "10.98.0.1", "fd98::1"] {
         assert_eq!(flood(&server, &client, exempt, WORKER, &wire).0, FLOOD, "{exempt}");
     }

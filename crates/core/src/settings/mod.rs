@@ -142,8 +142,6 @@ impl QueryLogConfig {
 pub struct RateLimitConfig {
     /// Maximum number of responses per second to one network (IPv4 /24, IPv6 /56) for one name.
     pub responses_per_second: u32,
-    /// One in this many responses above the limit is sent as a truncated or BADCOOKIE response; the others are dropped.
-    pub slip: u32,
     /// True if responses above the limit are only counted, and still sent normally.
     pub log_only: bool,
     /// Clients without a limit.
@@ -160,7 +158,6 @@ impl RateLimitConfig {
                 .key("responsesPerSecond")
                 .number(1..=100_000, "responses per second")
                 .unwrap_or(200),
-            slip: at.key("slip").number(1..=10, "responses").unwrap_or(2),
             exempt: at.key("exemptCidrs").values(MAX_CIDRS, "CIDRs", cidr),
             log_only: log_only.unwrap_or(Some(false))?,
         })

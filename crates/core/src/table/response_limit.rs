@@ -12,8 +12,6 @@ use crate::settings::{Config, RateLimitConfig};
 pub struct ResponseLimit {
     /// Permitted rate of responses to one client network, for all worker threads together.
     pub rate: ResponseRate,
-    /// One in this many responses above the limit is sent truncated or as BADCOOKIE; the others are dropped.
-    pub slip: u32,
     /// True if responses above the limit are only counted, and still sent.
     pub log_only: bool,
     /// Client networks that are exempt from the rate limit. Clients inside clusters are always exempt.
@@ -55,10 +53,9 @@ impl ResponseLimit {
 
     /// Returns `None` if the configuration has no limit.
     pub(super) fn new(config: &Config) -> Option<ResponseLimit> {
-        let RateLimitConfig { responses_per_second, slip, log_only, exempt } = config.rate_limit.as_ref()?;
+        let RateLimitConfig { responses_per_second, log_only, exempt } = config.rate_limit.as_ref()?;
         Some(ResponseLimit {
             rate: ResponseRate::new(*responses_per_second),
-            slip: (*slip).max(1),
             log_only: *log_only,
             exempt: exempt.as_slice().into(),
         })
