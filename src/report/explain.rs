@@ -212,7 +212,7 @@ impl TableAnswer {
         let (message, (view, subnet, scope, is_equidistant, zone, service)) = client.query(|query| {
             let TableQuery { table, question, zone, view, subnet, context } = query;
             let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
-            let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].tier == pair[1].tier);
+            let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].distance == pair[1].distance);
             (view, subnet, context.scope(), is_equidistant, zone.map(|zone| zone.name().to_string()), service)
         })?;
         let TableClient { config, client, request, .. } = client;

@@ -7,7 +7,7 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
-use signpost_core::location::{GeoLocation, Tier};
+use signpost_core::location::{DistanceRank, GeoLocation};
 use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Label, Note, Region};
 use signpost_core::routing::Band;
 use signpost_core::settings::Config;
@@ -23,7 +23,7 @@ pub struct ExplainedCandidate {
     pub cluster: String,
     /// Number of the band (group of equally near clusters), from 1. `None`: the candidate is omitted.
     pub band: Option<usize>,
-    pub tier: String,
+    pub distance: String,
     /// Distance from the client's region in kilometres. `None`: one of the regions is unknown.
     pub distance_km: Option<u32>,
     /// Measured round-trip time from the client's network in milliseconds.
@@ -138,14 +138,14 @@ fn explain_candidate(
     let cluster = config.clusters.iter().find(|cluster| cluster.name.as_str() == candidate.name);
     let region = cluster.and_then(|cluster| cluster.region.as_ref()).map(|region| &*region.0);
     let round_trip_milliseconds = origin.milliseconds.get(&candidate.name).copied();
-    let tier = match tier_name(candidate.tier) {
+    let distance = match distance_name(candidate.distance) {
         None if origin.cluster.as_ref().is_some_and(|own| own.as_str() == candidate.name) => "cluster of this instance",
         None if round_trip_milliseconds.is_some() => "measured",
         None if !origin.milliseconds.is_empty() => "not measured",
         None if origin.is_equidistant => "equal distance",
         None if origin.region.is_some() && origin.region.as_deref() == region => "same region",
         None => "another region",
-        Some(tier) => tier,
+        Some(distance) => distance,
     };
     let addresses = candidate.view.as_ref().map(|view| view.addresses.clone()).unwrap_or_default();
     let returned: Vec<IpAddr> = answer.addresses.iter().copied().filter(|a| addresses.contains(a)).collect();
@@ -164,7 +164,7 @@ fn explain_candidate(
     let no_address = note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned());
     let band = included.band_number(candidate);
     let mut reason = match band {
-        Some(band) => band_reason(candidate, band, tier, (!ready).then_some(&unready)),
+        Some(band) => band_reason(candidate, band, distance, (!ready).then_some(&unready)),
         None => format!("omitted: {}", omission(candidate, included, &no_address, &unready)),
     };
     if band.is_some() && !aliases.is_empty() {
@@ -178,7 +178,7 @@ fn explain_candidate(
         if answer.one_cluster_per_answer {
             reason += "; not returned: a CNAME allows one cluster per answer";
         } else if addresses.iter().any(|address| address.is_ipv4() == wants_ipv4) {
-            reason += match answer.is_only_own_cluster && candidate.tier != Tier::OWN_CLUSTER {
+            reason += match answer.is_only_own_cluster && candidate.distance != DistanceRank::OWN_CLUSTER {
                 true => "; not returned: the client might prefer it to its own cluster (RFC 6724)",
                 false => "; not returned: limited by the answer mode or maxAnswers",
             };
@@ -189,7 +189,7 @@ fn explain_candidate(
         band,
         reason,
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
-        tier: tier.to_owned(),
+        distance: distance.to_owned(),
         distance_km: origin.region.as_deref().zip(region).and_then(|(from, to)| distance_km(config, from, to)),
         round_trip_milliseconds,
         ready,
@@ -322,11 +322,11 @@ fn omission<'a>(
     }
 }
 
-/// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `tier`
+/// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `distance`
 /// describes its proximity to the client, and `unready` says why the candidate is not ready, if it is not.
-fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unready: Option<&String>) -> String {
+fn band_reason(candidate: &CandidateExplanation, band: usize, distance: &str, unready: Option<&String>) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
-    let mut reasons = vec![format!("band {band}: {tier}")];
+    let mut reasons = vec![format!("band {band}: {distance}")];
     if candidate.import {
         reasons.push("addresses of the ServiceImport".to_owned());
     }
@@ -360,12 +360,12 @@ fn band_reason(candidate: &CandidateExplanation, band: usize, tier: &str, unread
     reasons.join("; ")
 }
 
-/// Returns the name of a tier (level of proximity to the client), or `None` for tiers by distance.
-fn tier_name(tier: Tier) -> Option<&'static str> {
-    match tier {
-        Tier::OWN_CLUSTER => Some("own cluster"),
-        Tier::SAME_AVAILABILITY_ZONE => Some("same availability zone"),
-        Tier::SAME_REGION => Some("same region"),
+/// Returns the name of a rank, or `None` for ranks by distance.
+fn distance_name(distance: DistanceRank) -> Option<&'static str> {
+    match distance {
+        DistanceRank::OWN_CLUSTER => Some("own cluster"),
+        DistanceRank::SAME_AVAILABILITY_ZONE => Some("same availability zone"),
+        DistanceRank::SAME_REGION => Some("same region"),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::search::hosts::HostTree;
 use super::service::{ServiceLookup, look_up_service};
 use crate::load::Shedding;
-use crate::location::Tier;
+use crate::location::DistanceRank;
 use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
 use crate::names::{Name, NameLabels};
 use crate::random::Random;
@@ -31,7 +31,7 @@ pub struct CandidateExplanation {
     pub shedding: Shedding,
     /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
-    pub tier: Tier,
+    pub distance: DistanceRank,
     /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
     pub view: Option<CandidateView>,
 }
@@ -137,7 +137,7 @@ pub fn explain_service(
             weight: candidate.weight(),
             shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
-            tier: client_context.proximities()[cluster.index()].tier,
+            distance: client_context.proximities()[cluster.index()].distance,
             view: visible.map(|visible| CandidateView {
                 band: visible.state.band,
                 weight: visible.weight,

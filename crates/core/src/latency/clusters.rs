@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::estimate::{HOUR, Measurement, Seconds};
-use crate::location::{self, Coordinates, OTHER_REGION, tiers_by_time};
+use crate::location::{self, Coordinates, OTHER_REGION, ranks_by_time};
 use crate::model::ClusterId;
 use crate::model::latency::RoundTrip;
 use crate::settings::Config;
@@ -68,13 +68,13 @@ impl ClusterTimes {
         self.row(from).next().is_some() && !config.cluster(from).region.as_ref().is_some_and(is_configured)
     }
 
-    /// Returns the tier (distance class) of each cluster for the clients in `from`.
+    /// Returns the distance rank of each cluster for the clients in `from`.
     ///
     /// Clusters in the same region come first, because traffic between regions costs more. A cluster without a measurement
     /// gets the usual time for its distance, or else the time that it has measured in the opposite direction, or comes last.
-    pub fn tiers(&self, config: &Config, from: ClusterId) -> Box<[u8]> {
+    pub fn distance_ranks(&self, config: &Config, from: ClusterId) -> Box<[u8]> {
         let (here, distances) = (config.cluster(from).location(), config.location.region_distances());
-        let by_distance = location::tiers(&here, &config.cluster_sites(), &distances);
+        let by_distance = location::distance_ranks(&here, &config.cluster_sites(), &distances);
         if !self.decide_order(config, from) {
             return by_distance;
         }
@@ -86,7 +86,7 @@ impl ClusterTimes {
             let back = || Some(self.pairs.get(&(id, from))?.time.into());
             Some((id, measured.get(&id).map(|time| (*time).into()).or_else(usual).or_else(back)?))
         });
-        let by_time = tiers_by_time(&Vec::from_iter(times), config.clusters.len());
+        let by_time = ranks_by_time(&Vec::from_iter(times), config.clusters.len());
         by_distance.iter().zip(by_time).map(|(near, far)| if *near < OTHER_REGION { *near } else { far }).collect()
     }
 }

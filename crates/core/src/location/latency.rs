@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::orderings::{MAX_DISTANCE_TIER, OTHER_REGION};
+use super::orderings::{MAX_DISTANCE_RANK, OTHER_REGION};
 use super::places::{PlaceFileError, PlaceLineError, lines_of_words, parse_cidr, shortened};
 use crate::model::ClusterId;
 
@@ -19,21 +19,21 @@ const TOLERANCE_PERCENT: u32 = 10;
 /// Round-trip times from one network to some clusters. Each cluster appears at most once.
 pub type RoundTrips = Vec<(ClusterId, Duration)>;
 
-/// Returns the tier (distance class) of each of `cluster_count` clusters. Clusters without a time come last.
+/// Returns the distance rank of each of `cluster_count` clusters. Clusters without a time come last.
 ///
-/// Each cluster is compared with the fastest one of its tier, so that many small steps do not join distant clusters.
-pub fn tiers_by_time(round_trips: &[(ClusterId, Duration)], cluster_count: usize) -> Box<[u8]> {
+/// Each cluster is compared with the fastest one of its distance rank, so that many small steps do not join distant clusters.
+pub fn ranks_by_time(round_trips: &[(ClusterId, Duration)], cluster_count: usize) -> Box<[u8]> {
     let mut sorted = round_trips.to_vec();
     sorted.sort_by_key(|(_, time)| *time);
-    let (mut tiers, mut tier, mut limit) = (vec![MAX_DISTANCE_TIER + 1; cluster_count], OTHER_REGION - 1, None);
+    let (mut ranks, mut rank, mut limit) = (vec![MAX_DISTANCE_RANK + 1; cluster_count], OTHER_REGION - 1, None);
     for (cluster, time) in sorted {
         if limit.is_none_or(|limit| time > limit) {
-            tier = (tier + 1).min(MAX_DISTANCE_TIER);
+            rank = (rank + 1).min(MAX_DISTANCE_RANK);
             limit = Some(time + TOLERANCE.max(time * TOLERANCE_PERCENT / 100));
         }
-        tiers[cluster.index()] = tier;
+        ranks[cluster.index()] = rank;
     }
-    tiers.into()
+    ranks.into()
 }
 
 /// Parses a file whose lines have the form `CIDR CLUSTER MILLISECONDS`. Empty lines and comments that start with `#` are
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tier_ends_at_the_tolerance_of_its_fastest_cluster() {
+    fn a_rank_ends_at_the_tolerance_of_its_fastest_cluster() {
         for (milliseconds, expected) in [
             (&[20, 25, 26, 30][..], &[3, 3, 4, 4][..]),
             (&[221, 200, 220], &[4, 3, 3]),
@@ -76,16 +76,16 @@ mod tests {
         ] {
             let times =
                 Vec::from_iter((0..).map(ClusterId).zip(milliseconds.iter().copied().map(Duration::from_millis)));
-            let tiers = tiers_by_time(&times, times.len() + 1);
-            assert_eq!(tiers.split_last(), Some((&63, expected)), "{milliseconds:?}");
+            let ranks = ranks_by_time(&times, times.len() + 1);
+            assert_eq!(ranks.split_last(), Some((&63, expected)), "{milliseconds:?}");
         }
     }
 
     #[test]
-    fn more_clusters_than_tiers_share_the_last_measured_one() {
+    fn more_clusters_than_ranks_share_the_last_measured_one() {
         let times = Vec::from_iter((0..300).map(|n| (ClusterId(n), Duration::from_secs(u64::from(n).pow(4)))));
-        let tiers = tiers_by_time(&times, 300);
-        assert!(tiers.is_sorted() && tiers[299] == MAX_DISTANCE_TIER);
+        let ranks = ranks_by_time(&times, 300);
+        assert!(ranks.is_sorted() && ranks[299] == MAX_DISTANCE_RANK);
     }
 
     #[test]

@@ -19,16 +19,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use distance::{Coordinates, CoordinatesError};
 use ipnet::IpNet;
-pub use latency::{RoundTrips, parse_latency_file, tiers_by_time};
+pub use latency::{RoundTrips, parse_latency_file, ranks_by_time};
 pub use layers::merge_layers;
 pub use mmdb::{DatabaseError, NetworkInfo, RecordSample, find_in_database, read_database, sample_records};
 pub use orderings::{
     ClientOrderings, ClientPosition, ClusterSite, GeoLocation, OTHER_REGION, OrderingId, RegionDistances,
-    UNKNOWN_LOCATION, tiers,
+    UNKNOWN_LOCATION, distance_ranks,
 };
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};
-pub use proximity::{Proximity, Tier};
+pub use proximity::{DistanceRank, Proximity};
 pub use regions::{aws_regions, cloud_region_coordinates, cloud_regions};
 pub use special::is_special_purpose;
 

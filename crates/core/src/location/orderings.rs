@@ -14,15 +14,15 @@ use super::prefixes::{LookupProgress, PrefixMap};
 use super::regions::cloud_region_coordinates;
 use crate::model::{AvailabilityZone, Region};
 
-/// Tier (distance class) of clusters in the client's availability zone. Lower tiers are nearer, see
-/// [`tiers`].
+/// Distance rank of clusters in the client's availability zone. Lower ranks are nearer, see
+/// [`distance_ranks`].
 pub const SAME_AVAILABILITY_ZONE: u8 = 1;
 pub const SAME_REGION: u8 = 2;
-/// First tier (distance class) of clusters in other regions. Farther clusters have higher tiers.
+/// First distance rank of clusters in other regions. Farther clusters have higher ranks.
 pub const OTHER_REGION: u8 = 3;
-/// Highest tier for clusters at a known distance. All more distant clusters share it. Clusters at an unknown
-/// distance are in the next tier.
-pub const MAX_DISTANCE_TIER: u8 = 62;
+/// Highest rank for clusters at a known distance. All more distant clusters share it. Clusters at an unknown
+/// distance are in the next rank.
+pub const MAX_DISTANCE_RANK: u8 = 62;
 
 /// Location of a client or cluster, as far as known.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -36,7 +36,7 @@ pub struct GeoLocation {
 /// Knowledge from which the order of the clusters for a client network follows.
 pub enum ClientPosition {
     Located(GeoLocation),
-    /// Tier of each cluster, from measured round-trip times.
+    /// Distance rank of each cluster, from measured round-trip times.
     Measured(Box<[u8]>),
 }
 
@@ -77,21 +77,25 @@ impl RegionDistances<'_> {
     }
 }
 
-/// Returns the tier (distance class) of each cluster as seen from a location. Lower tiers are nearer.
+/// Returns the distance rank of each cluster as seen from a location. Lower ranks are nearer.
 /// [`SAME_AVAILABILITY_ZONE`] and [`SAME_REGION`] are followed by other regions from [`OTHER_REGION`] on,
-/// ordered by distance. Sites at the same distance share a tier. Those at an unknown distance are one tier
+/// ordered by distance. Sites at the same distance share a rank. Those at an unknown distance are one rank
 /// behind the farthest.
-pub fn tiers(location: &GeoLocation, sites: &[ClusterSite<'_>], region_distances: &RegionDistances<'_>) -> Box<[u8]> {
+pub fn distance_ranks(
+    location: &GeoLocation,
+    sites: &[ClusterSite<'_>],
+    region_distances: &RegionDistances<'_>,
+) -> Box<[u8]> {
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     enum Near {
-        Tier(u8),
+        Rank(u8),
         Kilometers(u32),
         Unknown,
     }
     let near = |site: &ClusterSite<'_>| match site.region {
         Some(region) if location.region.as_ref() == Some(region) => {
             let shared = location.availability_zones.iter().any(|zone| site.availability_zones.contains(zone));
-            Near::Tier(if shared { SAME_AVAILABILITY_ZONE } else { SAME_REGION })
+            Near::Rank(if shared { SAME_AVAILABILITY_ZONE } else { SAME_REGION })
         }
         Some(region) => region_distances.distance(location, region).map_or(Near::Unknown, Near::Kilometers),
         None => Near::Unknown,
@@ -100,14 +104,14 @@ pub fn tiers(location: &GeoLocation, sites: &[ClusterSite<'_>], region_distances
     let mut steps: Vec<Near> = near.iter().filter(|near| matches!(near, Near::Kilometers(_))).copied().collect();
     steps.sort_unstable();
     steps.dedup();
-    let step = |n: usize| u8::try_from(n).unwrap_or(u8::MAX).saturating_add(OTHER_REGION).min(MAX_DISTANCE_TIER);
-    let tier = |near: &Near| match near {
-        Near::Tier(tier) => *tier,
+    let step = |n: usize| u8::try_from(n).unwrap_or(u8::MAX).saturating_add(OTHER_REGION).min(MAX_DISTANCE_RANK);
+    let rank = |near: &Near| match near {
+        Near::Rank(rank) => *rank,
         Near::Kilometers(_) => step(steps.partition_point(|step| step < near)),
         Near::Unknown if steps.is_empty() => OTHER_REGION,
         Near::Unknown => step(steps.len() - 1) + 1,
     };
-    near.iter().map(tier).collect()
+    near.iter().map(rank).collect()
 }
 
 /// Index of one preference order of the clusters (nearest first) in [`ClientOrderings::orderings`].
@@ -122,7 +126,7 @@ const FALLBACK: OrderingId = OrderingId(1);
 /// Map from client addresses to the order in which clients prefer the clusters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientOrderings {
-    /// Distinct orders of the clusters. Each has the tier (distance class) of every cluster. Tiers from
+    /// Distinct orders of the clusters. Each has the rank of every cluster. Ranks from
     /// [`OTHER_REGION`] on are renumbered without gaps, because only their order matters.
     orderings: Vec<Box<[u8]>>,
     /// Maps from IP prefixes to preference orders of the clusters. Index 0 is for source addresses, and index 1 for EDNS
@@ -148,13 +152,13 @@ impl ClientOrderings {
     ) -> ClientOrderings {
         let mut interner = OrderingInterner::new(sites.len());
         // The fallback can change, so it does not share its number with an equal order.
-        interner.orderings.extend(fallback.map(ranks));
+        interner.orderings.extend(fallback.map(without_gaps));
         let mut numbered = Vec::new();
         let mut omitted_prefixes = 0;
         for (net, position) in locations {
             let ordering = match position {
                 ClientPosition::Located(location) => interner.ordering(&location, sites, region_distances),
-                ClientPosition::Measured(tiers) => interner.number(&tiers),
+                ClientPosition::Measured(ranks) => interner.number(&ranks),
             };
             match ordering {
                 Some(ordering) => numbered.push((net, ordering)),
@@ -173,12 +177,12 @@ impl ClientOrderings {
 
     /// Replaces the fallback with which the map was [built](ClientOrderings::build).
     pub fn set_fallback(&mut self, fallback: &[u8]) {
-        self.orderings[usize::from(FALLBACK.0)] = ranks(fallback);
+        self.orderings[usize::from(FALLBACK.0)] = without_gaps(fallback);
     }
 
-    /// Returns each distinct preference order, as the tier (distance class) of every cluster.
+    /// Returns each distinct preference order, as the distance rank of every cluster.
     pub fn orderings(&self) -> impl Iterator<Item = &[u8]> {
-        self.orderings.iter().map(|tiers| &**tiers)
+        self.orderings.iter().map(|ranks| &**ranks)
     }
 
     /// Reports whether clients at different locations prefer the clusters in different orders.
@@ -220,7 +224,7 @@ impl ClientOrderings {
 
     /// Returns the map's size in bytes.
     pub fn memory_size(&self) -> usize {
-        let orderings: usize = self.orderings.iter().map(|tiers| tiers.len() + size_of::<Box<[u8]>>()).sum();
+        let orderings: usize = self.orderings.iter().map(|ranks| ranks.len() + size_of::<Box<[u8]>>()).sum();
         let [exact, subnets] = &self.prefixes;
         let others = if Arc::ptr_eq(exact, subnets) { 0 } else { subnets.memory_size() };
         orderings + exact.memory_size() + others
@@ -258,15 +262,15 @@ impl OrderingInterner {
         if let Some(known) = self.locations.get(&key) {
             return *known;
         }
-        let number = self.number(&tiers(location, sites, region_distances));
+        let number = self.number(&distance_ranks(location, sites, region_distances));
         self.locations.insert(key, number);
         number
     }
 
-    /// Returns the number of the order that these tiers give; `None` if no number is left.
-    fn number(&mut self, tiers: &[u8]) -> Option<u16> {
+    /// Returns the number of the order that these distance ranks give; `None` if no number is left.
+    fn number(&mut self, ranks: &[u8]) -> Option<u16> {
         let orderings = &mut self.orderings;
-        *self.numbers.entry(ranks(tiers)).or_insert_with_key(|order| {
+        *self.numbers.entry(without_gaps(ranks)).or_insert_with_key(|order| {
             let number = u16::try_from(orderings.len()).ok().filter(|number| *number <= PrefixMap::MAX_VALUE)?;
             orderings.push(order.clone());
             Some(number)
@@ -274,11 +278,11 @@ impl OrderingInterner {
     }
 }
 
-/// Renumbers tiers (distance classes of clusters) so that they have no gaps and keep their order.
-fn ranks(tiers: &[u8]) -> Box<[u8]> {
-    let mut steps = tiers.to_vec();
+/// Renumbers distance ranks so that they have no gaps and keep their order.
+fn without_gaps(ranks: &[u8]) -> Box<[u8]> {
+    let mut steps = ranks.to_vec();
     steps.sort_unstable();
     steps.dedup();
-    let rank = |tier: &u8| OTHER_REGION + steps.partition_point(|step| step < tier) as u8;
-    tiers.iter().map(rank).collect()
+    let renumber = |rank: &u8| OTHER_REGION + steps.partition_point(|step| step < rank) as u8;
+    ranks.iter().map(renumber).collect()
 }

@@ -6,7 +6,7 @@ use super::Band;
 use super::order::AddressOrder;
 use super::selection::CandidateState;
 use crate::load::Shedding;
-use crate::location::{Proximity, Tier};
+use crate::location::{DistanceRank, Proximity};
 use crate::model::ClusterId;
 use crate::table::ServiceEntry;
 use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, flag};
@@ -58,7 +58,7 @@ impl VisibleCandidate {
             entry.pods(at.get()).addresses()
         } else if proximity.reaches_pods && candidate.has(flag::HEADLESS) {
             AddressSpans::default()
-        } else if proximity.tier == Tier::OWN_CLUSTER && !candidate.is_behind_gateway() {
+        } else if proximity.distance == DistanceRank::OWN_CLUSTER && !candidate.is_behind_gateway() {
             candidate.cluster_ips()
         } else {
             if candidate.has_ingress_details() {
@@ -67,7 +67,7 @@ impl VisibleCandidate {
             candidate.ingress()
         };
         let state = CandidateState {
-            band: Band::new(proximity.tier, false),
+            band: Band::new(proximity.distance, false),
             ready: pods.is_some() || candidate.has(flag::READY),
             drained: candidate.weight() == 0,
             // Clients resolve an alias for both families.

@@ -1,6 +1,6 @@
 //! Bands, and the rules that select the candidates for an answer. All functions are pure.
 
-use crate::location::Tier;
+use crate::location::DistanceRank;
 use crate::settings::FamilyRule;
 use crate::table::entry::PerFamily;
 
@@ -10,19 +10,19 @@ use crate::table::entry::PerFamily;
 pub struct Band(u8);
 
 impl Band {
-    pub const COUNT: u8 = 2 * Tier::COUNT;
+    pub const COUNT: u8 = 2 * DistanceRank::COUNT;
     /// Band of the client's own cluster, unless that is overloaded or suspect.
     pub const OWN_CLUSTER: Band = Band(0);
 
-    /// Returns the preference group of clusters in a distance class (`tier`). Overloaded clusters come after all others.
+    /// Returns the preference group of clusters in a distance rank. Overloaded clusters come after all others.
     #[inline]
-    pub fn new(tier: Tier, overloaded: bool) -> Band {
-        Band(tier.number() | if overloaded { Tier::COUNT } else { 0 })
+    pub fn new(distance: DistanceRank, overloaded: bool) -> Band {
+        Band(distance.number() | if overloaded { DistanceRank::COUNT } else { 0 })
     }
 
     /// Returns the preference group with the same distance as this one, for overloaded clusters or for normal ones.
     pub fn overloaded(self, overloaded: bool) -> Band {
-        Band::new(Tier::new(self.0 % Tier::COUNT), overloaded)
+        Band::new(DistanceRank::new(self.0 % DistanceRank::COUNT), overloaded)
     }
 
     /// Returns the preference group that is `steps` places less preferred than this one, or the last possible group.
@@ -31,7 +31,7 @@ impl Band {
     }
 
     pub fn is_overloaded(self) -> bool {
-        self.0 >= Tier::COUNT
+        self.0 >= DistanceRank::COUNT
     }
 
     #[inline]
@@ -187,7 +187,7 @@ pub struct CandidateSummary {
     /// Combinations of readiness and availability among the clusters with an IPv4 address. `ipv6` has the same for IPv6.
     ipv4: CandidateKinds,
     ipv6: CandidateKinds,
-    /// Distances from the client at which clusters have addresses, one bit per `Tier`. The first word covers the clusters
+    /// Distances from the client at which clusters have addresses, one bit per `DistanceRank`. The first word covers the clusters
     /// with normal load, the second word the overloaded clusters.
     bands: [u64; 2],
     /// True if reported load changes the order or the weights of the clusters.
@@ -250,7 +250,7 @@ impl CandidateSummary {
 
     #[inline]
     fn add_band(&mut self, band: Band) {
-        self.bands[usize::from(band.0 / Tier::COUNT)] |= 1 << (band.0 % Tier::COUNT);
+        self.bands[usize::from(band.0 / DistanceRank::COUNT)] |= 1 << (band.0 % DistanceRank::COUNT);
     }
 
     #[inline]
@@ -275,7 +275,7 @@ impl CandidateSummary {
             } else if overloaded != 0 {
                 let next = overloaded.trailing_zeros() as u8;
                 overloaded &= overloaded - 1;
-                Band(Tier::COUNT | next)
+                Band(DistanceRank::COUNT | next)
             } else {
                 return None;
             };
@@ -328,7 +328,7 @@ mod tests {
     /// IPv6 that is down.
     fn candidates(list: &[&'static str]) -> Vec<NamedCandidate> {
         let state = |text: &'static str| CandidateState {
-            band: Band::new(Tier::ELSEWHERE, false),
+            band: Band::new(DistanceRank::ELSEWHERE, false),
             ready: text.contains('r'),
             drained: text.contains('d'),
             ipv4: text.contains(['4', 'x']),
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn bands_without_addresses_are_omitted() {
-        let band = |tier, overloaded| Band::new(Tier::new(tier), overloaded);
+        let band = |distance, overloaded| Band::new(DistanceRank::new(distance), overloaded);
         let mut summary = CandidateSummary::default();
         assert_eq!(summary.bands().next(), None);
         for (band, ipv4) in [
@@ -440,7 +440,7 @@ mod tests {
             });
         }
         let expected = [(0, false), (3, false), (63, false), (0, true), (63, true)]
-            .map(|(tier, overloaded)| band(tier, overloaded));
+            .map(|(distance, overloaded)| band(distance, overloaded));
         assert_eq!(summary.bands().collect::<Vec<_>>(), expected);
     }
 }

@@ -17,7 +17,7 @@ use ranked::{band_length, group_length, sort};
 use super::targets::{PRIORITY_STEP, WeightScale};
 use super::{ServiceView, SrvNumbers, TargetName};
 use crate::load::Shedding;
-use crate::location::Tier;
+use crate::location::DistanceRank;
 use crate::model::ClusterId;
 use crate::random::{Draws, Random, SmallDraws};
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
@@ -42,10 +42,14 @@ impl ServiceView<'_> {
     ) -> &'i mut [RankedAddress] {
         let ranked = &mut ranked[..self.entry.len().min(MAX_UNIFORM_CANDIDATES)];
         for (n, (address, (cluster, addresses))) in ranked.iter_mut().zip(self.entry.uniform_candidates()).enumerate() {
-            let tier = self.proximities[cluster.index()].tier;
+            let distance = self.proximities[cluster.index()].distance;
             // The ingress address is stored before the clusterIP.
             let [ingress, cluster_ip] = [addresses as u32, (addresses >> 32) as u32];
-            *address = RankedAddress::new(tier, n, if tier == Tier::OWN_CLUSTER { cluster_ip } else { ingress });
+            *address = RankedAddress::new(
+                distance,
+                n,
+                if distance == DistanceRank::OWN_CLUSTER { cluster_ip } else { ingress },
+            );
         }
         ranked
     }

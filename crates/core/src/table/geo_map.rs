@@ -9,8 +9,8 @@ use ipnet::IpNet;
 use super::{AnswerTable, Retired};
 use crate::latency::ClusterTimes;
 use crate::location::{
-    ClientOrderings, ClientPosition, GeoLocation, LookupProgress, OrderingId, Proximity, RoundTrips, Tier,
-    UNKNOWN_LOCATION, merge_layers, tiers_by_time,
+    ClientOrderings, ClientPosition, DistanceRank, GeoLocation, LookupProgress, OrderingId, Proximity, RoundTrips,
+    UNKNOWN_LOCATION, merge_layers, ranks_by_time,
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
@@ -50,8 +50,8 @@ impl GeoMap {
         places: GeoLayer,
         databases: Vec<GeoLayer>,
     ) -> GeoMap {
-        let tiers = |times: RoundTrips| tiers_by_time(&times, config.clusters.len());
-        let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(tiers(times)))).collect();
+        let ranks = |times: RoundTrips| ranks_by_time(&times, config.clusters.len());
+        let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(ranks(times)))).collect();
         let located = |layer: GeoLayer| layer.into_iter().map(|(net, at)| (net, ClientPosition::Located(at))).collect();
         let mut operator = places;
         operator.extend(inline_places(config));
@@ -208,14 +208,18 @@ impl GeoMapPublisher {
 /// Most resolvers prefer the name server that responds fastest, so they are probably near the instance that they ask.
 fn own_order(config: &Config, times: &ClusterTimes) -> Option<Box<[u8]>> {
     let own = config.cluster_of_resolvers()?;
-    let mut tiers = times.tiers(config, own);
-    tiers[own.index()] = Tier::OWN_CLUSTER.number();
-    Some(tiers)
+    let mut ranks = times.distance_ranks(config, own);
+    ranks[own.index()] = DistanceRank::OWN_CLUSTER.number();
+    Some(ranks)
 }
 
 /// Returns the proximities of all orders, one after the other.
 fn proximities(orderings: &ClientOrderings) -> Box<[Proximity]> {
-    orderings.orderings().flatten().map(|&tier| Proximity { tier: Tier::new(tier), reaches_pods: false }).collect()
+    orderings
+        .orderings()
+        .flatten()
+        .map(|&distance| Proximity { distance: DistanceRank::new(distance), reaches_pods: false })
+        .collect()
 }
 
 /// Returns how near each cluster is to the clients of each view. For the external view, the result applies to clients whose
@@ -223,15 +227,19 @@ fn proximities(orderings: &ClientOrderings) -> Box<[Proximity]> {
 pub(super) fn view_proximities(config: &Config, times: &ClusterTimes) -> Box<[Box<[Proximity]>]> {
     let of_view = |view| {
         let View::Internal(own) = view else {
-            return config.clusters.iter().map(|_| Proximity { tier: Tier::ELSEWHERE, reaches_pods: false }).collect();
+            return config
+                .clusters
+                .iter()
+                .map(|_| Proximity { distance: DistanceRank::ELSEWHERE, reaches_pods: false })
+                .collect();
         };
         let network = &config.cluster(own).network;
-        let proximity = |((id, cluster), tier): ((ClusterId, &ClusterConfig), u8)| {
+        let proximity = |((id, cluster), distance): ((ClusterId, &ClusterConfig), u8)| {
             let (is_own, same_network) = (id == own, network.is_some() && *network == cluster.network);
-            let tier = if is_own { Tier::OWN_CLUSTER } else { Tier::new(tier) };
-            Proximity { tier, reaches_pods: same_network || is_own }
+            let distance = if is_own { DistanceRank::OWN_CLUSTER } else { DistanceRank::new(distance) };
+            Proximity { distance, reaches_pods: same_network || is_own }
         };
-        config.clusters_with_ids().zip(times.tiers(config, own)).map(proximity).collect()
+        config.clusters_with_ids().zip(times.distance_ranks(config, own)).map(proximity).collect()
     };
     config.views().into_iter().map(of_view).collect()
 }

@@ -83,7 +83,7 @@ pub struct AnswerTable {
     /// For each `ClusterId`, the view that answers clients inside that cluster. The default is the external view.
     internal_views: Box<[ViewIndex]>,
     /// Reachability of each cluster for the clients of each view, indexed by view and then by `ClusterId`. It decides which
-    /// names exist in a view. Answers use the tiers in `geo_map`, which follow the measured times.
+    /// names exist in a view. Answers use the distance ranks in `geo_map`, which follow the measured times.
     proximities: Box<[Box<[Proximity]>]>,
     /// Map from a client's address to the cluster that it is in, built from the clusters' client CIDRs.
     clients: ClientTable,

@@ -95,7 +95,7 @@ impl MeasuringInstance {
     pub fn bands_and_scope(&self, view: View, address: ClientAddress<'_>) -> (Vec<Vec<usize>>, u8) {
         self.reader.with(|table| {
             let context = table.client_context(view, || address);
-            let mut clusters = Vec::from_iter(context.proximities().iter().map(|near| near.tier).zip(0..));
+            let mut clusters = Vec::from_iter(context.proximities().iter().map(|near| near.distance).zip(0..));
             clusters.sort();
             let bands = clusters.chunk_by(|one, other| one.0 == other.0);
             (bands.map(|band| band.iter().map(|(_, cluster)| *cluster).collect()).collect(), context.scope())

@@ -192,9 +192,9 @@ fn the_load_of_a_cluster_affects_all_its_services() {
     }
 }
 
-/// Checks that an unresponsive cluster is sorted behind the others of its tier, but not behind farther tiers.
+/// Checks that an unresponsive cluster is sorted behind the others of its distance rank, but not behind farther ranks.
 #[test]
-fn an_unresponsive_cluster_is_last_in_its_tier() {
+fn an_unresponsive_cluster_is_last_in_its_band() {
     for plain in [true, false] {
         let mut server = start_server(AnswerMode::Ordered, plain);
         server.publisher.set_unresponsive(ClusterId(1), true);
@@ -209,7 +209,7 @@ fn an_unresponsive_cluster_is_last_in_its_tier() {
         assert_eq!(clusters(&answer_order(&mut server, C0, RecordType::A)), [0, 1, 3, 2]);
         publish_shedding(&mut server, plain, [OVERLOADED; 4]);
         assert_eq!(clusters(&answer_order(&mut server, C0, RecordType::A)), [0, 2, 1, 3]);
-        // Two unresponsive clusters of one tier are in random order.
+        // Two unresponsive clusters of one distance rank are in random order.
         server.publisher.set_unresponsive(ClusterId(2), true);
         publish_shedding(&mut server, plain, [UNLOADED; 4]);
         let second = |server: &mut TestServer| clusters(&answer_order(server, C0, RecordType::A))[1];

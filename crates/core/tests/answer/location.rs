@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
-use signpost_core::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, tiers};
+use signpost_core::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, distance_ranks};
 use signpost_core::model::{AvailabilityZone, Region, View};
 use signpost_core::settings::{AnswerMode, ClusterConfig, Config, LocationConfig, PlaceList};
 use signpost_core::table::GeoMap;
@@ -201,7 +201,7 @@ proptest! {
                 },
                 None => GeoLocation::default(),
             };
-            let tiers = tiers(&location, &sites, &region_distances);
+            let ranks = distance_ranks(&location, &sites, &region_distances);
             let query = TestQuery::new(&format!("_client._tcp.svc.ns.{ZONE}"), 33).edns(1232).to_vec();
             let (answer, _) = server.exchange_from(client, View::External, Transport::Udp, &query).unwrap();
             let message = Message::from_vec(&answer).unwrap();
@@ -210,10 +210,10 @@ proptest! {
                 RData::SRV(srv) => (srv.target.to_string(), srv.priority),
                 other => panic!("{other}"),
             }).collect();
-            prop_assert_eq!(priorities.len(), tiers.len());
+            prop_assert_eq!(priorities.len(), ranks.len());
             let priority = |n: usize| priorities[&format!("c{n}.svc.ns.{ZONE}.")];
-            for (one, other) in (0..tiers.len()).flat_map(|a| (0..tiers.len()).map(move |b| (a, b))) {
-                prop_assert_eq!(priority(one).cmp(&priority(other)), tiers[one].cmp(&tiers[other]));
+            for (one, other) in (0..ranks.len()).flat_map(|a| (0..ranks.len()).map(move |b| (a, b))) {
+                prop_assert_eq!(priority(one).cmp(&priority(other)), ranks[one].cmp(&ranks[other]));
             }
         }
     }
@@ -236,19 +236,19 @@ proptest! {
             availability_zones: vec![AvailabilityZone("az-1".into())],
             coordinates: (!has_region).then(|| Coordinates::new(latitude, longitude).unwrap()),
         };
-        let all = tiers(&location, &sites, &region_distances);
+        let all = distance_ranks(&location, &sites, &region_distances);
         let removed = removed.index(sites.len());
         let without = |list: &[u8]| -> Vec<u8> { [&list[..removed], &list[removed + 1..]].concat() };
         let mut others = sites.clone();
         others.remove(removed);
-        let (before, after) = (without(&all), tiers(&location, &others, &region_distances));
+        let (before, after) = (without(&all), distance_ranks(&location, &others, &region_distances));
         for (one, other) in (0..after.len()).flat_map(|a| (0..after.len()).map(move |b| (a, b))) {
             prop_assert_eq!(before[one].cmp(&before[other]), after[one].cmp(&after[other]));
         }
-        // Clusters in the client's region precede all others; only their availability zones differ in tier.
+        // Clusters in the client's region precede all others; only their availability zones differ in distance rank.
         if let Some(here) = &location.region {
-            for (site, tier) in sites.iter().zip(&all) {
-                prop_assert_eq!(site.region == Some(here), *tier < 3);
+            for (site, distance) in sites.iter().zip(&all) {
+                prop_assert_eq!(site.region == Some(here), *distance < 3);
             }
         }
     }

@@ -6,7 +6,7 @@
 
 use std::fmt::{self, Write as _};
 
-use crate::location::Tier;
+use crate::location::DistanceRank;
 use crate::names::NameLabels;
 use crate::routing::{Band, Scratch, ServiceView, VisibleCandidate};
 use crate::table::entry::flag;
@@ -78,14 +78,14 @@ fn describe(
         None => write!(text, "band=none")?,
     }
     let name = std::str::from_utf8(view.cluster_name(candidate.cluster)).unwrap_or_default();
-    let tier = match view.proximities[candidate.cluster.index()].tier {
-        Tier::OWN_CLUSTER => "own-cluster",
-        Tier::SAME_AVAILABILITY_ZONE => "same-availability-zone",
-        Tier::SAME_REGION => "same-region",
+    let distance = match view.proximities[candidate.cluster.index()].distance {
+        DistanceRank::OWN_CLUSTER => "own-cluster",
+        DistanceRank::SAME_AVAILABILITY_ZONE => "same-availability-zone",
+        DistanceRank::SAME_REGION => "same-region",
         _ => "region",
     };
     let weight = if candidate.state.drained { 0 } else { candidate.weight };
-    write!(text, " cluster={name} tier={tier} weight={weight}")?;
+    write!(text, " cluster={name} distance={distance} weight={weight}")?;
     write!(text, " shed={}%", u32::from(candidate.shedding.fraction) * 100 / 255)?;
     let cluster_state = &view.cluster_states[candidate.cluster.index()];
     let words = [

@@ -2,7 +2,7 @@
 
 use std::hint::cold_path;
 
-use crate::location::Tier;
+use crate::location::DistanceRank;
 use crate::routing::candidate::UNRESPONSIVE_PENALTY;
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 
@@ -16,13 +16,13 @@ pub struct RankedAddress(u64);
 const UNRESPONSIVE: u64 = 1 << 48;
 
 impl RankedAddress {
-    /// Packs an IPv4 `address` (little-endian) with its cluster's distance (`tier`) and position in the service (`index`).
+    /// Packs an IPv4 `address` (little-endian) with its cluster's distance and position in the service (`index`).
     #[inline(always)]
-    pub(super) fn new(tier: Tier, index: usize, address: u32) -> RankedAddress {
-        RankedAddress(u64::from(tier.number()) << 49 | (index as u64) << 32 | u64::from(address))
+    pub(super) fn new(distance: DistanceRank, index: usize, address: u32) -> RankedAddress {
+        RankedAddress(u64::from(distance.number()) << 49 | (index as u64) << 32 | u64::from(address))
     }
 
-    /// Returns the band (preference group): the cluster's distance class, or a higher number if it is overloaded.
+    /// Returns the band (preference group): the cluster's distance rank, or a higher number if it is overloaded.
     #[inline(always)]
     pub(super) fn band(self) -> u64 {
         self.0 >> 49
@@ -38,7 +38,7 @@ impl RankedAddress {
     /// Marks the cluster as overloaded, so that its address sorts behind those of all clusters that are not.
     #[inline(always)]
     pub(super) fn overloaded(self) -> RankedAddress {
-        RankedAddress(self.0 | u64::from(Tier::COUNT) << 49)
+        RankedAddress(self.0 | u64::from(DistanceRank::COUNT) << 49)
     }
 
     pub(super) fn unresponsive(self) -> RankedAddress {
@@ -138,7 +138,7 @@ mod tests {
     fn addresses_are_sorted_by_rank_and_keep_their_order_within_a_rank() {
         let mut random = Random::new(5);
         for round in 0..2_000 {
-            let address = |n| RankedAddress::new(Tier::new(random.below(4) as u8), n, random.below(3));
+            let address = |n| RankedAddress::new(DistanceRank::new(random.below(4) as u8), n, random.below(3));
             let mut ranked: Vec<RankedAddress> = (0..round % (MAX_UNIFORM_CANDIDATES + 1)).map(address).collect();
             // `sort_by_key` is stable.
             let mut expected = ranked.clone();

@@ -4,7 +4,7 @@ use std::num::NonZero;
 
 use super::{ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, HEALTH_AT, PORTS_AT, UNREADY, u16_at, u32_at};
 use crate::load::Shedding;
-use crate::location::{Proximity, Tier};
+use crate::location::{DistanceRank, Proximity};
 use crate::model::ClusterId;
 
 /// Decoder for the fixed-size fields of a candidate, which is usually one cluster that has the service.
@@ -122,7 +122,7 @@ impl CandidateEntry {
     /// Reports whether a client's answers may contain this candidate. `proximity`: how near its cluster is to the client.
     #[inline]
     pub fn is_visible_from(self, proximity: Proximity) -> bool {
-        proximity.tier == Tier::OWN_CLUSTER
+        proximity.distance == DistanceRank::OWN_CLUSTER
             || proximity.reaches_pods && self.has(flag::HEADLESS)
             || self.has(flag::EXPOSED)
     }

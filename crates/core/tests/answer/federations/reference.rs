@@ -51,7 +51,7 @@ fn may_publish(cluster: &ClusterConfig, view: View, address: IpAddr) -> bool {
 /// Backend of a cluster as one view sees it.
 struct VisibleBackend<'a> {
     cluster: &'a str,
-    tier: u8,
+    distance: u8,
     ready: bool,
     weight: u16,
     addresses: Vec<IpAddr>,
@@ -114,18 +114,18 @@ fn visible_backend<'a>(
     clusters: &'a [ClusterConfig],
 ) -> Option<VisibleBackend<'a>> {
     let there = &clusters[backend.cluster.index()];
-    let (own, tier, network) = match view {
+    let (own, distance, network) = match view {
         View::External => (false, 3, false),
         View::Internal(id) => {
             let here = &clusters[id.index()];
             let azs: BTreeSet<_> = here.availability_zones.iter().collect();
-            let tier = match () {
+            let distance = match () {
                 () if id == backend.cluster => 0,
                 () if here.region.is_none() || here.region != there.region => 3,
                 () if there.availability_zones.iter().any(|az| azs.contains(az)) => 1,
                 () => 2,
             };
-            (id == backend.cluster, tier, here.network.is_some() && here.network == there.network)
+            (id == backend.cluster, distance, here.network.is_some() && here.network == there.network)
         }
     };
     let headless = backend.cluster_address == ClusterAddress::Headless;
@@ -141,7 +141,7 @@ fn visible_backend<'a>(
     addresses.dedup();
     let (ready, ports) = (backend.ready || !pods.is_empty(), Vec::new());
     let weight = backend_weight(backend, there);
-    Some(VisibleBackend { cluster: there.name.as_str(), tier, ready, weight, addresses, ports, pods })
+    Some(VisibleBackend { cluster: there.name.as_str(), distance, ready, weight, addresses, ports, pods })
 }
 
 /// Returns the weight of a backend: the annotated percentage of the cluster's weight, rounded up.
@@ -208,7 +208,7 @@ fn add_service(
     let available = || with_address.iter().filter(|s| s.ready && s.weight > 0);
     let [only_ipv4, only_ipv6] = [true, false].map(|v4| available().any(|s| !has(s, !v4)));
     // A client inside a working cluster gets only the families of that cluster, and no IPv6 address of another one.
-    let own = available().find(|s| s.tier == 0 && s.pods.is_empty());
+    let own = available().find(|s| s.distance == 0 && s.pods.is_empty());
     let existing = [ipv4, ipv6 && (families == FamilyRule::Any || !only_ipv4 || only_ipv6)];
     let answered = [0, 1].map(|i| existing[i] && own.is_none_or(|own| has(own, i == 0)));
     let mut service_name = ExpectedName { pending: answered != existing, ..ExpectedName::default() };
@@ -223,7 +223,7 @@ fn add_service(
             for s in &list {
                 for address in s.addresses.iter().filter(|a| a.is_ipv4() == v4) {
                     let band = set.entry(address.to_string()).or_insert(usize::MAX);
-                    *band = bands[&s.tier].min(*band);
+                    *band = bands[&s.distance].min(*band);
                 }
             }
             let best = set.values().filter(|band| Some(*band) == set.values().min()).count();
@@ -273,15 +273,15 @@ fn srv_records(
     let mut set = BTreeMap::new();
     for s in list {
         let record = |host: &str, port: &Port| {
-            let (priority, weight) = (10 * bands[&s.tier], srv_weight(s.weight.max(1).into(), &weights));
+            let (priority, weight) = (10 * bands[&s.distance], srv_weight(s.weight.max(1).into(), &weights));
             format!("{priority} {weight} {} {host}{}.{name}.{ZONE}.", port.number, s.cluster)
         };
         if s.pods.is_empty() {
-            set.extend(s.ports.iter().filter(|p| wanted(p)).map(|p| (record("", p), bands[&s.tier])));
+            set.extend(s.ports.iter().filter(|p| wanted(p)).map(|p| (record("", p), bands[&s.distance])));
         }
         for pod in s.pods {
             let host = format!("{}.", pod.hostname);
-            set.extend(pod.ports.iter().filter(|p| wanted(p)).map(|p| (record(&host, p), bands[&s.tier])));
+            set.extend(pod.ports.iter().filter(|p| wanted(p)).map(|p| (record(&host, p), bands[&s.distance])));
         }
     }
     set
@@ -300,8 +300,8 @@ fn port_list<'a>(s: &VisibleBackend<'a>) -> Vec<&'a Port> {
 }
 
 fn bands(list: &[&VisibleBackend<'_>]) -> BTreeMap<u8, usize> {
-    let tiers: BTreeSet<u8> = list.iter().map(|s| s.tier).collect();
-    tiers.into_iter().enumerate().map(|(rank, tier)| (tier, rank)).collect()
+    let ranks: BTreeSet<u8> = list.iter().map(|s| s.distance).collect();
+    ranks.into_iter().enumerate().map(|(rank, distance)| (distance, rank)).collect()
 }
 
 fn by_family(addresses: &[IpAddr]) -> BTreeMap<u16, BTreeMap<String, usize>> {
