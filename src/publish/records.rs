@@ -142,7 +142,7 @@ type Selected<'a> = (&'a CandidateExplanation, Vec<IpAddr>);
 fn select<'a>(service: &'a ServiceExplanation, v4: bool, unconfirmed: &[IpAddr]) -> Vec<Selected<'a>> {
     let with = |omits_doubtful: bool| {
         let addresses = |candidate: &'a CandidateExplanation| {
-            let view = candidate.view.as_ref().filter(|view| view.returned[usize::from(!v4)])?;
+            let view = candidate.view.as_ref().filter(|_| candidate.role.omission(v4).is_none())?;
             let is_doubtful = |address| view.suspect || candidate.mass_unready || unconfirmed.contains(address);
             let family = view.addresses.iter().filter(|address| address.is_ipv4() == v4);
             let addresses: Vec<IpAddr> =

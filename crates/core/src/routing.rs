@@ -11,6 +11,7 @@
 //!    of the selected candidates. `limits.rs` decides how many addresses an answer has. The order comes from `order.rs`,
 //!    or from `affinity.rs` with session affinity.
 //!
+//! Steps 1 and 2 return an [`Omission`] for each candidate that they omit. `role.rs` collects these for explanations.
 //! `uniform.rs` computes the same results in fewer steps for the fast path.
 //!
 //! Routing runs for each answer, so that a change of a whole cluster requires no change of its services' entries. It
@@ -25,6 +26,7 @@ mod bindings;
 mod candidate;
 mod limits;
 mod order;
+mod role;
 mod selection;
 mod targets;
 mod uniform;
@@ -34,8 +36,10 @@ pub(crate) use addresses::AddressSource;
 pub(crate) use alias::TieBreaker;
 pub(crate) use bindings::MAX_HINTS;
 pub(crate) use candidate::VisibleCandidate;
-pub use selection::Band;
+pub use role::CandidateRole;
+pub(crate) use role::CandidateRoles;
 pub(crate) use selection::Selection;
+pub use selection::{Band, Omission};
 pub(crate) use targets::{RequestedPorts, SrvNumbers, TargetName, Targets};
 pub(crate) use uniform::{CandidateLoads, EqualCandidates, RankedAddress, RankedGateways, UniformTargets};
 pub(crate) use view::{Scratch, ServiceView};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::{DistanceRank, GeoLocation};
 use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Label, Note, Region};
-use signpost_core::routing::Band;
+use signpost_core::routing::Omission;
 use signpost_core::settings::Config;
 
 use crate::report::client::ExplainRequest;
@@ -117,21 +117,19 @@ pub(super) fn explain_candidates(
     message: &Message,
     known: Option<&ClusterNotes<'_>>,
 ) -> Vec<ExplainedCandidate> {
-    let included = IncludedCandidates::new(service);
     let answer = AnswerTargets::new(service, request, message);
     let mut candidates: Vec<&CandidateExplanation> = service.candidates.iter().collect();
     candidates.sort_by_key(|candidate| {
-        let (band, view) = (included.band_number(candidate), candidate.view.as_ref());
+        let (band, view) = (candidate.role.band.ok(), candidate.view.as_ref());
         (band.is_none(), band, view.is_some_and(|v| v.unresponsive), &candidate.name)
     });
-    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, &included, &answer, known)).collect()
+    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, &answer, known)).collect()
 }
 
 fn explain_candidate(
     config: &Config,
     candidate: &CandidateExplanation,
     origin: &ClientOrigin,
-    included: &IncludedCandidates,
     answer: &AnswerTargets,
     known: Option<&ClusterNotes<'_>>,
 ) -> ExplainedCandidate {
@@ -161,32 +159,29 @@ fn explain_candidate(
     });
     // If no cluster is ready for a host name, the table marks those with endpoints as ready.
     let ready = candidate.ready && backend.is_none_or(|backend| backend.grade() != Grade::Doubtful);
-    let no_address = note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned());
-    let band = included.band_number(candidate);
-    let mut reason = match band {
-        Some(band) => band_reason(candidate, band, distance, (!ready).then_some(&unready)),
-        None => format!("omitted: {}", omission(candidate, included, &no_address, &unready)),
+    let no_address = match candidate.headless {
+        true => "no ready pod".to_owned(),
+        false => note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned()),
+    };
+    let (band, text) = (candidate.role.band.ok(), |omission| omission_text(omission, &no_address, &unready));
+    let mut reason = match candidate.role.band {
+        Ok(band) => band_reason(candidate, band, distance, (!ready).then_some(&unready)),
+        Err(omission) => format!("omitted: {}", text(omission)),
     };
     if band.is_some() && !aliases.is_empty() {
         reason += "; hostname of its load balancer instead of addresses";
     }
-    if band.is_some()
-        && returned.is_empty()
-        && returned_aliases.is_empty()
-        && let Some(wants_ipv4) = answer.wants_ipv4
-    {
-        if answer.one_cluster_per_answer {
-            reason += "; not returned: a CNAME allows one cluster per answer";
-        } else if addresses.iter().any(|address| address.is_ipv4() == wants_ipv4) {
-            reason += match answer.is_only_own_cluster && candidate.distance != DistanceRank::OWN_CLUSTER {
-                true => "; not returned: the client might prefer it to its own cluster (RFC 6724)",
-                false => "; not returned: limited by the answer mode or maxAnswers",
-            };
-        }
-    }
+    let is_missing = band.is_some() && returned.is_empty() && returned_aliases.is_empty();
+    let cause = answer.wants_ipv4.filter(|_| is_missing).and_then(|v4| match candidate.role.omission(v4) {
+        Some(Omission::NoAddress) => None,
+        Some(omission) => Some(text(omission)),
+        None if answer.one_cluster_per_answer => Some("a CNAME allows one cluster per answer"),
+        None => Some("limited by the answer mode or maxAnswers").filter(|_| !answer.addresses.is_empty()),
+    });
+    reason.extend(cause.map(|cause| format!("; not returned: {cause}")));
     ExplainedCandidate {
         cluster: candidate.name.clone(),
-        band,
+        band: band.map(usize::from),
         reason,
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         distance: distance.to_owned(),
@@ -207,49 +202,6 @@ fn explain_candidate(
     }
 }
 
-/// Summary of the candidates (backends) that the answer can contain, used to explain why the others are omitted.
-struct IncludedCandidates {
-    /// True if records of the zone file are answered instead of any backend.
-    is_static: bool,
-    /// Bands (groups of equally preferred clusters) that have backends in answers, best first.
-    bands: Vec<Band>,
-    any_ready: bool,
-    any_undrained: bool,
-    /// True if the client's own cluster has a ServiceImport for the service, which then replaces all other backends.
-    any_import: bool,
-    /// True if at least one of these backends has an address family that is not down.
-    any_up: bool,
-}
-
-impl IncludedCandidates {
-    fn new(service: &ServiceExplanation) -> IncludedCandidates {
-        let included = || service.candidates.iter().filter(|c| !service.is_static && is_selected(c));
-        let views = || included().filter_map(|c| c.view.as_ref());
-        let mut bands: Vec<Band> = views().map(|view| view.band).collect();
-        bands.sort();
-        bands.dedup();
-        IncludedCandidates {
-            is_static: service.is_static,
-            bands,
-            any_ready: included().any(|c| c.ready),
-            any_undrained: included().any(|c| c.weight > 0),
-            any_import: service.candidates.iter().any(|c| c.import && c.view.is_some()),
-            any_up: views().any(|view| view.down.contains(&false)),
-        }
-    }
-
-    /// Returns the rank, from 1, of the candidate's group of equally preferred clusters, or `None` if it is omitted.
-    fn band_number(&self, candidate: &CandidateExplanation) -> Option<usize> {
-        let view = candidate.view.as_ref().filter(|_| !self.is_static && is_selected(candidate))?;
-        Some(self.bands.partition_point(|other| *other < view.band) + 1)
-    }
-}
-
-/// Reports whether routing selects the candidate for at least one address family.
-fn is_selected(candidate: &CandidateExplanation) -> bool {
-    candidate.view.as_ref().is_some_and(|view| view.returned.contains(&true))
-}
-
 /// Addresses and hostnames in the answer that is being explained, and the facts that restrict what it can contain.
 struct AnswerTargets {
     addresses: Vec<IpAddr>,
@@ -259,8 +211,6 @@ struct AnswerTargets {
     /// True if some cluster is answered with a CNAME. A CNAME must stand alone (RFC 1034 section 3.6.2), so each answer
     /// then contains only one cluster.
     one_cluster_per_answer: bool,
-    /// True if the answer omits all other clusters, so that the client stays in its own.
-    is_only_own_cluster: bool,
 }
 
 impl AnswerTargets {
@@ -276,10 +226,6 @@ impl AnswerTargets {
             FederatedKey::Service(_) => request.name.to_ascii_lowercase().starts_with(&format!("{}.", service.name)),
             FederatedKey::Host(_) => !request.name.starts_with('_'),
         };
-        let is_ipv4 = request.rtype.eq_ignore_ascii_case("A");
-        let is_only_own_cluster =
-            service.keeps_client && if is_ipv4 { !service.families[0] } else { !service.withholds_ipv6 };
-        let is_own_name = is_own_name && (!message.answers.is_empty() || is_only_own_cluster);
         let mut views = service.candidates.iter().filter_map(|c| c.view.as_ref());
         AnswerTargets {
             addresses: records()
@@ -293,38 +239,30 @@ impl AnswerTargets {
                 _ => None,
             },
             one_cluster_per_answer: views.any(|view| !view.aliases.is_empty()),
-            is_only_own_cluster,
         }
     }
 }
 
-/// Returns the reason why no answer to this client contains the candidate. `no_address` and `unready` are the sentences
-/// for a candidate without an address and for one that is not ready.
-fn omission<'a>(
-    candidate: &CandidateExplanation,
-    included: &IncludedCandidates,
-    no_address: &'a str,
-    unready: &'a str,
-) -> &'a str {
-    let has_no_target =
-        candidate.view.as_ref().is_some_and(|view| view.addresses.is_empty() && view.aliases.is_empty());
-    match &candidate.view {
-        _ if included.is_static => "the zone file has records at this name",
-        None if candidate.import => "its ServiceImport is only for clients in its cluster",
-        None if included.any_import => "clients in this cluster get the ServiceImport",
-        None => "not of type LoadBalancer, so only for clients in its cluster",
-        Some(_) if has_no_target && candidate.headless => "no ready pod",
-        Some(_) if has_no_target => no_address,
-        Some(_) if !candidate.ready && included.any_ready => unready,
-        Some(view) if view.down.contains(&true) && included.any_up => "external addresses are down",
-        Some(_) if candidate.weight == 0 && included.any_undrained => "drained",
-        Some(_) => "no address of the requested family",
+/// Returns the sentence for an omission. `no_address` and `unready` are the sentences for a candidate without an address and
+/// for one that is not ready.
+fn omission_text<'a>(omission: Omission, no_address: &'a str, unready: &'a str) -> &'a str {
+    match omission {
+        Omission::ZoneFile => "the zone file has records at this name",
+        Omission::ForeignImport => "its ServiceImport is only for clients in its cluster",
+        Omission::ReplacedByImport => "clients in this cluster get the ServiceImport",
+        Omission::NotExposed => "not of type LoadBalancer, so only for clients in its cluster",
+        Omission::NotReady => unready,
+        Omission::Down => "external addresses are down",
+        Omission::Drained => "drained",
+        Omission::NoAddress => no_address,
+        Omission::Ipv6Withheld => "an available cluster has only IPv4",
+        Omission::OwnClusterPreferred => "the client might prefer it to its own cluster (RFC 6724)",
     }
 }
 
 /// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `distance`
 /// describes its proximity to the client, and `unready` says why the candidate is not ready, if it is not.
-fn band_reason(candidate: &CandidateExplanation, band: usize, distance: &str, unready: Option<&String>) -> String {
+fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, unready: Option<&String>) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
     let mut reasons = vec![format!("band {band}: {distance}")];
     if candidate.import {

@@ -9,7 +9,9 @@ use crate::location::DistanceRank;
 use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
 use crate::names::{Name, NameLabels};
 use crate::random::Random;
-use crate::routing::{Band, Scratch, ServiceView, TieBreaker, VisibleCandidate};
+use crate::routing::{
+    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
+};
 use crate::table::entry::{CandidateEntry, flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
 use crate::wire::{Question, rtype};
@@ -20,8 +22,6 @@ pub struct CandidateExplanation {
     pub cluster: ClusterId,
     /// Name of the cluster. The id in `cluster` can belong to another cluster in a newer configuration.
     pub name: String,
-    /// True if other clusters and external clients may use its addresses.
-    pub exposed: bool,
     pub headless: bool,
     /// True if the candidate is a ServiceImport of this cluster.
     pub import: bool,
@@ -32,6 +32,7 @@ pub struct CandidateExplanation {
     /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
     pub distance: DistanceRank,
+    pub role: CandidateRole,
     /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
     pub view: Option<CandidateView>,
 }
@@ -53,8 +54,6 @@ pub struct CandidateView {
     pub suspect: bool,
     /// True if the cluster's API server is unresponsive. Answers then list the cluster last among equally preferred ones.
     pub unresponsive: bool,
-    /// `[A, AAAA]`: true if answers of that type include this cluster's addresses, as long as there is space for them.
-    pub returned: [bool; 2],
 }
 
 /// Service as it exists in the client's view.
@@ -70,8 +69,6 @@ pub struct ServiceExplanation {
     pub families: [bool; 2],
     /// True if the service's own name has no AAAA records, because an available cluster has only IPv4.
     pub withholds_ipv6: bool,
-    /// True if the service's own name omits addresses of other clusters that the client could prefer to its own cluster.
-    pub keeps_client: bool,
     /// True if the zone file hides the service: it has addresses at this name, or a delegation or DNAME at or above it.
     pub is_static: bool,
     /// Clusters that have the service, ordered by cluster ID.
@@ -117,28 +114,36 @@ pub fn explain_service(
     let (entry, is_replaced) = find_entry(table, query, zone, client_context)?;
     let key = service_key(entry, zone)?;
     let service_view = ServiceView::new(table, entry, zone, client_context);
-    let mut scratch = Scratch::new();
-    service_view.gather(&mut scratch);
+    let (mut scratch, mut candidates) = (Scratch::new(), Vec::new());
+    service_view.gather_with(&mut scratch, |candidate, index| candidates.push((candidate, index)));
+    let roles = CandidateRoles::new(&service_view, &scratch);
+    let is_static = match zone.search_static(query, false) {
+        StaticMatch::Exact(node) => node.replaces_service(),
+        StaticMatch::ZoneCut { .. } | StaticMatch::Dname { .. } => true,
+        StaticMatch::ClosestEncloser { .. } => is_replaced,
+    };
     let families = scratch.summary.families(zone.policy.families);
-    let selections = [true, false].map(|v4| scratch.summary.selection(v4));
-    let candidate = |candidate: CandidateEntry| {
+    let candidate = |(candidate, index): (CandidateEntry, Result<usize, Omission>)| {
         let cluster = candidate.cluster();
         let cluster_state = &table.cluster_states()[cluster.index()];
-        let import = candidate.has(flag::IMPORT);
-        let is_same = |visible: &&VisibleCandidate| visible.cluster == cluster && visible.has(flag::IMPORT) == import;
-        let visible = scratch.candidates.iter().find(is_same);
+        let visible = index.map(|index| &scratch.candidates[index]);
+        let role = match visible {
+            _ if is_static => CandidateRole::omitted(Omission::ZoneFile),
+            Ok(visible) => roles.of(visible),
+            Err(reason) => CandidateRole::omitted(reason),
+        };
         CandidateExplanation {
             cluster,
             name: cluster_state.name.to_string(),
-            exposed: candidate.has(flag::EXPOSED),
             headless: candidate.has(flag::HEADLESS),
-            import,
+            import: candidate.has(flag::IMPORT),
+            role,
             ready: candidate.has(flag::READY),
             weight: candidate.weight(),
             shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
             distance: client_context.proximities()[cluster.index()].distance,
-            view: visible.map(|visible| CandidateView {
+            view: visible.ok().map(|visible| CandidateView {
                 band: visible.state.band,
                 weight: visible.weight,
                 addresses: entry.ip_addresses(visible.addresses).collect(),
@@ -146,18 +151,8 @@ pub fn explain_service(
                 down: [visible.state.down.ipv4, visible.state.down.ipv6],
                 suspect: visible.is_suspect(),
                 unresponsive: visible.unresponsive,
-                returned: [0, 1].map(|n| visible.state.has_family(n == 0) && selections[n].includes(&visible.state)),
             }),
         }
-    };
-    let is_static = match zone.search_static(query, false) {
-        StaticMatch::Exact(node) => node.replaces_service(),
-        StaticMatch::ZoneCut { .. } | StaticMatch::Dname { .. } => true,
-        StaticMatch::ClosestEncloser { .. } => is_replaced,
-    };
-    let exists = |candidate: &CandidateEntry| {
-        let cluster_state = &table.cluster_states()[candidate.cluster().index()];
-        candidate.is_for(client_context.is_internal()) && !cluster_state.has_lost(*candidate, entry)
     };
     Some(ServiceExplanation {
         is_static,
@@ -166,8 +161,7 @@ pub fn explain_service(
         ttl: service_view.ttl,
         families: [families.0, families.1],
         withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
-        keeps_client: scratch.summary.keeps_client(),
-        candidates: entry.candidates().filter(exists).map(candidate).collect(),
+        candidates: candidates.into_iter().map(candidate).collect(),
     })
 }
 

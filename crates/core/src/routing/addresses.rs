@@ -35,10 +35,7 @@ impl<'a> ServiceView<'a> {
     #[inline]
     pub fn has_addresses(&self, v4: bool, source: AddressSource, scratch: &Scratch) -> bool {
         match source {
-            AddressSource::Service => {
-                let (ipv4, ipv6) = scratch.summary.families(self.families);
-                if v4 { ipv4 } else { ipv6 }
-            }
+            AddressSource::Service => scratch.summary.family_omission(v4, self.families).is_none(),
             AddressSource::Cluster(index) | AddressSource::Selected(index) => {
                 scratch.candidates[usize::from(index)].addresses.family(v4).count > 0
             }
@@ -63,7 +60,7 @@ impl<'a> ServiceView<'a> {
         }
         scratch.draw_address_order(random, affinity);
         let mut limit = self.collect_addresses(v4, source, scratch);
-        if !v4 && source == AddressSource::Service && scratch.summary.keeps_client() {
+        if source == AddressSource::Service && scratch.summary.has_only_own_cluster(v4) {
             // Load may have put another band first.
             let is_first = |c: &&VisibleCandidate| Some(c.state.band) == scratch.summary.bands().next();
             let own = scratch.candidates.iter().filter(is_first).find(|c| c.is_working_own_cluster());

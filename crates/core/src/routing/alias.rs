@@ -19,12 +19,19 @@ pub struct TieBreaker<'r> {
     pub client: IpAddr,
 }
 
+impl Scratch {
+    /// Returns the rule that selects the clusters among which [`ServiceView::select_first`] chooses.
+    pub(super) fn alias_selection(&self) -> Selection {
+        Selection::among(&self.candidates, RequestedRecords::Targets, |_| true)
+    }
+}
+
 impl<'a> ServiceView<'a> {
     /// Chooses the cluster for an answer that can name only one, such as a CNAME record. The most preferred cluster wins,
     /// and `tie_breaker` decides among equals. Returns its index in `scratch.candidates`, and the filter that determined
     /// which clusters were eligible.
     pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
-        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
+        let selection = scratch.alias_selection();
         scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
         let band = scratch.bands(selection).next()?;
         let penalty = band.clone().map(VisibleCandidate::penalty).min()?;

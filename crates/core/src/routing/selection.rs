@@ -70,13 +70,17 @@ impl CandidateState {
     /// Reports whether the candidate is drained, or all its addresses that the answer would include are down.
     #[inline]
     fn is_unavailable(&self, requested: RequestedRecords) -> bool {
+        self.drained | self.is_down(requested)
+    }
+
+    #[inline]
+    fn is_down(&self, requested: RequestedRecords) -> bool {
         let down = self.down;
-        self.drained
-            | match requested {
-                RequestedRecords::Ipv4 => down.ipv4,
-                RequestedRecords::Ipv6 => down.ipv6,
-                RequestedRecords::Targets => down.any() & (down.ipv4 | !self.ipv4) & (down.ipv6 | !self.ipv6),
-            }
+        match requested {
+            RequestedRecords::Ipv4 => down.ipv4,
+            RequestedRecords::Ipv6 => down.ipv6,
+            RequestedRecords::Targets => down.any() & (down.ipv4 | !self.ipv4) & (down.ipv6 | !self.ipv6),
+        }
     }
 }
 
@@ -94,6 +98,29 @@ impl RequestedRecords {
     pub fn family(v4: bool) -> RequestedRecords {
         if v4 { RequestedRecords::Ipv4 } else { RequestedRecords::Ipv6 }
     }
+}
+
+/// Reason why an answer omits a candidate. If several apply, explanations show the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Omission {
+    /// The zone file answers for the name, so the query does not reach routing.
+    ZoneFile,
+    /// The candidate is the ServiceImport of another cluster than the client's.
+    ForeignImport,
+    /// The ServiceImport of the client's cluster replaces all other candidates.
+    ReplacedByImport,
+    /// The Service is only for clients in its own cluster.
+    NotExposed,
+    NotReady,
+    Down,
+    Drained,
+    /// The candidate has no address of the requested family.
+    NoAddress,
+    /// The name has no AAAA records, because an available cluster has only IPv4.
+    Ipv6Withheld,
+    /// The client could prefer the address to that of its own cluster (RFC 6724).
+    OwnClusterPreferred,
 }
 
 /// Rule that selects the candidates (clusters that have the service) for an answer.
@@ -126,8 +153,21 @@ impl Selection {
 
     #[inline]
     pub fn includes(self, candidate: &CandidateState) -> bool {
-        let ready = candidate.ready || !self.only_ready;
-        candidate.has_address() && ready && !(self.skips_unavailable && candidate.is_unavailable(self.requested))
+        self.omission(candidate).is_none()
+    }
+
+    /// Returns the reason why the answer omits a candidate, or `None` if it is selected.
+    #[inline(always)]
+    pub fn omission(self, candidate: &CandidateState) -> Option<Omission> {
+        if !candidate.has_address() {
+            Some(Omission::NoAddress)
+        } else if self.only_ready && !candidate.ready {
+            Some(Omission::NotReady)
+        } else if self.skips_unavailable && candidate.is_unavailable(self.requested) {
+            Some(if candidate.is_down(self.requested) { Omission::Down } else { Omission::Drained })
+        } else {
+            None
+        }
     }
 
     /// Reports whether the answer includes down candidates, because all are drained or down.
@@ -230,13 +270,19 @@ impl CandidateSummary {
 
     /// Reports whether answers [keep the client in its own cluster](Self::keep_client_in).
     #[inline]
-    pub fn keeps_client(self) -> bool {
+    fn keeps_client(self) -> bool {
         self.own.any()
+    }
+
+    /// Reports whether A (`v4`) or AAAA answers end after the client's own cluster, unless load puts another one first.
+    #[inline]
+    pub fn has_only_own_cluster(self, v4: bool) -> bool {
+        !v4 && self.keeps_client()
     }
 
     /// Reports whether the name lacks A or AAAA records only because the client's own cluster lacks that family.
     pub fn hides_family(self, rule: FamilyRule) -> bool {
-        self.keeps_client() && self.families(rule) != (self.any.ipv4, self.any.ipv6 && !self.withholds_ipv6(rule))
+        [true, false].into_iter().any(|v4| self.family_omission(v4, rule) == Some(Omission::OwnClusterPreferred))
     }
 
     #[inline]
@@ -298,8 +344,21 @@ impl CandidateSummary {
     /// Returns whether the name `SERVICE.NAMESPACE.ZONE` has A records, and whether it has AAAA records.
     #[inline]
     pub fn families(self, rule: FamilyRule) -> (bool, bool) {
-        let PerFamily { ipv4, ipv6 } = if self.keeps_client() { self.own } else { self.any };
-        (ipv4, ipv6 && !self.withholds_ipv6(rule))
+        (self.family_omission(true, rule).is_none(), self.family_omission(false, rule).is_none())
+    }
+
+    /// Returns the reason why the name `SERVICE.NAMESPACE.ZONE` has no A (`v4`) or AAAA records, or `None` if it has some.
+    #[inline]
+    pub fn family_omission(self, v4: bool, rule: FamilyRule) -> Option<Omission> {
+        if !self.any.has(v4) {
+            Some(Omission::NoAddress)
+        } else if !v4 && self.withholds_ipv6(rule) {
+            Some(Omission::Ipv6Withheld)
+        } else if self.keeps_client() && !self.own.has(v4) {
+            Some(Omission::OwnClusterPreferred)
+        } else {
+            None
+        }
     }
 
     /// Reports whether answers omit the service's AAAA records although it has IPv6 addresses.

@@ -5,14 +5,14 @@ use std::hint::cold_path;
 use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
-use super::{Band, Selection, VisibleCandidate};
+use super::{Band, Omission, Selection, VisibleCandidate};
 use crate::health::defect;
 use crate::load::Shedding;
 use crate::location::Proximity;
 use crate::model::ClusterId;
 use crate::random::Random;
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
-use crate::table::entry::{Host, PortList, ServiceSettings, flag};
+use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag};
 use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
 use crate::wire::record::max_rrset_addresses;
 
@@ -72,16 +72,27 @@ impl<'a> ServiceView<'a> {
     /// Fills `scratch` with the candidates: the service's clusters that are visible to this client. Returns false if there
     /// are none, which means that the service does not exist.
     pub fn gather(&self, scratch: &mut Scratch) -> bool {
+        self.gather_with(scratch, |_, _| {})
+    }
+
+    /// Fills `scratch` like [`gather`](ServiceView::gather). Passes each candidate to `report`, with its index in
+    /// `scratch.candidates` or the reason why it is not visible.
+    #[inline(always)]
+    pub fn gather_with(
+        &self,
+        scratch: &mut Scratch,
+        mut report: impl FnMut(CandidateEntry, Result<usize, Omission>),
+    ) -> bool {
         let candidates = &mut scratch.candidates;
         candidates.clear();
         let mut summary = CandidateSummary::default();
         let (mut has_pods, mut has_several_addresses) = (false, false);
         let (mut max_penalty, mut has_aliases) = (0, false);
-        let mut is_loaded = false;
+        let (mut is_loaded, mut has_import) = (false, false);
         for candidate in self.entry.candidates() {
             let cluster = candidate.cluster();
             let proximity = self.proximities[cluster.index()];
-            if !candidate.is_visible_from(proximity) || !candidate.is_for(self.internal) {
+            if !candidate.is_for(self.internal) {
                 continue;
             }
             let (mut shedding, mut unresponsive) = (candidate.shedding(), false);
@@ -92,8 +103,18 @@ impl<'a> ServiceView<'a> {
                 }
                 (shedding, unresponsive) =
                     (shedding.combine(cluster_state.shedding()), cluster_state.is_unresponsive());
-                max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
             }
+            if has_import || !candidate.is_visible_from(proximity) {
+                let reason = match (candidate.has(flag::IMPORT), has_import) {
+                    (true, _) => Omission::ForeignImport,
+                    (false, true) => Omission::ReplacedByImport,
+                    (false, false) => Omission::NotExposed,
+                };
+                report(candidate, Err(reason));
+                continue;
+            }
+            report(candidate, Ok(candidates.len()));
+            max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
             let visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive);
             summary.add(&visible.state);
             has_several_addresses |= visible.addresses.v4.count > 1 || visible.addresses.v6.count > 1;
@@ -105,9 +126,7 @@ impl<'a> ServiceView<'a> {
             }
             is_loaded |= shedding != Shedding::default();
             candidates.push(visible);
-            if visible.has(flag::IMPORT) {
-                break;
-            }
+            has_import = visible.has(flag::IMPORT);
         }
         if is_loaded {
             apply_shedding(candidates, &mut summary);

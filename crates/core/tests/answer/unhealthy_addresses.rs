@@ -30,6 +30,7 @@ fn start_server(mode: AnswerMode, counts: &[usize; 4], verdicts: &Verdicts) -> T
     config.zones[0].external_mode = mode;
     config.zones[0].internal_mode = mode;
     config.zones[0].max_answers = 255;
+    config.explain_to = vec![ipnet::Ipv4Net::default().into()];
     let mut server = TestServer::new(config, ZONE_FILE).synced();
     let backend = |(n, count): (usize, &usize)| {
         let families = [true, false];
@@ -104,6 +105,25 @@ proptest! {
                     prop_assert!(checked.addresses.iter().all(|(_, ttl)| *ttl == 5));
                 } else {
                     prop_assert!(checked.addresses.iter().all(|(_, ttl)| *ttl == 30));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn explanations_name_the_clusters_of_the_answer(counts in counts(), verdicts in verdicts(Health::Down)) {
+        let mut server = start_server(AnswerMode::Ordered, &counts, &verdicts);
+        for view in [View::External, C0] {
+            let answers = [true, false].map(|v4| query_addresses(&mut server, view, v4).set());
+            let records = server.query(view, &format!("_explain.svc.ns.{ZONE}"), RecordType::TXT).answers;
+            prop_assert_eq!(records.len(), counts.len());
+            for text in records.iter().map(|record| record.data.to_string()) {
+                let has = |word: &str| text.split(' ').any(|own| own == word);
+                let returned = answers.each_ref().map(|answer| answer.iter().any(|address| has(&address.to_string())));
+                prop_assert_eq!([has("answers=A"), has("answers=AAAA")], returned, "{}", text);
+                if view == View::External {
+                    let reason = if text.contains(" 104.") { "omitted=down" } else { "omitted=no-address" };
+                    prop_assert_eq!(has(reason), returned == [false; 2], "{}", text);
                 }
             }
         }

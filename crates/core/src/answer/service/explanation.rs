@@ -8,7 +8,7 @@ use std::fmt::{self, Write as _};
 
 use crate::location::DistanceRank;
 use crate::names::NameLabels;
-use crate::routing::{Band, Scratch, ServiceView, VisibleCandidate};
+use crate::routing::{CandidateRole, CandidateRoles, Scratch, ServiceView, VisibleCandidate};
 use crate::table::entry::flag;
 use crate::wire::record::{RR_HEADER, rr_header};
 use crate::wire::response::MessageSection;
@@ -45,16 +45,14 @@ pub fn write_explanation(
     owner: usize,
     scratch: &Scratch,
 ) -> bool {
-    for (number, band) in (1..).zip(scratch.summary.bands().map(Some).chain([None])) {
-        let in_this_band = |candidate: &&VisibleCandidate| match band {
-            Some(band) => candidate.state.has_address() && candidate.state.band == band,
-            // Candidates without addresses are in no band and come last.
-            None => !candidate.state.has_address(),
-        };
-        for candidate in scratch.candidates.iter().filter(in_this_band) {
+    let roles = CandidateRoles::new(view, scratch);
+    // Omitted candidates are in no band and come last.
+    for band in (1..=roles.band_count()).map(Some).chain([None]) {
+        let candidates = scratch.candidates.iter().map(|candidate| (candidate, roles.of(candidate)));
+        for (candidate, role) in candidates.filter(|(_, role)| role.band.ok() == band) {
             let mut text = CharacterString { octets: [0; 255], length: 0 };
             // `CharacterString` truncates and never fails.
-            let _ = describe(view, &mut text, candidate, band.map(|band| (number, band)), scratch);
+            let _ = describe(view, &mut text, candidate, role);
             let length = RR_HEADER + 1 + text.length;
             let Some(record) = writer.reserve_records(MessageSection::Answer, length, 1) else { return false };
             let header = rr_header(pointer_to(owner), rtype::TXT, TTL, (length - RR_HEADER) as u16);
@@ -70,12 +68,11 @@ fn describe(
     view: &ServiceView<'_>,
     text: &mut CharacterString,
     candidate: &VisibleCandidate,
-    band: Option<(u8, Band)>,
-    scratch: &Scratch,
+    role: CandidateRole,
 ) -> fmt::Result {
-    match band {
-        Some((number, _)) => write!(text, "band={number}")?,
-        None => write!(text, "band=none")?,
+    match role.band {
+        Ok(number) => write!(text, "band={number}")?,
+        Err(reason) => write!(text, "band=none omitted={}", <&str>::from(reason))?,
     }
     let name = std::str::from_utf8(view.cluster_name(candidate.cluster)).unwrap_or_default();
     let distance = match view.proximities[candidate.cluster.index()].distance {
@@ -99,17 +96,11 @@ fn describe(
         (candidate.state.down.ipv6, " down=AAAA"),
         (candidate.is_suspect(), " suspect"),
         (candidate.unresponsive, " unresponsive"),
+        (role.omission(true).is_none(), " answers=A"),
+        (role.omission(false).is_none(), " answers=AAAA"),
     ];
     for (_, word) in words.iter().filter(|(applies, _)| *applies) {
         text.write_str(word)?;
-    }
-    for v4 in [true, false] {
-        let returned = candidate.state.has_family(v4) && scratch.summary.selection(v4).includes(&candidate.state);
-        let is_remote = scratch.summary.keeps_client() && !candidate.is_working_own_cluster();
-        let is_hidden = is_remote && !(v4 && scratch.summary.families(view.families).0);
-        if returned && !is_hidden {
-            text.write_str(if v4 { " answers=A" } else { " answers=AAAA" })?;
-        }
     }
     for alias in candidate.aliases.into_iter().flat_map(|end| view.entry.aliases(end)) {
         text.write_str(" alias=")?;
