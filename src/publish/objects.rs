@@ -6,11 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use signpost_core::model::Label;
-use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, Timing};
+use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, ReflectorStore, Timing};
 use tracing::{info, warn};
 
 use crate::mailbox::Mailbox;
-use crate::source::reflector::Store;
 
 pub const DNS_ENDPOINTS: Collection<'_> = Collection::new("externaldns.k8s.io/v1alpha1", "DNSEndpoint", "dnsendpoints");
 /// Label of the objects that Signpost may change and delete.
@@ -154,7 +153,7 @@ impl ObjectStore {
     }
 }
 
-impl Store for ObjectStore {
+impl ReflectorStore for ObjectStore {
     type List = Objects;
 
     fn collect(&self, list: &mut Objects, encoded: &EncodedObject) -> Result<(), String> {
@@ -163,11 +162,7 @@ impl Store for ObjectStore {
         if list.len() <= MAX_OBJECTS { Ok(()) } else { Err(format!("more than {MAX_OBJECTS} DNSEndpoints")) }
     }
 
-    async fn complete(&self, _: &mut Objects) -> Result<(), ApiError> {
-        Ok(())
-    }
-
-    async fn replace(&self, list: Objects, _: bool) {
+    async fn replace(&self, list: Objects, _: &[String], _: bool) {
         let listed: Vec<String> = list.keys().cloned().collect();
         let before = std::mem::replace(&mut *self.objects(), Ok(list)).unwrap_or_default();
         self.changed.update(|names| names.extend(before.into_keys().chain(listed)));

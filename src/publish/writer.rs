@@ -14,7 +14,7 @@ use signpost_core::metrics::Scrape;
 use signpost_core::model::{HostName, Moment};
 use signpost_core::settings::PublishConfig;
 use signpost_core::table::ChangedServices;
-use signpost_kube::{ApiClient, ApiError, Candidate, ErrorReason, KnownVersion, Standing, Timing};
+use signpost_kube::{ApiClient, ApiError, Candidate, ErrorReason, KnownVersion, Reflector, Standing, Timing};
 use strum::VariantNames;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -26,7 +26,6 @@ use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject,
 use super::records::{self, Desired, Hold};
 use super::{Inputs, all_names, names_of};
 use crate::source::access;
-use crate::source::reflector::{Connection, Reflector};
 use crate::source::status::SourceStatus;
 
 const LEASE: &str = "signpost-publish";
@@ -51,13 +50,15 @@ pub async fn run(
     let timing = Timing { write_timeout: WRITE_TIMEOUT, request_timeout: WRITE_TIMEOUT, ..Timing::default() };
     let api = access::open(CLIENT_NAME, &settings.source, timing).await.map_err(|error| error.to_string())?;
     let access = access::locate(CLIENT_NAME, &settings.source).map_err(|error| error.to_string())?;
-    let client = signpost_kube::connect(CLIENT_NAME, access, None).await.map_err(|error| error.to_string())?;
+    let client = signpost_kube::connect(CLIENT_NAME, access, None, Timing::default())
+        .await
+        .map_err(|error| error.to_string())?;
     let source = Arc::new(SourceStatus::new(std::time::Instant::now()));
-    let (connection, status) = (Connection::new(api, source.clone()), Arc::<Mutex<Status>>::default());
+    let (connection, status) = (source.observe(api), Arc::<Mutex<Status>>::default());
     let scraped = (status.clone(), source.clone());
     inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
     let store = ObjectStore::default();
-    let scopes = [(Some(&settings.namespace), KnownVersion::default())];
+    let scopes = [(Some(settings.namespace.as_str()), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, DNS_ENDPOINTS, &[], scopes, timing.page_size);
     let (is_eligible, mut eligibility) = watch::channel(false);
     let writer =
@@ -66,7 +67,7 @@ pub async fn run(
     let elect = async {
         while stop.run_until_cancelled(eligibility.wait_for(|is_eligible| *is_eligible)).await.is_some() {
             let (namespace, resign) = (settings.namespace.as_str(), stop.child_token());
-            let candidate = Candidate { client: client.clone(), namespace, lease: LEASE, identity: &identity };
+            let candidate = Candidate { client: client.kube.clone(), namespace, lease: LEASE, identity: &identity };
             tokio::join!(candidate.run(resign.clone(), |standing| writer.set_standing(standing)), async {
                 resign.run_until_cancelled(eligibility.wait_for(|is_eligible| !*is_eligible)).await;
                 resign.cancel();

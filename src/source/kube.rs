@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use signpost_core::index::{KindSelector, ObjectKind};
+use signpost_core::model::Label;
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::{
-    ACCEPT_JSON, ACCEPT_PROTOBUF, AccessError, ApiClient, Collection, Identities, KnownVersion, Timing,
+    ACCEPT_JSON, ACCEPT_PROTOBUF, AccessError, ApiClient, Collection, Identities, KnownVersion, Reflector, Timing,
 };
 
 use self::cluster::ClusterContext;
 pub use self::nodes::fetch_place;
 use self::store::KindStore;
-use super::reflector::Reflector;
 use super::{Feed, access, convert};
 
 mod cluster;
@@ -55,7 +55,7 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
         };
         let scopes = namespaces.into_iter().map(|namespace| {
             let version = restored.resource_versions.get(&(kind, namespace.cloned()));
-            (namespace, KnownVersion::new(version.cloned().unwrap_or_default()))
+            (namespace.map(Label::as_str), KnownVersion::new(version.cloned().unwrap_or_default()))
         });
         let (api_versions, page_size) = (kind.spec().group.versions, page_size(connection.api.timing(), kind));
         reflectors.push(Reflector::new(connection, store, collection(kind), api_versions, scopes, page_size).run());

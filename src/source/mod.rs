@@ -10,7 +10,6 @@
 //! | [`conditions`] | current problems of a source and its objects |
 //! | [`manifests`] | source that reads a directory and follows its changes |
 //! | [`access`] | clients for the API servers that the configuration names |
-//! | `reflector` | list and watch loop of one kind, with its error handling |
 //! | [`kube`] | source that lists and watches an API server |
 //! | [`places`] | regions and zones of clusters, found on their nodes |
 //! | [`report`] | format of vote reports |
@@ -38,7 +37,6 @@ pub mod manifests;
 pub mod places;
 pub mod problem;
 pub mod raw;
-pub(crate) mod reflector;
 pub mod report;
 pub mod report_flow;
 pub mod secrets;

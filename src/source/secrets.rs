@@ -8,8 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use signpost_core::index::LossGuard;
 use signpost_core::model::{Label, Moment};
+use signpost_core::pacing::yield_if_due;
 use signpost_core::settings::{ClusterSecrets, ClusterSource, MAX_CLUSTERS, Registration};
-use signpost_kube::{AccessError, ApiClient, ApiError, Collection, EncodedObject, KnownVersion, Timing};
+use signpost_kube::{
+    AccessError, ApiClient, ApiError, Collection, EncodedObject, KnownVersion, Reflector, ReflectorStore, Timing,
+};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -18,7 +21,6 @@ use tracing::{info, warn};
 pub use self::registrations::Registrations;
 pub use self::validation::{LABEL, SecretError};
 use super::access;
-use super::reflector::{Connection, Reflector, Store};
 
 mod registrations;
 mod validation;
@@ -66,9 +68,9 @@ pub async fn run(
 ) {
     registrations.enable();
     let page_size = api.timing().page_size;
-    let connection = Connection::new(api, Arc::clone(&registrations.status));
+    let connection = registrations.status.observe(api);
     let store = SecretStore::new(&config, &registrations);
-    let scopes = [(Some(&config.namespace), KnownVersion::default())];
+    let scopes = [(Some(config.namespace.as_str()), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, SECRETS, &[], scopes, page_size);
     stop.run_until_cancelled(connection.api.fetch_first_credential()).await;
     let expiries = registrations.status.follow_expiries(&connection.api);
@@ -111,6 +113,7 @@ impl<'a> SecretStore<'a> {
     }
 
     fn read(&self, secret: &EncodedObject) -> Result<(String, SecretResult), ApiError> {
+        yield_if_due();
         let name = name_of(secret)?;
         let result = validation::read(&name, secret.bytes(), self.config.local_servers);
         Ok((name, result))
@@ -156,7 +159,7 @@ impl<'a> SecretStore<'a> {
     }
 }
 
-impl Store for SecretStore<'_> {
+impl ReflectorStore for SecretStore<'_> {
     type List = SecretList;
 
     fn collect(&self, list: &mut SecretList, secret: &EncodedObject) -> Result<(), String> {
@@ -176,7 +179,7 @@ impl Store for SecretStore<'_> {
         Ok(())
     }
 
-    async fn replace(&self, list: SecretList, _is_resync: bool) {
+    async fn replace(&self, list: SecretList, _versions: &[String], _is_resync: bool) {
         let known = &mut *self.known();
         let missing = known.by_name.keys().filter(|name| !list.contains_key(*name)).cloned().collect();
         for name in known.losses.allow_missing(missing, known.by_name.len(), Moment(self.started.elapsed())) {
@@ -277,7 +280,7 @@ mod tests {
         let (config, registrations) = setup();
         let store = SecretStore::new(&config, &registrations);
         let list = [("a".to_owned(), valid_secret("a", "1")), ("b".to_owned(), Err(SecretError::NoKubeconfig))];
-        store.replace(list.into(), true).await;
+        store.replace(list.into(), &[], true).await;
         let counts = || {
             let counts = registrations.counts().unwrap();
             (counts.registered, counts.rejected.iter().map(|(_, count)| count).sum::<usize>())
@@ -285,7 +288,7 @@ mod tests {
         assert_eq!(counts(), (1, 1));
         store.store(&named("a")).await.unwrap();
         assert_eq!(counts(), (1, 2));
-        store.replace([("a".to_owned(), valid_secret("a", "2"))].into(), false).await;
+        store.replace([("a".to_owned(), valid_secret("a", "2"))].into(), &[], false).await;
         assert_eq!(counts(), (1, 0));
         store.delete(&named("a")).await.unwrap();
         assert_eq!(counts(), (0, 0));
@@ -299,12 +302,12 @@ mod tests {
         let (config, registrations) = setup();
         let store = SecretStore::new(&config, &registrations);
         let counts = || registrations.counts().map(|counts| (counts.registered, counts.held_deletions)).unwrap();
-        store.replace(secrets(0..20), true).await;
+        store.replace(secrets(0..20), &[], true).await;
         assert_eq!(counts(), (20, 0));
-        store.replace(secrets(0..5), false).await;
+        store.replace(secrets(0..5), &[], false).await;
         assert_eq!(counts(), (20, 15));
         tokio::time::timeout(Duration::from_secs(31), store.wait_for_list_request()).await.expect("a list is due");
-        store.replace(secrets(0..5), false).await;
+        store.replace(secrets(0..5), &[], false).await;
         assert_eq!(counts(), (5, 0));
         // Deletions of a few Secrets are applied immediately.
         for name in ["c0", "c1", "c2", "c3"] {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use signpost_core::index::{ObjectKind, Requirement};
@@ -11,7 +11,7 @@ use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, Label, Moment, Reason};
 use signpost_core::settings::{ClusterConfig, ExportRule};
 pub use signpost_kube::ErrorReason;
-use signpost_kube::{ApiClient, Expiry};
+use signpost_kube::{ApiClient, ApiConnection, Expiry, ReflectorActivity};
 use strum::VariantArray;
 
 use super::conditions::Conditions;
@@ -156,9 +156,9 @@ impl SourceStatus {
     }
 
     /// Sets the resourceVersion up to which a kind was received.
-    pub fn set_resource_version(&self, kind: ObjectKind, namespace: Option<&Label>, version: &str) {
+    pub fn set_resource_version(&self, kind: ObjectKind, namespace: Option<Label>, version: &str) {
         let mut sync_point = self.lock_sync_point();
-        let known = sync_point.resource_versions.entry((kind, namespace.cloned())).or_default();
+        let known = sync_point.resource_versions.entry((kind, namespace)).or_default();
         version.clone_into(known);
     }
 
@@ -187,9 +187,16 @@ impl SourceStatus {
         self.relists.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a watch that continues where the last one ended.
-    pub fn count_watch_restart(&self) {
-        self.watch_restarts.fetch_add(1, Ordering::Relaxed);
+    /// Returns a connection whose reflectors record their activity in this status.
+    pub fn observe(self: &Arc<Self>, api: ApiClient) -> ApiConnection {
+        let status = Arc::clone(self);
+        ApiConnection::new(Arc::new(api), move |activity| match activity {
+            ReflectorActivity::Contact => status.record_contact(status.now()),
+            ReflectorActivity::ListCompleted => status.count_list(),
+            ReflectorActivity::Relist => status.count_relist(),
+            ReflectorActivity::WatchRestart => _ = status.watch_restarts.fetch_add(1, Ordering::Relaxed),
+            ReflectorActivity::Error(reason) => status.count_error(reason),
+        })
     }
 
     pub fn count_error(&self, reason: ErrorReason) {

@@ -142,7 +142,7 @@ kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
 spec:
   group: example.com
-  names: {kind: Widget, plural: widgets}
+  names: {kind: Widget, listKind: WidgetCollection, plural: widgets}
   scope: Namespaced
   versions:
   - name: v1

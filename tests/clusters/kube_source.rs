@@ -324,7 +324,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     }
 }
 
-/// Tests an assumption of `source/reflector.rs`: after a small list, a watch of an idle kind receives a
+/// Tests an assumption of the reflector: after a small list, a watch of an idle kind receives a
 /// bookmark with the API server's current resourceVersion.
 #[test]
 #[ignore = "needs the test bed: run `make test`"]

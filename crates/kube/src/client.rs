@@ -260,7 +260,7 @@ impl ApiClient {
             let head = self.list_page(collection, page_size, token.clone(), deadline, &mut each).await?;
             // A misconfigured proxy can respond with status 200 and another list.
             let got = format!("{} of {}", head.kind, head.api_version);
-            if got != expected {
+            if head.api_version != collection.api_version || collection.checks_list_kind && got != expected {
                 return Err(ApiError::unexpected(&expected, &got));
             }
             if *version.get_or_insert_with(|| head.resource_version.clone()) != head.resource_version {
@@ -284,8 +284,8 @@ impl ApiClient {
         each: impl FnMut(EncodedObject) -> Result<(), String>,
     ) -> Result<ListHead, ApiError> {
         // Without a resourceVersion parameter, the server returns the current state instead of a cached one.
-        let label_selector = collection.label.map(str::to_owned);
-        let parameters = ListParams { label_selector, limit, continue_token, ..ListParams::default() };
+        let [label_selector, field_selector] = [collection.label, collection.fields].map(|one| one.map(str::to_owned));
+        let parameters = ListParams { label_selector, field_selector, limit, continue_token, ..ListParams::default() };
         let request = collection.requests().list(&parameters);
         let mut body = self.send(request, collection.accept, "a list", self.timing.read_timeout).await?;
         body.deadline = deadline;
@@ -295,9 +295,10 @@ impl ApiClient {
     /// Starts a watch after `version`. [`next_event`](crate::next_event) reads its events.
     pub async fn watch(&self, collection: Collection<'_>, version: &str) -> Result<ResponseBody, ApiError> {
         let Timing { watch_timeout, request_timeout, read_timeout, .. } = self.timing;
-        let label_selector = collection.label.map(str::to_owned);
+        let [label_selector, field_selector] = [collection.label, collection.fields].map(|one| one.map(str::to_owned));
         let timeout = watch_timeout.as_secs().max(1).try_into().ok();
-        let parameters = WatchParams { label_selector, timeout, bookmarks: true, ..WatchParams::default() };
+        let parameters =
+            WatchParams { label_selector, field_selector, timeout, bookmarks: true, ..WatchParams::default() };
         let request = collection.requests().watch(&parameters, version);
         // The time limit applies to the whole watch, not to each read. A connection that only delivers incomplete
         // events must not stay open.

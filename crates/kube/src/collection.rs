@@ -4,7 +4,7 @@ use kube::core::Request;
 
 use crate::encoding::ACCEPT_JSON;
 
-/// Objects of one kind in an API server, optionally limited by a namespace and a label.
+/// Objects of one kind in an API server, optionally limited by a namespace and selectors.
 #[derive(Debug, Clone, Copy)]
 pub struct Collection<'a> {
     pub api_version: &'a str,
@@ -15,8 +15,12 @@ pub struct Collection<'a> {
     pub is_namespaced: bool,
     /// Namespace of the objects; `None`: the whole cluster.
     pub namespace: Option<&'a str>,
-    /// Key of a label that the listed and watched objects must have.
+    /// Label that the listed and watched objects must have, as `KEY` or `KEY=VALUE`.
     pub label: Option<&'a str>,
+    /// Field selector of lists and watches, such as `metadata.name=shop`.
+    pub fields: Option<&'a str>,
+    /// True if lists must have the kind `<kind>List`. A CustomResourceDefinition can choose another `listKind`.
+    pub checks_list_kind: bool,
     /// `Accept` header of lists and watches.
     pub accept: &'static str,
 }
@@ -31,6 +35,8 @@ impl<'a> Collection<'a> {
             is_namespaced: true,
             namespace: None,
             label: None,
+            fields: None,
+            checks_list_kind: true,
             accept: ACCEPT_JSON,
         }
     }

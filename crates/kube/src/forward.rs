@@ -14,13 +14,32 @@ use crate::error::{ApiError, StatusError};
 use crate::identity::ClusterIdentity;
 use crate::timing::Timing;
 
-/// Maximum time without data from the API server, which sends a bookmark each minute in idle watches.
-const READ_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time after which the cluster UID behind an API server is verified again. Verifying it each time would double the
 /// requests.
 const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two checks whether the credentials expire soon.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// Client for one API server that checks the identity of the cluster.
+#[derive(Clone)]
+pub struct CheckedClient {
+    /// Client for the types of the kube crate. It checks the identity by itself, and retries no request.
+    pub kube: kube::Client,
+    forwarder: Arc<Forwarder>,
+}
+
+impl CheckedClient {
+    /// Returns the underlying client. Its responses may only be used after [`confirm_identity`](Self::confirm_identity).
+    pub fn api(&self) -> &Arc<ApiClient> {
+        &self.forwarder.api
+    }
+
+    /// Checks that the API server still belongs to the same cluster.
+    pub async fn confirm_identity(&self) -> Result<(), ApiError> {
+        self.api().fetch_first_credential().await;
+        self.forwarder.confirm_identity(self.api().generation()).await
+    }
+}
 
 /// Creates a client for an API server, without sending a request. The client renews expired or rejected credentials. `name`
 /// identifies the API server in messages. If `identity` is given, the client checks the cluster's UID against it, and
@@ -29,23 +48,25 @@ pub async fn connect(
     name: &str,
     access: Access,
     identity: Option<ClusterIdentity>,
-) -> Result<kube::Client, AccessError> {
-    let api = ApiClient::new(name, access, Timing { read_timeout: READ_TIMEOUT, ..Timing::default() }).await?;
+    timing: Timing,
+) -> Result<CheckedClient, AccessError> {
+    let api = Arc::new(ApiClient::new(name, access, timing).await?);
     let forwarder = Arc::new(Forwarder {
         api,
         identity,
         confirmed: Mutex::default(),
         next_expiry_check: Mutex::new(Instant::now()),
     });
+    let shared = Arc::clone(&forwarder);
     let service = tower::service_fn(move |request| {
-        let forwarder = Arc::clone(&forwarder);
+        let forwarder = Arc::clone(&shared);
         async move { forwarder.send(request).await }
     });
-    Ok(kube::Client::new(service, "default"))
+    Ok(CheckedClient { kube: kube::Client::new(service, "default"), forwarder })
 }
 
 struct Forwarder {
-    api: ApiClient,
+    api: Arc<ApiClient>,
     identity: Option<ClusterIdentity>,
     /// Number of the last session (credentials and connections) whose cluster UID was verified, and the time of the check.
     confirmed: Mutex<Option<(u64, Instant)>>,
@@ -145,10 +166,13 @@ mod tests {
             std::fs::write(&file, text).unwrap();
         };
         write("old");
-        let client = connect("c", Access::Kubeconfig { file: Some(file.clone()), context: None }, None).await.unwrap();
+        let client =
+            connect("c", Access::Kubeconfig { file: Some(file.clone()), context: None }, None, Timing::default())
+                .await
+                .unwrap();
         let status = async || {
             let request = http::Request::get("/api").body(Body::empty()).unwrap();
-            client.send(request).await.unwrap().status().as_u16()
+            client.kube.send(request).await.unwrap().status().as_u16()
         };
         assert_eq!(status().await, 401);
         write("new");

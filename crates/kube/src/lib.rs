@@ -18,6 +18,7 @@
 //! | `list`, `watch` | decoders that take one object at a time from a response |
 //! | `collection` | paths and selectors of the objects of one kind |
 //! | `client` | requests, and the renewal of credentials and connections |
+//! | `reflector` | list and watch loop of one kind, with its error handling |
 //! | `forward` | `kube::Client` on top of [`ApiClient`] |
 //! | `election` | leader election with a Lease |
 
@@ -34,13 +35,14 @@ mod forward;
 mod identity;
 mod list;
 mod plugin;
+mod reflector;
 mod text;
 mod timing;
 mod version;
 mod watch;
 
 pub use self::access::{Access, AccessError, read_kubeconfig};
-pub use self::backoff::{Backoff, BackoffConfig};
+pub use self::backoff::BackoffConfig;
 pub use self::body::ResponseBody;
 pub use self::client::ApiClient;
 pub use self::collection::{Collection, collection_path};
@@ -48,11 +50,12 @@ pub use self::election::{Candidate, Standing};
 pub use self::encoding::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ObjectName};
 pub use self::error::{ApiError, ErrorReason, StatusError};
 pub use self::expiry::Expiry;
-pub use self::forward::connect;
+pub use self::forward::{CheckedClient, connect};
 pub use self::identity::{ClusterIdentity, Identities};
 pub use self::list::ListHead;
 pub use self::plugin::kill_plugins;
+pub use self::reflector::{ApiConnection, Reflector, ReflectorActivity, ReflectorStore};
 pub use self::text::{root_cause, shorten};
 pub use self::timing::Timing;
-pub use self::version::{KnownVersion, is_future_version};
+pub use self::version::KnownVersion;
 pub use self::watch::{EventKind, next_event};

@@ -4,8 +4,6 @@
 //! version from before the restore, but reports no changes until it has reached this version again. Clients must
 //! therefore notice the lower version, and list all objects again.
 
-use kube::core::Status;
-
 use crate::error::ApiError;
 
 /// Number of consecutive lists with an older resourceVersion after which the cluster counts as restored from a backup.
@@ -49,15 +47,8 @@ impl KnownVersion {
     }
 }
 
-/// Reports whether an API server rejects a request because it has not reached the request's resourceVersion.
-pub fn is_future_version(status: &Status) -> bool {
-    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == "ResourceVersionTooLarge")
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -68,22 +59,5 @@ mod tests {
         let results = ["8", "8", "9", "8", "8", "8"].map(|version| known.check_list(version));
         assert_eq!(results, [older.clone(), older.clone(), Ok(false), older.clone(), older, Ok(true)]);
         assert_eq!(["10", "abc"].map(|version| known.check(version)), [Ok(()), Ok(())]);
-    }
-
-    #[test]
-    fn a_version_from_the_future_is_recognised() {
-        let future = json!({
-            "status": "Failure",
-            "message": "Timeout: Too large resource version: 514, current: 217",
-            "reason": "Timeout",
-            "details": {
-                "causes": [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}],
-                "retryAfterSeconds": 1
-            },
-            "code": 504
-        });
-        assert!(is_future_version(&serde_json::from_value(future).unwrap()));
-        let timeout = json!({"status": "Failure", "message": "", "reason": "Timeout", "code": 504});
-        assert!(!is_future_version(&serde_json::from_value(timeout).unwrap()));
     }
 }

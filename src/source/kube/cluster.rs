@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use signpost_core::index::Update;
-use signpost_kube::{ApiClient, ApiError, ClusterIdentity, ErrorReason, Identities};
+use signpost_kube::{ApiClient, ApiConnection, ApiError, ClusterIdentity, ErrorReason, Identities};
 
 use crate::source::Feed;
-use crate::source::reflector::Connection;
 
 pub struct ClusterContext {
-    pub connection: Connection,
+    pub connection: ApiConnection,
     pub feed: Feed,
     identity: ClusterIdentity,
     /// True after the missing permission to read the cluster's identity was logged.
@@ -22,7 +21,7 @@ impl ClusterContext {
     pub fn new(api: ApiClient, feed: Feed, identities: Arc<Identities>, known_uid: Option<String>) -> ClusterContext {
         ClusterContext {
             identity: ClusterIdentity::new(api.name(), feed.config.is_registered(), identities, known_uid),
-            connection: Connection::new(api, Arc::clone(&feed.status)),
+            connection: feed.status.observe(api),
             identity_warning_logged: AtomicBool::new(false),
             feed,
         }

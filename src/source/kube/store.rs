@@ -6,8 +6,9 @@ use std::sync::{Mutex, PoisonError};
 
 use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
 use signpost_core::model::{Label, Reason};
+use signpost_core::pacing::yield_if_due;
 use signpost_core::settings::MAX_ACME_KEYS;
-use signpost_kube::{ApiError, EncodedObject, ErrorReason, shorten};
+use signpost_kube::{ApiError, EncodedObject, ErrorReason, ReflectorStore, shorten};
 use tracing::{debug, info, warn};
 
 use super::cluster::ClusterContext;
@@ -15,7 +16,6 @@ use super::vote_list::{self, VoteList};
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted};
 use crate::source::raw::key_of;
-use crate::source::reflector::Store;
 use crate::source::status::SourceStatus;
 
 /// Number of object problems that are remembered per kind, so that they are not logged again after each list.
@@ -119,11 +119,12 @@ impl<'a> KindStore<'a> {
     }
 }
 
-impl Store for KindStore<'_> {
+impl ReflectorStore for KindStore<'_> {
     type List = KindList;
 
     /// Converts `raw` and adds it to `list`. An invalid object is an error only if not even its name can be parsed.
     fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
+        yield_if_due();
         // The index applies the limit, because it knows which objects are already in use. It needs some more
         // objects than the limit for that, but an endless list must not fill the memory.
         let limit = match self.kind {
@@ -162,7 +163,7 @@ impl Store for KindStore<'_> {
         Ok(())
     }
 
-    async fn replace(&self, KindList { objects, keep, mut conditions, .. }: KindList, is_resync: bool) {
+    async fn replace(&self, KindList { objects, keep, mut conditions, .. }: KindList, _: &[String], is_resync: bool) {
         let (count, malformed) = (objects.len(), keep.len());
         self.status.conditions().replace(self.kind, &mut conditions);
         self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
@@ -262,7 +263,10 @@ impl Store for KindStore<'_> {
         true
     }
 
-    fn record_version(&self, namespace: Option<&Label>, version: &str) {
+    fn record_version(&self, namespace: Option<&str>, version: &str) {
+        let namespace = namespace.map(|name| Label::parse(name).expect("watched namespaces are labels"));
         self.status.set_resource_version(self.kind, namespace, version);
+        // This call ends the work for a watch event.
+        yield_if_due();
     }
 }

@@ -1,18 +1,20 @@
 //! Detects API servers that cannot be reached, and those that were restored from a backup.
+//!
+//! Reflectors cannot do this in time: an idle watch is silent for a minute, and so is a watch of a restored API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kube::api::Api;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::api::{Api, ListParams};
 use kube::{Client, Error};
 use signpost_kube::{KnownVersion, root_cause};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::shared::SharedController;
-use super::watches::{read_revision, resource};
 use crate::controller::Event;
-use crate::model::{ClusterName, Kind, Revision};
+use crate::model::{ClusterName, Revision};
 use crate::request::Target;
 
 /// Time between two probes of an API server.
@@ -140,11 +142,13 @@ pub async fn run(
     restart: impl Fn(),
 ) {
     let server = super::server_name(target);
-    let api = Api::all_with(client, &resource(Kind::Namespace));
+    let (api, first) = (Api::<Namespace>::all(client), ListParams::default().limit(1));
     let mut history = History::new(Instant::now());
     loop {
-        let (probe, error) = match timeout(PROBE_TIMEOUT, read_revision(&api)).await {
-            Ok(Ok(revision)) => (Probe::Succeeded(revision), String::new()),
+        let (probe, error) = match timeout(PROBE_TIMEOUT, api.list_metadata(&first)).await {
+            Ok(Ok(list)) => {
+                (Probe::Succeeded(list.metadata.resource_version.and_then(|text| text.parse().ok())), String::new())
+            }
             // Proxies return 5xx if the API server is gone.
             Ok(Err(Error::Api(status))) if status.code < 500 => (Probe::Succeeded(None), String::new()),
             Ok(Err(error)) => (Probe::Failed, root_cause(&error)),

@@ -2,12 +2,12 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `client` | clients for the API servers |
 //! | `settings` | checks the settings and the federation API before the start |
 //! | `shared` | the controller behind a mutex |
 //! | `observe` | passes the objects of all API servers to the controller |
 //! | `discovery` | finds the kinds of the federation API |
-//! | `watches` | lists and watches one kind |
-//! | `json_object` | objects of all kinds as JSON |
+//! | `selection` | runs a reflector for one kind |
 //! | `contact` | detects unreachable and restored API servers |
 //! | `balancers` | probes the load balancers of the members |
 //! | `worker` | sends the controller's requests to one API server |
@@ -23,7 +23,7 @@ mod balancers;
 mod clock;
 mod contact;
 mod discovery;
-mod json_object;
+mod client;
 mod metrics;
 mod observe;
 mod plan;
@@ -31,7 +31,7 @@ mod settings;
 mod shared;
 mod user_events;
 mod votes;
-mod watches;
+mod selection;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use kube::Client;
 use signpost_admin::{AllowedHosts, Liveness};
-use signpost_kube::{Candidate, Standing};
+use signpost_kube::{Candidate, CheckedClient, Standing};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -51,6 +51,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::admin::AdminState;
 use self::api::ApiServer;
+pub use self::client::connect;
 use self::contact::Contacts;
 pub use self::discovery::discover;
 use self::metrics::Metrics;
@@ -72,9 +73,8 @@ const SERVICE_STOP_TIME: Duration = Duration::from_secs(5);
 pub struct Member {
     pub name: ClusterName,
     pub labels: ClusterLabels,
-    /// Client for the member's API server. It must not retry failed requests (`kube::Config::default_retry`). It needs a
-    /// read timeout of a few minutes to detect dead connections; live watches get a bookmark every minute.
-    pub client: Client,
+    /// Client for the member's API server, from [`connect`].
+    pub client: CheckedClient,
     /// Number that changes with `client`, such as a hash of its credentials. A change restarts the member's connections.
     pub client_version: u64,
 }
@@ -98,10 +98,10 @@ pub enum RunError {
 }
 
 /// Runs the federation control plane until `stop` is cancelled. `members` delivers the current list of member clusters.
-/// `federation` is the client for the federation API. Like [`Member::client`], it needs a read timeout and no retries.
+/// `federation` is the client for the federation API, from [`connect`].
 pub async fn run(
     settings: ProcessSettings,
-    federation: Client,
+    federation: CheckedClient,
     mut members: watch::Receiver<Vec<Member>>,
     stop: CancellationToken,
 ) -> Result<(), RunError> {
@@ -122,10 +122,10 @@ pub async fn run(
     };
     runtime.start_admin()?;
     tokio::select! {
-        result = settings::check_federation(&federation) => result?,
+        result = settings::check_federation(&federation.kube) => result?,
         () = stop.cancelled() => return Ok(()),
     }
-    runtime.start_services(&federation, event_queue);
+    runtime.start_services(&federation.kube, event_queue);
     runtime.start_server(Target::Federation, federation, stop.child_token());
     loop {
         runtime.set_members(members.borrow_and_update().clone());
@@ -240,8 +240,8 @@ impl Runtime {
     }
 
     /// Starts the tasks for one API server: its watches, and the worker that sends the controller's requests to it.
-    fn start_server(&mut self, target: Target, client: Client, stop: CancellationToken) {
-        let api = ApiServer::new(client.clone(), &self.settings.federation.federation);
+    fn start_server(&mut self, target: Target, client: CheckedClient, stop: CancellationToken) {
+        let api = ApiServer::new(client.kube.clone(), &self.settings.federation.federation);
         let (controller, metrics) = (Arc::clone(&self.controller), Arc::clone(&self.metrics));
         self.workers.spawn(worker::run(target.clone(), api, controller, metrics, stop.clone()));
         let (settings, controller) = (Arc::clone(&self.settings), Arc::clone(&self.controller));

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{join, join3, join5};
-use kube::Client;
 use serde_json::Value;
+use signpost_kube::CheckedClient;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::contact::{self, Contacts};
 use super::discovery::{self, for_each_kind};
+use super::selection::{Listed, ObjectChange, ObjectSelection};
 use super::shared::SharedController;
-use super::watches::{Change, Listed, Source};
 use super::{balancers, server_name};
 use crate::controller::{
     CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings,
@@ -28,23 +28,26 @@ const FIRST_LIST_TIME: Duration = Duration::from_secs(30);
 /// Probes the API server and watches all kinds of objects in it.
 pub async fn run(
     target: &Target,
-    client: Client,
+    client: CheckedClient,
     settings: &Settings,
     controller: &SharedController,
     contacts: &Contacts,
 ) {
     match target {
         Target::Federation => {
-            let probes = contact::run(target, client.clone(), controller, contacts, || controller.restart_federation());
+            let probes =
+                contact::run(target, client.kube.clone(), controller, contacts, || controller.restart_federation());
             let kinds = watch::Sender::new(BTreeSet::new());
-            let discovery = discovery::run(&client, &kinds, |kinds| controller.handle(Event::KindsDiscovered(kinds)));
+            let discovery =
+                discovery::run(&client.kube, &kinds, |kinds| controller.handle(Event::KindsDiscovered(kinds)));
             let watches = for_each_kind(kinds.subscribe(), |kind| watch_federated(&client, kind, settings, controller));
             let records = watch_records(&client, settings, controller);
             join5(probes, discovery, watches, records, watch_own_namespace(&client, settings, controller)).await;
         }
         Target::Member(cluster) => {
             let restart = watch::Sender::new(());
-            let probes = contact::run(target, client.clone(), controller, contacts, || restart.send_modify(|()| ()));
+            let probes =
+                contact::run(target, client.kube.clone(), controller, contacts, || restart.send_modify(|()| ()));
             let watch = |kind| watch_member(&client, cluster, kind, settings, controller, &restart);
             let balancers = balancers::run(cluster, controller, contacts);
             join3(probes, balancers, for_each_kind(controller.watched_kinds(), watch)).await;
@@ -52,10 +55,10 @@ pub async fn run(
     }
 }
 
-async fn watch_federated(client: &Client, kind: Kind, settings: &Settings, controller: &SharedController) {
+async fn watch_federated(client: &CheckedClient, kind: Kind, settings: &Settings, controller: &SharedController) {
     let read = |object: Json<'_>| read_federated(kind, object, &settings.own_namespaces());
     let emit = |change| federated_event(kind, change).into_iter().for_each(|event| controller.handle(event));
-    let source = Source::federated(client.clone(), kind);
+    let source = ObjectSelection::all(client.clone(), kind);
     let watch = source.watch(server_name(&Target::Federation), controller.federation_restart(), read, emit);
     let time_limit = async {
         sleep(FIRST_LIST_TIME).await;
@@ -65,17 +68,17 @@ async fn watch_federated(client: &Client, kind: Kind, settings: &Settings, contr
 }
 
 /// Converts a change in the federation API into a controller event. Returns `None` if the list of `kind` is refused.
-pub fn federated_event(kind: Kind, change: Change<FederatedObject>) -> Option<Event> {
+pub fn federated_event(kind: Kind, change: ObjectChange<FederatedObject>) -> Option<Event> {
     Some(match change {
-        Change::Listed(Listed { revision, objects }) => Event::FederatedListed { kind, revision, objects },
-        Change::Stored(object) => Event::FederatedStored(Box::new(object)),
-        Change::Removed(key, uid) => Event::FederatedRemoved { key, uid },
-        Change::Refused(_) => return None,
+        ObjectChange::Listed(Listed { revision, objects }) => Event::FederatedListed { kind, revision, objects },
+        ObjectChange::Stored(object) => Event::FederatedStored(Box::new(object)),
+        ObjectChange::Removed(key, uid) => Event::FederatedRemoved { key, uid },
+        ObjectChange::Refused(_) => return None,
     })
 }
 
 async fn watch_member(
-    client: &Client,
+    client: &CheckedClient,
     cluster: &ClusterName,
     kind: Kind,
     settings: &Settings,
@@ -84,49 +87,51 @@ async fn watch_member(
 ) {
     let read = |object: Json<'_>| read_member(kind, object);
     let emit = |change| controller.handle(member_event(cluster.clone(), kind, change));
-    Source::member(client.clone(), kind, &settings.federation).watch(cluster, restart.subscribe(), read, emit).await;
+    ObjectSelection::member(client.clone(), kind, &settings.federation)
+        .watch(cluster, restart.subscribe(), read, emit)
+        .await;
 }
 
-pub fn member_event(cluster: ClusterName, kind: Kind, change: Change<MemberObject>) -> Event {
+pub fn member_event(cluster: ClusterName, kind: Kind, change: ObjectChange<MemberObject>) -> Event {
     match change {
-        Change::Listed(list) => Event::MemberListed { cluster, kind, objects: list.objects },
-        Change::Stored(object) => Event::MemberStored { cluster, object },
-        Change::Removed(key, uid) => Event::MemberRemoved { cluster, key, uid },
-        Change::Refused(refusal) => Event::MemberRefused { cluster, kind, refusal },
+        ObjectChange::Listed(list) => Event::MemberListed { cluster, kind, objects: list.objects },
+        ObjectChange::Stored(object) => Event::MemberStored { cluster, object },
+        ObjectChange::Removed(key, uid) => Event::MemberRemoved { cluster, key, uid },
+        ObjectChange::Refused(refusal) => Event::MemberRefused { cluster, kind, refusal },
     }
 }
 
 /// Watches the ConfigMaps that store the controller's state. After each change, passes all of them to the controller.
-async fn watch_records(client: &Client, settings: &Settings, controller: &SharedController) {
+async fn watch_records(client: &CheckedClient, settings: &Settings, controller: &SharedController) {
     let mut records = BTreeMap::new();
     let read = |object: Json<'_>| Some((ObjectKey::of(Kind::ConfigMap, &object)?, Value::from(object)));
     let emit = |change| {
         match change {
-            Change::Listed(list) => records = list.objects.into_iter().collect(),
-            Change::Stored((key, record)) => _ = records.insert(key, record),
-            Change::Removed(key, _) => _ = records.remove(&key),
-            Change::Refused(_) => return,
+            ObjectChange::Listed(list) => records = list.objects.into_iter().collect(),
+            ObjectChange::Stored((key, record)) => _ = records.insert(key, record),
+            ObjectChange::Removed(key, _) => _ = records.remove(&key),
+            ObjectChange::Refused(_) => return,
         }
         controller.handle(Event::RecordsListed(records.values().cloned().collect()));
     };
-    Source::records(client.clone(), &settings.namespace)
+    ObjectSelection::records(client.clone(), &settings.namespace)
         .watch(server_name(&Target::Federation), controller.federation_restart(), read, emit)
         .await;
 }
 
 /// Watches the annotations of the controller's Namespace, with which an operator gives instructions.
-async fn watch_own_namespace(client: &Client, settings: &Settings, controller: &SharedController) {
+async fn watch_own_namespace(client: &CheckedClient, settings: &Settings, controller: &SharedController) {
     let emit = |change| {
         let namespace = match change {
-            Change::Listed(list) => list.objects.into_iter().next().unwrap_or_default(),
-            Change::Stored(namespace) => namespace,
-            Change::Removed(..) => Value::Null,
-            Change::Refused(_) => return,
+            ObjectChange::Listed(list) => list.objects.into_iter().next().unwrap_or_default(),
+            ObjectChange::Stored(namespace) => namespace,
+            ObjectChange::Removed(..) => Value::Null,
+            ObjectChange::Refused(_) => return,
         };
         own_namespace_events(&namespace).into_iter().for_each(|event| controller.handle(event));
     };
     let read = |namespace: Json<'_>| Some(Value::from(namespace));
-    Source::namespace(client.clone(), &settings.namespace)
+    ObjectSelection::namespace(client.clone(), &settings.namespace)
         .watch(server_name(&Target::Federation), controller.federation_restart(), read, emit)
         .await;
 }

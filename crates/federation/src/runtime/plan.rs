@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use kube::Client;
-use kube::runtime::watcher::Error as ListError;
 use serde::Serialize;
 use serde_json::Value;
+use signpost_kube::{ApiError, CheckedClient};
 
 use super::discovery::discover;
 use super::observe::{federated_event, member_event, own_namespace_events};
-use super::watches::{Change, Source, refusal};
+use super::selection::{ObjectChange, ObjectSelection, refusal};
 use super::{Member, RunError, within};
 use crate::controller::{Controller, Event, PlannedChange, Settings};
 use crate::model::{ClusterName, Json, Kind};
@@ -36,11 +35,11 @@ pub struct UnreadableMember {
 }
 
 /// Reads the federation API and all members once, and returns the changes that [`run`](super::run) would make.
-pub async fn plan(settings: &Settings, federation: Client, members: Vec<Member>) -> Result<Plan, RunError> {
+pub async fn plan(settings: &Settings, federation: CheckedClient, members: Vec<Member>) -> Result<Plan, RunError> {
     let now = jiff::Timestamp::now();
     let mut controller = Controller::new(settings.clone());
     controller.set_clusters(now, members.iter().map(|member| (member.name.clone(), member.labels.clone())).collect());
-    let kinds = discover(&federation).await.map_err(RunError::Unreadable)?;
+    let kinds = discover(&federation.kube).await.map_err(RunError::Unreadable)?;
     controller.handle(now, Event::KindsDiscovered(kinds.clone()));
     for event in
         within(READ_TIMEOUT, read_federation(&federation, &kinds, settings)).await.map_err(RunError::Unreadable)?
@@ -63,19 +62,19 @@ pub async fn plan(settings: &Settings, federation: Client, members: Vec<Member>)
 }
 
 async fn read_federation(
-    client: &Client,
+    client: &CheckedClient,
     kinds: &BTreeSet<Kind>,
     settings: &Settings,
-) -> Result<Vec<Event>, ListError> {
+) -> Result<Vec<Event>, ApiError> {
     let read = async |kind: &Kind| {
         let read = |object: Json<'_>| read_federated(*kind, object, &settings.own_namespaces());
-        let list = Source::federated(client.clone(), *kind).list(read).await?;
-        Ok(federated_event(*kind, Change::Listed(list)).expect("a list is an event"))
+        let list = ObjectSelection::all(client.clone(), *kind).list(read).await?;
+        Ok(federated_event(*kind, ObjectChange::Listed(list)).expect("a list is an event"))
     };
     let objects = try_join_all(kinds.iter().map(read)).await?;
     let whole = |object: Json<'_>| Some(Value::from(object));
-    let records = Source::records(client.clone(), &settings.namespace).list(whole).await?;
-    let namespace = Source::namespace(client.clone(), &settings.namespace).list(whole).await?;
+    let records = ObjectSelection::records(client.clone(), &settings.namespace).list(whole).await?;
+    let namespace = ObjectSelection::namespace(client.clone(), &settings.namespace).list(whole).await?;
     let annotations = own_namespace_events(namespace.objects.first().unwrap_or(&Value::Null));
     Ok(annotations.into_iter().chain(objects).chain([Event::RecordsListed(records.objects)]).collect())
 }
@@ -86,12 +85,12 @@ async fn read_events(
     settings: &Settings,
 ) -> (ClusterName, Result<Vec<Event>, String>) {
     let read = async |kind: Kind| {
-        let source = Source::member(member.client.clone(), kind, &settings.federation);
+        let source = ObjectSelection::member(member.client.clone(), kind, &settings.federation);
         let change = match source.list(|object: Json<'_>| read_member(kind, object)).await {
-            Ok(list) => Change::Listed(list),
-            Err(error) => Change::Refused(refusal(kind, &error).ok_or(error)?),
+            Ok(list) => ObjectChange::Listed(list),
+            Err(error) => ObjectChange::Refused(refusal(kind, &error).ok_or(error)?),
         };
-        Ok::<_, ListError>(member_event(member.name.clone(), kind, change))
+        Ok::<_, ApiError>(member_event(member.name.clone(), kind, change))
     };
     (member.name.clone(), within(READ_TIMEOUT, try_join_all(kinds.iter().copied().map(read))).await)
 }

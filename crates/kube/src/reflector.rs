@@ -8,26 +8,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::select_all;
-use signpost_core::model::Label;
-use signpost_core::pacing::yield_if_due;
-use signpost_kube::{
-    ApiClient, ApiError, Backoff, Collection, EncodedObject, ErrorReason, EventKind, KnownVersion, next_event,
-};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::status::SourceStatus;
+use crate::backoff::Backoff;
+use crate::client::ApiClient;
+use crate::collection::Collection;
+use crate::encoding::EncodedObject;
+use crate::error::{ApiError, ErrorReason};
+use crate::version::KnownVersion;
+use crate::watch::{EventKind, next_event};
 
 /// Pause after reading the current resourceVersion, so that the next watch reuses that HTTP connection. A new one could
 /// reach another API server behind a load balancer, which may be at a different resourceVersion.
 const CONNECTION_REUSE_DELAY: Duration = Duration::from_millis(10);
 
-/// List and watch loop of one kind. It passes the objects to a [`Store`].
+/// List and watch loop of one kind. It passes the objects to a [`ReflectorStore`].
 pub struct Reflector<'a, S> {
     context: Context<'a, S>,
     /// Versions of the kind's API group. They are tried in turn until the API server has one.
     api_versions: &'a [&'a str],
-    scopes: Vec<Scope<'a>>,
+    scopes: Vec<WatchScope<'a>>,
     page_size: u32,
     /// True if the next list is requested without pages, because a continue token has expired.
     skips_pages: bool,
@@ -37,18 +38,25 @@ pub struct Reflector<'a, S> {
 }
 
 /// Receiver of the objects of a [`Reflector`]. The watches of several namespaces call it at the same time.
-pub trait Store {
+#[expect(async_fn_in_trait, reason = "each reflector is spawned with a concrete store")]
+pub trait ReflectorStore {
     /// Objects of a list that is not complete yet.
     type List: Default;
+
+    /// True if a list that is older than the known objects is accepted at once. Otherwise, further lists must confirm it.
+    const ACCEPTS_OLDER_LISTS: bool = false;
 
     /// Adds an object to a list. An error makes the whole list invalid.
     fn collect(&self, list: &mut Self::List, object: &EncodedObject) -> Result<(), String>;
 
     /// Post-processes or validates `list` after its last object was added. The reflector may still reject it afterwards.
-    async fn complete(&self, list: &mut Self::List) -> Result<(), ApiError>;
+    async fn complete(&self, _list: &mut Self::List) -> Result<(), ApiError> {
+        Ok(())
+    }
 
-    /// Replaces all stored objects with `list`. `is_resync` is true unless the list is only a periodic refresh.
-    async fn replace(&self, list: Self::List, is_resync: bool);
+    /// Replaces all stored objects with `list`. `versions` has its resourceVersion for each watched namespace.
+    /// `is_resync` is true unless the list is only a periodic refresh.
+    async fn replace(&self, list: Self::List, versions: &[String], is_resync: bool);
 
     /// Applies an event about an added or modified object.
     async fn store(&self, object: &EncodedObject) -> Result<(), ApiError>;
@@ -57,7 +65,9 @@ pub trait Store {
     async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError>;
 
     /// Waits until the store needs a new list although the watch works.
-    async fn wait_for_list_request(&self);
+    async fn wait_for_list_request(&self) {
+        std::future::pending().await
+    }
 
     /// Reports a failed request. `is_repeated` is true if the previous error had the same reason.
     fn report_error(&self, error: &ApiError, is_repeated: bool);
@@ -76,23 +86,42 @@ pub trait Store {
     }
 
     /// Records the resourceVersion up to which the objects of a namespace, or of all namespaces, were received.
-    fn record_version(&self, _namespace: Option<&Label>, _version: &str) {}
+    fn record_version(&self, _namespace: Option<&str>, _version: &str) {}
 }
 
-/// State that all reflectors of one API server share.
-pub struct Connection {
-    pub api: ApiClient,
-    status: Arc<SourceStatus>,
+/// Activity of a reflector, for metrics and for the age of its data.
+#[derive(Debug, Clone, Copy)]
+pub enum ReflectorActivity {
+    /// A list, an event, a bookmark or another response has shown that the objects are current.
+    Contact,
+    ListCompleted,
+    /// A list starts that is not the first one.
+    Relist,
+    /// A watch continues where the last one ended.
+    WatchRestart,
+    Error(ErrorReason),
+}
+
+/// Client and retry delays that reflectors of one API server share.
+pub struct ApiConnection {
+    pub api: Arc<ApiClient>,
+    observer: Box<dyn Fn(ReflectorActivity) + Send + Sync>,
     backoff: Mutex<Backoff>,
     /// Next ID for a watch of one kind or namespace. `backoff` uses these IDs to tell the watches apart.
     scope_count: AtomicUsize,
     relist_requests: watch::Sender<()>,
 }
 
-impl Connection {
-    pub fn new(api: ApiClient, status: Arc<SourceStatus>) -> Connection {
+impl ApiConnection {
+    pub fn new(api: Arc<ApiClient>, observer: impl Fn(ReflectorActivity) + Send + Sync + 'static) -> ApiConnection {
         let backoff = Mutex::new(Backoff::new(api.timing().backoff));
-        Connection { api, status, backoff, scope_count: AtomicUsize::new(0), relist_requests: watch::Sender::new(()) }
+        ApiConnection {
+            api,
+            observer: Box::new(observer),
+            backoff,
+            scope_count: AtomicUsize::new(0),
+            relist_requests: watch::Sender::new(()),
+        }
     }
 
     /// Makes all reflectors list their objects again.
@@ -106,24 +135,28 @@ impl Connection {
         sleep(delay).await;
     }
 
+    fn report(&self, activity: ReflectorActivity) {
+        (self.observer)(activity);
+    }
+
     fn backoff(&self) -> MutexGuard<'_, Backoff> {
         self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<'a, S: Store> Reflector<'a, S> {
+impl<'a, S: ReflectorStore> Reflector<'a, S> {
     /// Creates a reflector for `collection`. Each of `scopes` is a namespace, or `None` for the whole cluster, with the
     /// resourceVersion that an earlier process had received. `scopes` must not be empty.
     pub fn new(
-        connection: &'a Connection,
+        connection: &'a ApiConnection,
         store: &'a S,
         collection: Collection<'a>,
         api_versions: &'a [&'a str],
-        scopes: impl IntoIterator<Item = (Option<&'a Label>, KnownVersion)>,
+        scopes: impl IntoIterator<Item = (Option<&'a str>, KnownVersion)>,
         page_size: u32,
     ) -> Reflector<'a, S> {
         let now = Instant::now();
-        let scopes = scopes.into_iter().map(|(namespace, version)| Scope {
+        let scopes = scopes.into_iter().map(|(namespace, version)| WatchScope {
             id: connection.scope_count.fetch_add(1, Ordering::Relaxed),
             namespace,
             version,
@@ -148,7 +181,7 @@ impl<'a, S: Store> Reflector<'a, S> {
         loop {
             relist_requests.mark_unchanged();
             self.list_and_watch(&mut relist_requests).await;
-            connection.status.count_relist();
+            connection.report(ReflectorActivity::Relist);
         }
     }
 
@@ -161,7 +194,7 @@ impl<'a, S: Store> Reflector<'a, S> {
         if let Err(error) = self.list().await {
             if store.accept_absence(&error).await {
                 connection.backoff().record_contact(first_scope);
-                connection.status.record_contact(connection.status.now());
+                connection.report(ReflectorActivity::Contact);
                 let _ = tokio::time::timeout(timing.missing_kind_interval, relist_requests.changed()).await;
                 return;
             }
@@ -198,30 +231,29 @@ impl<'a, S: Store> Reflector<'a, S> {
         }
         store.complete(&mut list).await?;
         store.confirm_identity().await?;
-        self.check_versions(&versions)?;
-        store.replace(list, !self.can_watch).await;
+        if !S::ACCEPTS_OLDER_LISTS {
+            self.check_versions(&versions)?;
+        }
+        store.replace(list, &versions, !self.can_watch).await;
         for (scope, version) in self.scopes.iter_mut().zip(versions) {
             scope.advance(store, version);
         }
         let jitter = 0.9 + 0.2 * random() as f64 / u64::MAX as f64;
         self.relist_at = Instant::now() + connection.api.timing().relist_interval.mul_f64(jitter);
         (self.can_watch, self.skips_pages) = (true, false);
-        connection.status.count_list();
+        connection.report(ReflectorActivity::ListCompleted);
         self.context.record_response();
         Ok(())
     }
 
     /// Lists one namespace or the whole cluster, and returns the resourceVersion.
-    async fn list_scope(&mut self, namespace: Option<&'a Label>, list: &mut S::List) -> Result<String, ApiError> {
+    async fn list_scope(&mut self, namespace: Option<&'a str>, list: &mut S::List) -> Result<String, ApiError> {
         let Context { connection, store, .. } = self.context;
         let page_size = (!self.skips_pages).then_some(self.page_size);
         let tried_first = self.context.collection.api_version;
         let mut other_versions = self.api_versions.iter().filter(|version| **version != tried_first);
         loop {
-            let collect = |object| {
-                yield_if_due();
-                store.collect(list, &object)
-            };
+            let collect = |object| store.collect(list, &object);
             match (
                 connection.api.list(self.context.collection(namespace), page_size, collect).await,
                 other_versions.next(),
@@ -253,16 +285,16 @@ impl<'a, S: Store> Reflector<'a, S> {
 
 /// State shared by all watches of a reflector, which has one per namespace or one for the whole cluster.
 struct Context<'a, S> {
-    connection: &'a Connection,
+    connection: &'a ApiConnection,
     store: &'a S,
     collection: Collection<'a>,
     /// Reason of the last error, until the recovery. An outage is logged once, not with each attempt.
     last_error: Mutex<Option<ErrorReason>>,
 }
 
-impl<'a, S: Store> Context<'a, S> {
-    fn collection(&self, namespace: Option<&'a Label>) -> Collection<'a> {
-        Collection { namespace: namespace.map(Label::as_str), ..self.collection }
+impl<'a, S: ReflectorStore> Context<'a, S> {
+    fn collection(&self, namespace: Option<&'a str>) -> Collection<'a> {
+        Collection { namespace, ..self.collection }
     }
 
     fn last_error(&self) -> MutexGuard<'_, Option<ErrorReason>> {
@@ -275,7 +307,7 @@ impl<'a, S: Store> Context<'a, S> {
     /// its connections the request used.
     async fn handle_error(&self, scope: usize, error: &ApiError, generation: u64) -> Duration {
         let (connection, reason) = (self.connection, error.reason());
-        connection.status.count_error(reason);
+        connection.report(ReflectorActivity::Error(reason));
         let previous = self.last_error().replace(reason);
         self.store.report_error(error, previous == Some(reason));
         let now = std::time::Instant::now();
@@ -297,7 +329,7 @@ impl<'a, S: Store> Context<'a, S> {
     }
 
     fn record_success(&self, ends_error: fn(&mut ErrorReason) -> bool) {
-        self.connection.status.record_contact(self.connection.status.now());
+        self.connection.report(ReflectorActivity::Contact);
         if self.last_error().take_if(ends_error).is_some() {
             self.store.report_recovery();
         }
@@ -305,10 +337,10 @@ impl<'a, S: Store> Context<'a, S> {
 }
 
 /// Separately watched part of a kind: one namespace, or the whole cluster.
-struct Scope<'a> {
+struct WatchScope<'a> {
     /// ID under which the shared retry backoff tracks the failures of this watch.
     id: usize,
-    namespace: Option<&'a Label>,
+    namespace: Option<&'a str>,
     version: KnownVersion,
     last_contact: Instant,
     /// True if the current watch must deliver an event or a bookmark, or else counts as broken. It is set when the API
@@ -327,16 +359,16 @@ enum WatchProgress {
     Changed,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> WatchScope<'a> {
     /// Records that all changes up to `version` were received.
-    fn advance(&mut self, store: &impl Store, version: String) {
+    fn advance(&mut self, store: &impl ReflectorStore, version: String) {
         store.record_version(self.namespace, &version);
         (self.version, self.last_contact, self.expects_event) = (KnownVersion::new(version), Instant::now(), false);
     }
 
     /// Repeats watches until an error requires a new list. Returns this scope's ID, the error, and the number of the API
     /// client's session (connection and credentials) in which it occurred.
-    async fn watch_until_lost(&mut self, context: &Context<'a, impl Store>) -> (usize, ApiError, u64) {
+    async fn watch_until_lost(&mut self, context: &Context<'a, impl ReflectorStore>) -> (usize, ApiError, u64) {
         let (connection, timing) = (context.connection, context.connection.api.timing());
         loop {
             connection.wait_while_throttled().await;
@@ -359,7 +391,7 @@ impl<'a> Scope<'a> {
                 // increase the lag.
                 Ok(()) => Duration::ZERO,
             };
-            connection.status.count_watch_restart();
+            connection.report(ReflectorActivity::WatchRestart);
             sleep(pause).await;
         }
     }
@@ -367,7 +399,7 @@ impl<'a> Scope<'a> {
     /// Runs a single watch until it ends.
     async fn watch_once(
         &mut self,
-        context: &Context<'a, impl Store>,
+        context: &Context<'a, impl ReflectorStore>,
         progress: &mut WatchProgress,
     ) -> Result<(), ApiError> {
         let Context { connection, store, .. } = *context;
@@ -391,7 +423,6 @@ impl<'a> Scope<'a> {
             *progress = if is_change { WatchProgress::Changed } else { WatchProgress::Received.max(*progress) };
             self.advance(store, version);
             context.record_event(self.id);
-            yield_if_due();
         }
         Ok(())
     }
@@ -409,7 +440,11 @@ impl<'a> Scope<'a> {
     ///
     /// If the version has advanced, the next watch must deliver at least a bookmark. If it does not, the kind is
     /// listed, at most 50 s after the last contact.
-    async fn check_idle_watch(&mut self, context: &Context<'a, impl Store>, lasted: Duration) -> Result<(), ApiError> {
+    async fn check_idle_watch(
+        &mut self,
+        context: &Context<'a, impl ReflectorStore>,
+        lasted: Duration,
+    ) -> Result<(), ApiError> {
         let api = &context.connection.api;
         // An idle watch lasts until its timeout. An earlier end indicates an error.
         if self.expects_event || lasted < api.timing().watch_timeout {
