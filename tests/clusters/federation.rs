@@ -341,7 +341,7 @@ fn deleted_namespaces_keep_what_others_created() {
             "cluster-2: keeps the namespace: it contains Ingress local, Role local",
             "cluster-3: keeps the namespace: it might contain objects that the federation did not create: \
              cannot discover the kinds of \
-             broken.example.com/v1 (status 503",
+             broken.example.com/v1 (its APIService is unavailable)",
         ];
         if expected.iter().all(|text| events.contains(text)) { Ok(()) } else { Err(events) }
     });

@@ -1,5 +1,6 @@
-//! Finds the kinds of the federation API, and runs one watch for each kind of a changing set.
+//! Finds the kinds of an API server, and runs one watch for each kind of a changing set.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use futures::StreamExt;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
 use kube::Client;
-use kube::discovery::{ApiCapabilities, ApiGroup, ApiResource, Discovery, Scope, verbs};
+use kube::core::Version;
+use kube::core::discovery::v2::{APIGroupDiscovery, APIResourceDiscovery};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -18,31 +20,117 @@ use crate::kind::{Kind, Resource};
 const INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the kinds whose objects the API server stores, each in its most stable version. It needs two requests.
-pub async fn discover(client: &Client) -> Result<BTreeSet<Kind>, String> {
-    let discovery = within(TIMEOUT, Discovery::new(client.clone()).run_aggregated()).await?;
-    let resources = discovery.groups().flat_map(ApiGroup::resources_by_stability);
-    Ok(resources.filter_map(|(resource, capabilities)| kind_of(&resource, &capabilities)).chain(Kind::KNOWN).collect())
+/// Kinds of an API server, without Events, which are numerous and only describe other objects.
+#[derive(Default)]
+pub struct Discovery {
+    /// Kinds, each in its most stable version.
+    pub kinds: Vec<DiscoveredKind>,
+    /// Reasons why `kinds` may be incomplete.
+    pub gaps: Vec<String>,
 }
 
-fn kind_of(resource: &ApiResource, capabilities: &ApiCapabilities) -> Option<Kind> {
-    let is_stored = [verbs::LIST, verbs::WATCH, verbs::PATCH].iter().all(|verb| capabilities.supports_operation(verb));
-    // These objects are numerous, and only describe others.
-    let is_generated = matches!(
-        (resource.group.as_str(), resource.kind.as_str()),
-        ("" | "events.k8s.io", "Event") | ("networking.k8s.io", "IPAddress")
-    );
-    if !is_stored || is_generated {
+/// Kind in one version of its API. Unlike a [`Kind`], it does not stay in memory.
+#[derive(Default)]
+pub struct DiscoveredKind {
+    pub api_version: String,
+    pub name: String,
+    /// Name in URLs, such as `ingresses`.
+    pub plural: String,
+    pub is_namespaced: bool,
+    pub has_status: bool,
+    pub verbs: Vec<String>,
+}
+
+impl Discovery {
+    /// Reads the two documents of aggregated discovery (KEP-3352).
+    pub async fn read(client: &Client) -> kube::Result<Discovery> {
+        let core = client.list_core_api_versions_aggregated().await?;
+        Ok(Discovery::from_documents([core.items, client.list_api_groups_aggregated().await?.items]))
+    }
+
+    fn from_documents(documents: [Vec<APIGroupDiscovery>; 2]) -> Discovery {
+        let mut discovery = Discovery::default();
+        // Older API servers respond with documents of another type, which have no items.
+        if documents.iter().any(Vec::is_empty) {
+            discovery.gaps.push("cannot discover the API groups (needs Kubernetes 1.27 or later)".to_owned());
+        }
+        documents.into_iter().flatten().for_each(|group| discovery.add_group(group));
+        discovery.kinds.retain(|kind| !kind.is("v1", "Event") && !kind.is("events.k8s.io/v1", "Event"));
+        discovery
+    }
+
+    fn add_group(&mut self, APIGroupDiscovery { metadata, mut versions }: APIGroupDiscovery) {
+        let group = metadata.and_then(|metadata| metadata.name).unwrap_or_default();
+        versions.sort_by_key(|one| Reverse(Version::parse(one.version.as_deref().unwrap_or_default()).priority()));
+        // A kind may exist only in a less stable version of its group.
+        let mut seen = BTreeSet::new();
+        for version in versions {
+            let path = format!("{group}/{}", version.version.unwrap_or_default());
+            let api_version = path.trim_start_matches('/');
+            if version.freshness.as_deref() == Some("Stale") {
+                self.gaps.push(format!("cannot discover the kinds of {api_version} (its APIService is unavailable)"));
+            }
+            let new =
+                version.resources.into_iter().filter(|one| !one.verbs.is_empty() && seen.insert(one.resource.clone()));
+            self.kinds.extend(new.map(|resource| DiscoveredKind::new(api_version, resource)));
+        }
+    }
+}
+
+impl DiscoveredKind {
+    fn new(api_version: &str, resource: APIResourceDiscovery) -> DiscoveredKind {
+        DiscoveredKind {
+            api_version: api_version.to_owned(),
+            name: resource.response_kind.and_then(|response| response.kind).unwrap_or_default(),
+            plural: resource.resource.unwrap_or_default(),
+            is_namespaced: resource.scope.as_deref() == Some("Namespaced"),
+            has_status: resource.subresources.iter().any(|one| one.subresource.as_deref() == Some("status")),
+            verbs: resource.verbs,
+        }
+    }
+
+    pub fn supports(&self, verb: &str) -> bool {
+        self.verbs.iter().any(|one| one == verb)
+    }
+
+    pub fn group(&self) -> &str {
+        group_of(&self.api_version)
+    }
+
+    /// Returns the name that kubectl accepts, such as `ingresses.networking.k8s.io`.
+    pub fn qualified_plural(&self) -> String {
+        match self.group() {
+            "" => self.plural.clone(),
+            group => format!("{}.{group}", self.plural),
+        }
+    }
+
+    /// Reports whether this is the kind `name`, in any version of the group of `api_version`.
+    pub fn is(&self, api_version: &str, name: &str) -> bool {
+        self.group() == group_of(api_version) && self.name == name
+    }
+}
+
+/// Returns the group of an `apiVersion`. The name of the core group is empty.
+fn group_of(api_version: &str) -> &str {
+    api_version.split_once('/').map_or("", |(group, _)| group)
+}
+
+/// Returns the kinds whose objects the federation API stores.
+pub async fn discover(client: &Client) -> Result<BTreeSet<Kind>, String> {
+    let discovery = within(TIMEOUT, Discovery::read(client)).await?;
+    Ok(discovery.kinds.iter().filter_map(stored_kind).chain(Kind::KNOWN).collect())
+}
+
+fn stored_kind(kind: &DiscoveredKind) -> Option<Kind> {
+    // The API server generates an IPAddress for each Service.
+    if !["list", "watch", "patch"].iter().all(|verb| kind.supports(verb))
+        || kind.is("networking.k8s.io/v1", "IPAddress")
+    {
         return None;
     }
-    let has = |name| capabilities.subresources.iter().any(|(one, _)| one.plural.rsplit('/').next() == Some(name));
-    Kind::of(Resource {
-        api_version: &resource.api_version,
-        name: &resource.kind,
-        plural: &resource.plural,
-        is_namespaced: capabilities.scope == Scope::Namespaced,
-        has_status: has("status"),
-    })
+    let DiscoveredKind { api_version, name, plural, .. } = kind;
+    Kind::of(Resource { api_version, name, plural, is_namespaced: kind.is_namespaced, has_status: kind.has_status })
 }
 
 /// Discovers the kinds forever. Passes each new set to `announce`, and then to the receivers of `kinds`.
@@ -84,5 +172,27 @@ pub async fn for_each_kind<F: Future>(mut kinds: watch::Receiver<BTreeSet<Kind>>
             Some(_) = watches.next() => {}
             else => return,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_has_its_most_stable_version_and_unknown_parts_are_named() {
+        let [old, new] = ["olds", "news"].map(|plural| json!({"resource": plural, "verbs": ["list"]}));
+        let groups = json!([{"metadata": {"name": "example.com"}, "versions": [
+            {"version": "v2beta1", "resources": [old, new]},
+            {"version": "v1", "resources": [old]},
+            {"version": "v3", "freshness": "Stale"},
+        ]}]);
+        let Discovery { kinds, gaps } =
+            Discovery::from_documents([Vec::new(), serde_json::from_value(groups).unwrap()]);
+        let kinds: Vec<_> = kinds.iter().map(|kind| (&*kind.api_version, &*kind.plural)).collect();
+        assert_eq!(kinds, [("example.com/v1", "olds"), ("example.com/v2beta1", "news")]);
+        assert!(gaps.len() == 2 && gaps[0].contains("API groups") && gaps[1].contains("example.com/v3"), "{gaps:?}");
     }
 }

@@ -6,7 +6,7 @@
 //! | `settings` | checks the settings and the federation API before the start |
 //! | `shared` | the controller behind a mutex |
 //! | `observe` | passes the objects of all API servers to the controller |
-//! | `discovery` | finds the kinds of the federation API |
+//! | `discovery` | finds the kinds of an API server |
 //! | `selection` | runs a reflector for one kind |
 //! | `contact` | detects unreachable and restored API servers |
 //! | `balancers` | probes the load balancers of the members |
@@ -20,18 +20,18 @@
 mod admin;
 pub mod api;
 mod balancers;
+mod client;
 mod clock;
 mod contact;
 mod discovery;
-mod client;
 mod metrics;
 mod observe;
 mod plan;
+mod selection;
 mod settings;
 mod shared;
 mod user_events;
 mod votes;
-mod selection;
 mod worker;
 
 use std::collections::BTreeMap;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::api::ListParams;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -11,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{ApiServer, MAX_PAGES, PAGE_SIZE, REQUEST_TIMEOUT, change_failure, resource};
 use crate::model::{FEDERATION_LABEL, Kind};
 use crate::request::{Failure, NamespaceContent};
+use crate::runtime::discovery::{DiscoveredKind, Discovery};
 
 /// Maximum number of foreign objects (created by neither the federation nor Kubernetes) that a search result lists.
 const MAX_NAMES: usize = 10;
@@ -28,15 +28,6 @@ const MAX_ATTEMPTS: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// ConfigMaps that Kubernetes, OpenShift and Istio create in each namespace.
 const SYSTEM_CONFIG_MAPS: [&str; 3] = ["kube-root-ca.crt", "openshift-service-ca.crt", "istio-ca-root-cert"];
-
-/// Kind whose objects Kubernetes deletes together with their namespace.
-#[derive(Debug)]
-struct NamespacedKind {
-    api_version: String,
-    name: String,
-    /// Name in URLs, such as `ingresses`.
-    plural: String,
-}
 
 /// Reason why a request failed during the search of a namespace for objects that the federation did not create.
 enum SearchError {
@@ -58,7 +49,10 @@ impl ApiServer {
     pub(super) async fn find_foreign_objects(&self, namespace: &str) -> Result<NamespaceContent, Failure> {
         let search = Search { api: self, namespace, deadline: Instant::now() + SEARCH_TIMEOUT };
         let mut content = NamespaceContent::default();
-        let kinds = search.discover(&mut content.gaps).await?;
+        let discovery = search.send(|| Discovery::read(&self.client)).await;
+        let Discovery { mut kinds, gaps } = or_gap(discovery, "discover the API groups", &mut content.gaps)?;
+        content.gaps.extend(gaps);
+        kinds.retain(is_deleted_with_namespace);
         let lists: Vec<_> = kinds.iter().map(|kind| search.find_foreign(kind, &kinds)).collect();
         for (kind, result) in kinds.iter().zip(in_parallel(lists).await) {
             let names = or_gap(result, &format!("list {}", kind.qualified_plural()), &mut content.gaps)?;
@@ -71,40 +65,8 @@ impl ApiServer {
 }
 
 impl Search<'_> {
-    /// Returns the namespaced kinds of the API server, each in its most preferred version. Adds unreadable APIs to `gaps`.
-    async fn discover(&self, gaps: &mut Vec<String>) -> Result<Vec<NamespacedKind>, Failure> {
-        let groups = self.send(|| self.api.client.list_api_groups()).await.map(|list| list.groups);
-        let groups = or_gap(groups, "discover the API groups", gaps)?;
-        // A kind may exist only in an older version of its group. The versions are in the order of preference.
-        let versions = groups.into_iter().flat_map(|group| group.versions).map(|version| version.group_version);
-        let versions: Vec<String> = std::iter::once("v1".to_owned()).chain(versions).collect();
-        let requests: Vec<_> = versions.iter().map(|version| self.resources(version)).collect();
-        let mut kinds: Vec<NamespacedKind> = Vec::new();
-        for (version, result) in versions.iter().zip(in_parallel(requests).await) {
-            let resources = or_gap(result, &format!("discover the kinds of {version}"), gaps)?;
-            for resource in resources.into_iter().filter(is_deleted_with_namespace) {
-                let kind = NamespacedKind { api_version: version.clone(), name: resource.kind, plural: resource.name };
-                let is_known = kinds.iter().any(|known| known.group() == kind.group() && known.plural == kind.plural);
-                // Events only describe other objects.
-                if !is_known && !matches!((kind.group(), kind.name.as_str()), ("" | "events.k8s.io", "Event")) {
-                    kinds.push(kind);
-                }
-            }
-        }
-        Ok(kinds)
-    }
-
-    async fn resources(&self, api_version: &str) -> Result<Vec<APIResource>, SearchError> {
-        let client = &self.api.client;
-        let list = match group_of(api_version) {
-            "" => self.send(|| client.list_core_api_resources(api_version)).await,
-            _ => self.send(|| client.list_api_group_resources(api_version)).await,
-        };
-        Ok(list?.resources)
-    }
-
     /// Names objects of `kind` that the federation did not create, such as "Role admin". Stops at the first page with any.
-    async fn find_foreign(&self, kind: &NamespacedKind, kinds: &[NamespacedKind]) -> Result<Vec<String>, SearchError> {
+    async fn find_foreign(&self, kind: &DiscoveredKind, kinds: &[DiscoveredKind]) -> Result<Vec<String>, SearchError> {
         let objects = resource(&kind.api_version, self.namespace, &kind.plural);
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
         for _ in 0..MAX_PAGES {
@@ -150,29 +112,6 @@ impl Search<'_> {
     }
 }
 
-impl NamespacedKind {
-    fn group(&self) -> &str {
-        group_of(&self.api_version)
-    }
-
-    /// Returns the name that kubectl accepts, such as `ingresses.networking.k8s.io`.
-    fn qualified_plural(&self) -> String {
-        match self.group() {
-            "" => self.plural.clone(),
-            group => format!("{}.{group}", self.plural),
-        }
-    }
-
-    fn is(&self, api_version: &str, name: &str) -> bool {
-        self.group() == group_of(api_version) && self.name == name
-    }
-}
-
-/// Returns the group of an `apiVersion`. The name of the core group is empty.
-fn group_of(api_version: &str) -> &str {
-    api_version.split_once('/').map_or("", |(group, _)| group)
-}
-
 /// Runs the requests with limited concurrency, and returns their results in the order of `requests`.
 async fn in_parallel<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
     // `buffered` would start no further request while the first one hangs.
@@ -185,12 +124,12 @@ async fn in_parallel<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
 
 /// Unwraps the result of a list request. If only this list is unreadable, notes "cannot ACTION (reason)" in `gaps` and
 /// returns an empty list, so that the search continues.
-fn or_gap<T>(result: Result<Vec<T>, SearchError>, action: &str, gaps: &mut Vec<String>) -> Result<Vec<T>, Failure> {
+fn or_gap<T: Default>(result: Result<T, SearchError>, action: &str, gaps: &mut Vec<String>) -> Result<T, Failure> {
     match result {
         Ok(items) => Ok(items),
         Err(SearchError::Gap(reason)) => {
             gaps.push(format!("cannot {action} ({reason})"));
-            Ok(Vec::new())
+            Ok(T::default())
         }
         Err(SearchError::Failed(failure)) => Err(failure),
     }
@@ -204,15 +143,14 @@ fn shorten(texts: &mut Vec<String>, limit: usize, rest: &str) {
     }
 }
 
-/// Reports whether a resource has stored objects that the deletion of their namespace would destroy. Subresources and
-/// computed views, such as the pods of metrics.k8s.io, have none.
-fn is_deleted_with_namespace(resource: &APIResource) -> bool {
-    let can_be_deleted = resource.verbs.iter().any(|verb| verb == "delete" || verb == "deletecollection");
-    resource.namespaced && !resource.name.contains('/') && can_be_deleted
+/// Reports whether a kind has stored objects that the deletion of their namespace would destroy. Computed views, such as the
+/// pods of metrics.k8s.io, have none.
+fn is_deleted_with_namespace(kind: &DiscoveredKind) -> bool {
+    kind.is_namespaced && (kind.supports("delete") || kind.supports("deletecollection"))
 }
 
 /// Reports whether somebody other than Kubernetes and the federation created the object and still needs it.
-fn is_foreign(kind: &NamespacedKind, metadata: &Value, federation: &str, searched: &[NamespacedKind]) -> bool {
+fn is_foreign(kind: &DiscoveredKind, metadata: &Value, federation: &str, searched: &[DiscoveredKind]) -> bool {
     let name = metadata["name"].as_str().unwrap_or_default();
     let has_label = metadata["labels"][FEDERATION_LABEL] == federation;
     // The controller has not necessarily seen objects of other kinds, whose federated object may have been lost.
@@ -237,7 +175,7 @@ fn is_foreign(kind: &NamespacedKind, metadata: &Value, federation: &str, searche
 
 /// Reports whether the object has `ownerReferences`, and all of them refer to kinds in `searched`. The search of the
 /// namespace skips such an object, because it examines the owners instead.
-fn has_only_searched_owners(metadata: &Value, searched: &[NamespacedKind]) -> bool {
+fn has_only_searched_owners(metadata: &Value, searched: &[DiscoveredKind]) -> bool {
     let is_searched = |owner: &Value| {
         let [api_version, name] = ["apiVersion", "kind"].map(|field| owner[field].as_str().unwrap_or_default());
         searched.iter().any(|kind| kind.is(api_version, name))
@@ -257,9 +195,9 @@ mod tests {
     use super::*;
 
     /// Parses a text such as `apps/v1 ReplicaSet`.
-    fn kind(text: &str) -> NamespacedKind {
+    fn kind(text: &str) -> DiscoveredKind {
         let (api_version, name) = text.split_once(' ').unwrap();
-        NamespacedKind { api_version: api_version.to_owned(), name: name.to_owned(), plural: String::new() }
+        DiscoveredKind { api_version: api_version.to_owned(), name: name.to_owned(), ..DiscoveredKind::default() }
     }
 
     #[test]
@@ -302,14 +240,13 @@ mod tests {
 
     #[test]
     fn only_resources_with_deletable_objects_are_searched() {
-        for (name, namespaced, verbs, expected) in [
+        for (name, is_namespaced, verbs, expected) in [
             ("roles", true, &["delete", "list"][..], true),
             ("nodes", false, &["delete", "list"], false),
             ("pods", true, &["get", "list"], false),
-            ("pods/proxy", true, &["delete", "get"], false),
         ] {
             let verbs = verbs.iter().map(ToString::to_string).collect();
-            let resource = APIResource { name: name.to_owned(), namespaced, verbs, ..APIResource::default() };
+            let resource = DiscoveredKind { is_namespaced, verbs, ..DiscoveredKind::default() };
             assert_eq!(is_deleted_with_namespace(&resource), expected, "{name}");
         }
     }
