@@ -142,10 +142,7 @@ fn router(state: AdminState, main: Handle) -> Router {
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {
-    match compute(move || state.metrics.text()).await {
-        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
-        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot write the metrics: {error}\n")),
-    }
+    signpost_admin::metrics_response(compute(move || state.metrics.text()).await)
 }
 
 async fn show_readiness(State(state): State<AdminState>) -> Response {

@@ -5,7 +5,6 @@
 //!
 //! Received queries = `signpost_queries_total` + `signpost_queries_dropped_total`.
 
-mod encoding;
 mod histogram;
 mod labels;
 
@@ -17,6 +16,7 @@ use std::time::Duration;
 pub use histogram::Histogram;
 pub(crate) use labels::label_set;
 pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
+use signpost_admin::{MetricsText, encode_metrics};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::Protocol;
@@ -338,7 +338,7 @@ impl Metrics {
     }
 
     /// Returns all metrics in the text format of Prometheus, version 0.0.4. This blocks the thread.
-    pub fn text(&self) -> Result<String, prometheus::Error> {
+    pub fn text(&self) -> MetricsText {
         let mut scrape = self.clusters.get().map(|clusters| (clusters.scrape)()).unwrap_or_default();
         let udp = TransportCounters::default();
         {
@@ -356,20 +356,15 @@ impl Metrics {
         self.key_reloads.write(&mut scrape, "signpost_dnssec_key_reloads_total", "result", help);
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
-        let mut histograms = vec![encoding::histogram(
-            "signpost_answer_duration_seconds",
-            "Time from receiving a query to sending its answer. Over UDP, one batch in 64 is measured.",
-            &transports.iter().map(|(labels, counters)| (&labels[..], &counters.durations)).collect::<Vec<_>>(),
-        )];
+        for (labels, counters) in &transports {
+            let help = "Time from receiving a query to sending its answer. Over UDP, one batch in 64 is measured.";
+            scrape.histogram("signpost_answer_duration_seconds", help, labels, counters.durations.distribution());
+        }
         if let Some(clusters) = self.clusters.get() {
             let help = "Time from the start of processing a change in a cluster until all answers reflect it.";
-            histograms.push(encoding::histogram(
-                "signpost_update_duration_seconds",
-                help,
-                &[(&[], &clusters.update_durations)],
-            ));
+            scrape.histogram("signpost_update_duration_seconds", help, &[], clusters.update_durations.distribution());
         }
-        encoding::text(scrape, histograms)
+        encode_metrics(scrape)
     }
 
     fn write_answers(&self, transport: &str, counters: &TransportCounters, scrape: &mut Scrape) {

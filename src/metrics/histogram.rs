@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use prometheus::proto::{Bucket, Histogram as Shape};
+use signpost_core::metrics::Distribution;
 
 /// Number of buckets. The first one counts durations up to 1 µs, and each further one counts up to twice as
 /// long. The last one counts all durations above 2^19 µs (0.5 s).
@@ -41,23 +41,15 @@ impl Histogram {
     }
 
     /// Returns a copy with cumulative buckets.
-    pub(super) fn shape(&self) -> Shape {
-        let mut shape = Shape::default();
-        let mut count = 0;
-        let mut buckets = Vec::with_capacity(BUCKET_COUNT - 1);
+    pub(super) fn distribution(&self) -> Distribution {
+        let (mut buckets, mut count) = (Vec::with_capacity(BUCKET_COUNT), 0);
         for (n, in_bucket) in self.buckets.iter().enumerate() {
             count += in_bucket.load(Relaxed);
-            if n + 1 < BUCKET_COUNT {
-                let mut bucket = Bucket::default();
-                bucket.set_upper_bound((1_u64 << n) as f64 / 1e6);
-                bucket.set_cumulative_count(count);
-                buckets.push(bucket);
-            }
+            buckets.push((Duration::from_micros(1 << n), count));
         }
-        shape.set_bucket(buckets);
-        shape.set_sample_count(count);
-        shape.set_sample_sum(self.nanoseconds.load(Relaxed) as f64 / 1e9);
-        shape
+        // The last bucket has no bound.
+        buckets.pop();
+        Distribution { buckets, count, sum: Duration::from_nanos(self.nanoseconds.load(Relaxed)) }
     }
 }
 

@@ -40,7 +40,7 @@ impl ExportedMetrics {
         let names = |code: &str| -> Vec<String> {
             code.split('"').filter(|literal| literal.starts_with("signpost_")).map(str::to_owned).collect()
         };
-        let histograms = code.split("encoding::histogram(").skip(1).filter_map(|rest| names(rest).into_iter().next());
+        let histograms = code.split("scrape.histogram(").skip(1).filter_map(|rest| names(rest).into_iter().next());
         ExportedMetrics { all: names(&code).into_iter().collect(), histograms: histograms.collect() }
     }
 
@@ -162,11 +162,8 @@ fn check_alert_documentation(file: &str, page: &str) {
 fn metrics_and_alerts_of_the_federation_are_documented() {
     let source = read("crates/federation/src/runtime/metrics.rs");
     let code = source.split("#[cfg(test)]").next().expect("the code comes before the tests");
-    let counters =
-        code.split('"').filter(|literal| literal.starts_with("signpost_federate_") && !literal.contains('{'));
-    let gauges = code.split(" add(").skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
     let exported: BTreeSet<String> =
-        counters.map(str::to_owned).chain(gauges.map(|name| format!("signpost_federate_{name}"))).collect();
+        code.split('"').filter(|literal| literal.starts_with("signpost_federate_")).map(str::to_owned).collect();
     assert!(exported.len() > 10, "{exported:?}");
     let page = read("docs/federation.md");
     let documented: BTreeSet<String> = metric_names(&page).into_iter().map(str::to_owned).collect();

@@ -13,7 +13,6 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("kube::", &["source/"]),
     ("k8s_openapi", &["source/"]),
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "report/status/"]),
-    ("prometheus::", &["metrics.rs", "metrics/"]),
     ("hickory_resolver", &["daemon/resolver", "cli/diagnose.rs"]),
     ("hickory_proto", &["acme", "cli/diagnose", "report/", "query_log.rs"]),
     ("libc::", &["net/", "atomic_file.rs"]),

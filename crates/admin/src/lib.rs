@@ -8,6 +8,7 @@ pub mod client;
 mod connections;
 mod hosts;
 mod liveness;
+mod metrics;
 
 use std::future::Future;
 use std::io;
@@ -27,6 +28,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub use self::connections::AdminLimits;
 pub use self::hosts::AllowedHosts;
 pub use self::liveness::Liveness;
+pub use self::metrics::{MetricsText, encode_metrics, metrics_response};
 
 /// Maximum number of threads for CPU-heavy work of one admin server (see `compute`). Further work waits.
 const MAX_COMPUTATIONS: usize = 4;

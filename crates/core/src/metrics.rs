@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// Values of metrics at one time. Values with the same name and labels are summed.
 ///
-/// Label values must come from the program or its configuration, never from a cluster or a client. This bounds their
-/// number.
+/// Label values must come from the program, its configuration or the federation API, never from a cluster or a client.
+/// This bounds their number.
 #[derive(Debug, Clone, Default)]
 pub struct Scrape(BTreeMap<&'static str, Family>);
 
@@ -16,6 +16,17 @@ pub struct Family {
     pub kind: MetricKind,
     pub help: &'static str,
     pub values: BTreeMap<LabelValues, f64>,
+    /// Values of a histogram, which has no `values`.
+    pub distributions: BTreeMap<LabelValues, Distribution>,
+}
+
+/// Value of a histogram of durations.
+#[derive(Debug, Clone, Default)]
+pub struct Distribution {
+    /// Upper bound of each bucket in ascending order, with the number of all durations up to this bound.
+    pub buckets: Vec<(Duration, u64)>,
+    pub count: u64,
+    pub sum: Duration,
 }
 
 /// Values of labels by their names.
@@ -27,6 +38,7 @@ pub type Labels<'a> = &'a [(&'static str, &'a str)];
 pub enum MetricKind {
     Counter,
     Gauge,
+    Histogram,
 }
 
 impl Scrape {
@@ -40,10 +52,18 @@ impl Scrape {
         self.add(MetricKind::Gauge, name, help, labels, value.to_number());
     }
 
+    /// Sets the value of a histogram.
+    pub fn histogram(&mut self, name: &'static str, help: &'static str, labels: Labels<'_>, value: Distribution) {
+        self.family(MetricKind::Histogram, name, help).distributions.insert(label_values(labels), value);
+    }
+
     fn add(&mut self, kind: MetricKind, name: &'static str, help: &'static str, labels: Labels<'_>, value: f64) {
+        *self.family(kind, name, help).values.entry(label_values(labels)).or_default() += value;
+    }
+
+    fn family(&mut self, kind: MetricKind, name: &'static str, help: &'static str) -> &mut Family {
         debug_assert_eq!(kind == MetricKind::Counter, name.ends_with("_total"), "{name} is a {kind:?}");
-        let family = self.0.entry(name).or_insert(Family { kind, help, values: BTreeMap::new() });
-        *family.values.entry(label_values(labels)).or_default() += value;
+        self.0.entry(name).or_insert(Family { kind, help, values: BTreeMap::new(), distributions: BTreeMap::new() })
     }
 
     /// Returns the value of the metric `name` that has exactly these labels.

@@ -73,12 +73,7 @@ async fn show_readiness(State(state): State<Arc<AdminState>>) -> Response {
 
 async fn show_metrics(State(state): State<Arc<AdminState>>) -> Response {
     let ComputedStatus { status, .. } = state.latest_status().await;
-    match compute(move || state.metrics.text(&status)).await {
-        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
-        Err(error) => {
-            (StatusCode::INTERNAL_SERVER_ERROR, format!("cannot write the metrics: {error}\n")).into_response()
-        }
-    }
+    signpost_admin::metrics_response(compute(move || state.metrics.text(&status)).await)
 }
 
 async fn show_status(State(state): State<Arc<AdminState>>) -> Response {

@@ -1,11 +1,11 @@
 //! Prometheus metrics.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use prometheus::core::Collector;
-use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
+use signpost_admin::{MetricsText, encode_metrics};
+use signpost_core::metrics::{Distribution, Scrape};
 
 use super::server_name;
 use crate::controller::FederationStatus;
@@ -13,16 +13,24 @@ use crate::request::{Failure, FederationRequest, MemberRequest, Request, Respons
 
 /// Maximum number of distinct values of the metric label `reason`. Further reasons are counted as `Other`.
 const MAX_REASONS: usize = 32;
-/// Bucket limits of the histogram of API request durations, in seconds. Requests time out after 30 s.
-const DURATION_BUCKETS: [f64; 9] = [0.005, 0.02, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0];
+/// Bucket limits of the histogram of API request durations, in milliseconds. Requests time out after 30 s.
+const DURATION_BUCKETS: [u64; 9] = [5, 20, 50, 100, 250, 1_000, 2_500, 10_000, 30_000];
 
 /// Counters of this process. Gauges are computed from the state of the controller on every scrape.
-pub struct Metrics {
-    registry: Registry,
-    requests: IntCounterVec,
-    durations: HistogramVec,
-    events: IntCounterVec,
-    refused_requests: IntCounter,
+pub struct Metrics(Mutex<ProcessCounts>);
+
+#[derive(Default)]
+struct ProcessCounts {
+    requests: BTreeMap<Target, RequestCounts>,
+    /// Events for users, by result.
+    events: BTreeMap<&'static str, u64>,
+    refused_requests: u64,
+}
+
+/// Requests to one API server.
+struct RequestCounts {
+    by_verb_and_result: BTreeMap<(&'static str, &'static str), u64>,
+    durations: Distribution,
 }
 
 /// Outcome of the attempt to write a Kubernetes Event to the federation API.
@@ -36,33 +44,7 @@ pub enum EventResult {
 
 impl Metrics {
     pub fn new() -> Arc<Metrics> {
-        let requests = Opts::new("signpost_federate_requests_total", "Requests to API servers.");
-        let durations = HistogramOpts::new(
-            "signpost_federate_request_duration_seconds",
-            "Duration of requests to API servers, including failed ones.",
-        );
-        let events = Opts::new("signpost_federate_events_total", "Events for users.");
-        let refused_requests = Opts::new(
-            "signpost_federate_admin_requests_refused_total",
-            "Requests to the admin interface with an unknown name in the Host header.",
-        );
-        let metrics = Metrics {
-            registry: Registry::new(),
-            requests: IntCounterVec::new(requests, &["cluster", "verb", "result"]).expect(VALID),
-            durations: HistogramVec::new(durations.buckets(DURATION_BUCKETS.to_vec()), &["cluster"]).expect(VALID),
-            events: IntCounterVec::new(events, &["result"]).expect(VALID),
-            refused_requests: IntCounter::with_opts(refused_requests).expect(VALID),
-        };
-        let collectors: [Box<dyn Collector>; 4] = [
-            Box::new(metrics.requests.clone()),
-            Box::new(metrics.durations.clone()),
-            Box::new(metrics.events.clone()),
-            Box::new(metrics.refused_requests.clone()),
-        ];
-        for collector in collectors {
-            metrics.registry.register(collector).expect(VALID);
-        }
-        Arc::new(metrics)
+        Arc::new(Metrics(Mutex::default()))
     }
 
     pub fn count_request(
@@ -72,9 +54,19 @@ impl Metrics {
         result: &Result<Response, Failure>,
         duration: Duration,
     ) {
-        let cluster = server_name(target);
-        self.requests.with_label_values(&[cluster, verb(request), result_name(result)]).inc();
-        self.durations.with_label_values(&[cluster]).observe(duration.as_secs_f64());
+        let mut counts = self.lock();
+        let RequestCounts { by_verb_and_result, durations } =
+            counts.requests.entry(target.clone()).or_insert_with(|| {
+                let buckets = DURATION_BUCKETS.map(|bound| (Duration::from_millis(bound), 0)).into();
+                RequestCounts {
+                    by_verb_and_result: BTreeMap::new(),
+                    durations: Distribution { buckets, ..Distribution::default() },
+                }
+            });
+        *by_verb_and_result.entry((verb(request), result_name(result))).or_default() += 1;
+        durations.buckets.iter_mut().for_each(|(bound, count)| *count += u64::from(duration <= *bound));
+        durations.count += 1;
+        durations.sum += duration;
     }
 
     pub fn count_event(&self, result: EventResult) {
@@ -83,108 +75,86 @@ impl Metrics {
             EventResult::Failed => "failed",
             EventResult::Dropped => "dropped",
         };
-        self.events.with_label_values(&[result]).inc();
+        *self.lock().events.entry(result).or_default() += 1;
     }
 
     /// Counts a request to the admin interface that was refused because of its `Host` header.
     pub fn count_refused_request(&self) {
-        self.refused_requests.inc();
+        self.lock().refused_requests += 1;
     }
 
     /// Returns all metrics in the text format of Prometheus.
-    pub fn text(&self, status: &FederationStatus) -> prometheus::Result<String> {
-        self.remove_old_clusters(status);
-        let mut families = self.registry.gather();
-        families.extend(gauges(status)?.gather());
-        TextEncoder::new().encode_to_string(&families)
+    pub fn text(&self, status: &FederationStatus) -> MetricsText {
+        let mut scrape = Scrape::default();
+        self.write_counters(status, &mut scrape);
+        write_gauges(status, &mut scrape);
+        encode_metrics(scrape)
     }
 
-    /// Removes the counters of clusters that are no longer members, so that the number of label values is bounded.
-    fn remove_old_clusters(&self, status: &FederationStatus) {
-        for metric in self.requests.collect().iter().flat_map(|family| family.get_metric()) {
-            let labels: HashMap<&str, &str> = metric.get_label().iter().map(|l| (l.name(), l.value())).collect();
-            let cluster = labels["cluster"];
-            if cluster != server_name(&Target::Federation) && status.clusters.iter().all(|c| c.name != cluster) {
-                // Both fail only if another scrape was faster.
-                _ = self.durations.remove_label_values(&[cluster]);
-                _ = self.requests.remove(&labels);
+    fn write_counters(&self, status: &FederationStatus, scrape: &mut Scrape) {
+        let mut counts = self.lock();
+        // Former members are dropped, so that the number of label values is bounded.
+        counts.requests.retain(|target, _| match target {
+            Target::Federation => true,
+            Target::Member(name) => status.clusters.iter().any(|cluster| *cluster.name == **name),
+        });
+        for (target, RequestCounts { by_verb_and_result, durations }) in &counts.requests {
+            let cluster = ("cluster", server_name(target));
+            for (&(verb, result), &count) in by_verb_and_result {
+                let labels = &[cluster, ("verb", verb), ("result", result)];
+                scrape.counter("signpost_federate_requests_total", "Requests to API servers.", labels, count);
             }
+            let help = "Duration of requests to API servers, including failed ones.";
+            scrape.histogram("signpost_federate_request_duration_seconds", help, &[cluster], durations.clone());
         }
+        for (&result, &count) in &counts.events {
+            scrape.counter("signpost_federate_events_total", "Events for users.", &[("result", result)], count);
+        }
+        let help = "Requests to the admin interface with an unknown name in the Host header.";
+        scrape.counter("signpost_federate_admin_requests_refused_total", help, &[], counts.refused_requests);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ProcessCounts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-const VALID: &str = "the names are valid and unique";
-
-/// Returns the gauges for the current state.
-fn gauges(status: &FederationStatus) -> prometheus::Result<Registry> {
-    let registry = Registry::new();
-    let add = |name: &str, help: &str, label: &str, values: Vec<(&str, f64)>| {
-        let labels: &[&str] = if label.is_empty() { &[] } else { &[label] };
-        let gauge = GaugeVec::new(Opts::new(format!("signpost_federate_{name}"), help), labels)?;
-        for (value, number) in values {
-            gauge
-                .get_metric_with_label_values(if label.is_empty() { &[] } else { std::slice::from_ref(&value) })?
-                .set(number);
-        }
-        registry.register(Box::new(gauge))
-    };
-    let flag = |value: bool| f64::from(u8::from(value));
-    add("leader", "1 if this instance leads.", "", vec![("", flag(status.is_leader))])?;
-    let paused = flag(status.paused.is_some());
-    add("paused", "1 if nothing is written to the members, for example after a restore.", "", vec![("", paused)])?;
-    add(
-        "objects",
-        "Objects in the federation API that are copied to member clusters.",
-        "",
-        vec![("", status.objects.len() as f64)],
-    )?;
-    add("problems", "Objects with a problem, counted once per affected cluster.", "reason", count_problems(status))?;
-    let clusters = |value: &dyn Fn(&crate::controller::ClusterStatus) -> f64| {
-        status.clusters.iter().map(|cluster| (cluster.name.as_str(), value(cluster))).collect()
-    };
-    add(
-        "cluster_synced",
-        "1 once all objects of the member cluster have been listed.",
-        "cluster",
-        clusters(&|c| flag(c.is_synced)),
-    )?;
-    add("cluster_reachable", "1 if the API server responds.", "cluster", clusters(&|c| flag(c.is_reachable)))?;
-    add(
-        "cluster_dead",
-        "1 if most instances of `signpost federate` cannot reach the member cluster.",
-        "cluster",
-        clusters(&|c| flag(c.is_dead)),
-    )?;
-    add(
-        "cluster_objects",
-        "Copies of federated objects that exist in the member cluster.",
-        "cluster",
-        clusters(&|c| c.objects as f64),
-    )?;
-    add(
-        "queue_length",
-        "Objects that are waiting to be written to an API server.",
-        "cluster",
-        clusters(&|c| c.queued as f64),
-    )?;
-    add(
-        "orphans",
-        "Copies in the member cluster whose original no longer exists in the federation API.",
-        "cluster",
-        clusters(&|c| c.orphans as f64),
-    )?;
-    let help = "1 for the answer to whether the namespace survives the loss of a cluster: yes, after a move, or no.";
-    let options = Opts::new("signpost_federate_namespace_survival", help);
-    let survival = GaugeVec::new(options, &["federated_namespace", "survives"])?;
-    for namespace in &status.namespaces {
-        survival.get_metric_with_label_values(&[&namespace.name, namespace.survives.as_str()])?.set(1.0);
+fn write_gauges(status: &FederationStatus, scrape: &mut Scrape) {
+    let help = "1 if this instance leads.";
+    scrape.gauge("signpost_federate_leader", help, &[], status.is_leader);
+    let help = "1 if nothing is written to the members, for example after a restore.";
+    scrape.gauge("signpost_federate_paused", help, &[], status.paused.is_some());
+    let help = "Objects in the federation API that are copied to member clusters.";
+    scrape.gauge("signpost_federate_objects", help, &[], status.objects.len());
+    for (reason, count) in count_problems(status) {
+        let help = "Objects with a problem, counted once per affected cluster.";
+        scrape.gauge("signpost_federate_problems", help, &[("reason", reason)], count);
     }
-    registry.register(Box::new(survival))?;
-    Ok(registry)
+    for cluster in &status.clusters {
+        let labels = &[("cluster", cluster.name.as_str())];
+        let help = "1 once all objects of the member cluster have been listed.";
+        scrape.gauge("signpost_federate_cluster_synced", help, labels, cluster.is_synced);
+        let help = "1 if the API server responds.";
+        scrape.gauge("signpost_federate_cluster_reachable", help, labels, cluster.is_reachable);
+        let help = "1 if most instances of `signpost federate` cannot reach the member cluster.";
+        scrape.gauge("signpost_federate_cluster_dead", help, labels, cluster.is_dead);
+        let help = "Copies of federated objects that exist in the member cluster.";
+        scrape.gauge("signpost_federate_cluster_objects", help, labels, cluster.objects);
+        let help = "Objects that are waiting to be written to an API server.";
+        scrape.gauge("signpost_federate_queue_length", help, labels, cluster.queued);
+        let help = "Copies in the member cluster whose original no longer exists in the federation API.";
+        scrape.gauge("signpost_federate_orphans", help, labels, cluster.orphans);
+    }
+    for namespace in &status.namespaces {
+        let labels = &[("federated_namespace", &*namespace.name), ("survives", namespace.survives.as_str())];
+        let help =
+            "1 for the answer to whether the namespace survives the loss of a cluster: yes, after a move, or no.";
+        scrape.gauge("signpost_federate_namespace_survival", help, labels, true);
+    }
 }
 
 /// Returns how many problems the federated objects currently have, for each problem reason.
-fn count_problems(status: &FederationStatus) -> Vec<(&str, f64)> {
+fn count_problems(status: &FederationStatus) -> Vec<(&str, u64)> {
     let mut counts = BTreeMap::new();
     for (_, state) in status.objects.iter().flat_map(|object| &object.clusters) {
         let reason = state.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default();
@@ -192,7 +162,7 @@ fn count_problems(status: &FederationStatus) -> Vec<(&str, f64)> {
             continue;
         }
         let is_known = counts.contains_key(reason) || counts.len() < MAX_REASONS;
-        *counts.entry(if is_known { reason } else { "Other" }).or_default() += 1.0;
+        *counts.entry(if is_known { reason } else { "Other" }).or_default() += 1;
     }
     counts.into_iter().collect()
 }
@@ -281,7 +251,7 @@ mod tests {
         let status = status((0..100).map(|number| format!("Reason{number}")));
         let counts = count_problems(&status);
         assert_eq!(counts.len(), MAX_REASONS + 1);
-        assert!(counts.contains(&("Other", 68.0)), "{counts:?}");
+        assert!(counts.contains(&("Other", 68)), "{counts:?}");
     }
 
     #[test]
@@ -294,6 +264,7 @@ mod tests {
             metrics.count_request(&target, &request, &Ok(Response::Gone), Duration::from_millis(7));
         }
         let text = metrics.text(&status).unwrap();
+        assert!(text.contains("le=\"0.005\"} 0") && text.contains("le=\"0.02\"} 2"), "{text}");
         assert!(!text.contains("cluster=\"west\""), "{text}");
         assert!(text.contains("signpost_federate_request_duration_seconds_count{cluster=\"east\"} 2"), "{text}");
     }
