@@ -797,10 +797,9 @@ impl Controller {
         let failure = cluster.progress.get(key).and_then(|progress| progress.failure.as_ref());
         let (state, request) = match step {
             Step::Settled => (PropagationState::Synced, self.count_request(now, name, key)),
-            Step::Wait | Step::Held | Step::Blocked(_) | Step::Send { .. } if !cluster.is_reachable => {
+            Step::Wait | Step::Blocked(_) | Step::Send { .. } if !cluster.is_reachable => {
                 (PropagationState::Unreachable, None)
             }
-            Step::Held => (PropagationState::Waiting, None),
             Step::Wait => (PropagationState::Pending, None),
             Step::Blocked(state) => (state, None),
             Step::Problem { reason, message } => {
@@ -1477,11 +1476,13 @@ impl Controller {
                 let (action, detail) = match self.member_step(now, name, cluster, key) {
                     Step::Settled | Step::Wait => continue,
                     Step::Blocked(state @ PropagationState::Problem { .. }) => ("blocked", describe(&state)),
+                    Step::Blocked(PropagationState::Waiting) => {
+                        ("update", "after the rollout in other clusters".to_owned())
+                    }
                     Step::Blocked(_) => {
                         let action = if cluster.objects.contains_key(key) { "update" } else { "create" };
                         (action, "after other objects of its namespace".to_owned())
                     }
-                    Step::Held => ("update", "after the rollout in other clusters".to_owned()),
                     Step::Problem { reason, message } => ("blocked", format!("{reason}: {message}")),
                     Step::Send { request, reverts, reason_to_keep } => match request {
                         MemberRequest::Create { .. } => ("create", String::new()),

@@ -22,9 +22,7 @@ pub enum Step {
     Settled,
     /// Nothing can be done until a further event arrives.
     Wait,
-    /// The copy of a workload keeps its old template until enough pods are available in other clusters.
-    Held,
-    /// The copy has this state until another object of its namespace changes.
+    /// The copy has this state until another object of its namespace changes, or a rollout in other clusters proceeds.
     Blocked(PropagationState),
     Problem {
         reason: &'static str,
@@ -333,7 +331,8 @@ impl Controller {
             || own_mark.is_none_or(|mark| kind == Kind::CronJob && mark.template_hash != federated.template.hash);
         let runs_pods = replicas.or(object.replicas).map_or(!is_idle, |count| count > 0);
         let delay = (has_new_pods && runs_pods).then(|| self.dependency_step(copy)).flatten();
-        let delay = delay.or_else(|| (replaces_pods && !self.may_replace_pods(federated, name)).then_some(Step::Held));
+        let awaits_rollout = || replaces_pods && !self.may_replace_pods(federated, name);
+        let delay = delay.or_else(|| awaits_rollout().then_some(Step::Blocked(PropagationState::Waiting)));
         // A StatefulSet must stop even if the member refuses its template.
         let scales_first = delay.is_some() || object.is_autoscaled || is_idle && federated.is_stateful;
         scaling_step(copy, object, replicas.filter(|_| scales_first)).or(delay)
@@ -393,7 +392,7 @@ impl Controller {
         }
         let is_adopted = exists && (self.adopts(federated) || defect!(ForeignObjectTaken));
         let mark = self.mark(copy, is_adopted);
-        // An adopted workload keeps its replicas until others are ready elsewhere, or forever if an autoscaler owns them.
+        // An adoption keeps the replicas of a workload. Afterwards, `new_replicas` decides as for any other copy.
         let variant = self.variant(copy, self.replicas_for(copy).filter(|_| !is_adopted));
         let object = federated.template.render(&self.settings.federation, &mark, &variant, None);
         Step::send(if is_adopted { MemberRequest::Adopt { object } } else { MemberRequest::Create { object } })
