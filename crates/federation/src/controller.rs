@@ -30,17 +30,19 @@ use serde_json::{Value, json};
 pub use status::{ClusterStatus, FederationStatus, NamespaceStatus, ObjectStatus, PlannedChange};
 
 use crate::annotations::{ON_DELETE_ANNOTATION, OnClusterLoss, RECORDED_DATA_ANNOTATION};
+use crate::federated::FederatedObject;
 use crate::layout::Layout;
 use crate::model::{
-    Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, FederatedObject, HashMap, Kind, MemberObject,
-    ObjectKey, RECORD_LABEL, Revision, keys_of,
+    Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, HashMap, Kind, MemberObject, ObjectKey,
+    RECORD_LABEL, Revision, keys_of,
 };
+use crate::read::{read_federated, read_member};
 use crate::report::{ClusterReport, DATA_LOST, PropagationState, describe_survival, placed_condition, status_patch};
 use crate::request::{
     Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Refusal, Request, Response, Target,
     UserEvent,
 };
-use crate::template::{Difference, Variant, read_federated, read_member};
+use crate::template::{Difference, Variant};
 
 /// Annotation of the controller's Namespace that lists the cluster-scoped kinds to copy, such as `clusterroles.rbac.authorization.k8s.io`.
 pub const CLUSTER_KINDS_ANNOTATION: &str = "signpost.dev/cluster-kinds";

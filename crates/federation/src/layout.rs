@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use survival::{Obstacle, Survival, Survives};
 
 use crate::annotations::{ClusterSelector, ClusterSpread, OnClusterLoss, Placement, Spread};
-use crate::model::{ClusterLabels, ClusterName, FederatedObject, Kind, ObjectKey};
+use crate::federated::FederatedObject;
+use crate::model::{ClusterLabels, ClusterName, Kind, ObjectKey};
 use crate::planner::{PlannedCluster, distribute, distribute_in_order};
 
 /// Member cluster as far as a layout depends on it.

@@ -11,6 +11,8 @@
 //! | [`model`] | types that all modules share |
 //! | [`annotations`] | parses the annotations of users |
 //! | [`template`] | computes the object for the members from a federated object, and compares it with theirs |
+//! | [`federated`] | objects of the federation API, with their annotations and templates |
+//! | [`read`] | reads federated objects and their copies from JSON |
 //! | [`planner`] | distributes replicas over clusters |
 //! | [`layout`] | selects the clusters for the objects of a namespace |
 //! | [`rollout`] | selects the clusters that may get a workload's new template |
@@ -37,10 +39,12 @@ pub mod annotations;
 pub mod controller;
 #[cfg(test)]
 mod defects;
+pub mod federated;
 pub mod kind;
 pub mod layout;
 pub mod model;
 pub mod planner;
+pub mod read;
 pub mod report;
 pub mod request;
 pub mod rollout;

@@ -1,4 +1,4 @@
-//! Types that all modules share: keys, marks, and the objects of the federation API and the members.
+//! Types that all modules share: keys, marks, and the objects of the members.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,10 +7,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::annotations::{AnnotationError, DataRecord, Placement};
 pub use crate::kind::Kind;
-use crate::rollout::Budget;
-use crate::template::Template;
 
 /// Label of member objects that the controller created or adopted. Its value is the name of the federation.
 /// Watches of members select this label.
@@ -21,7 +18,7 @@ pub const SOURCE_UID_ANNOTATION: &str = "signpost.dev/source-uid";
 /// that object's `resourceVersion` plus an offset. The offset keeps the value growing after the federation API is restored
 /// from a backup.
 pub const SOURCE_REVISION_ANNOTATION: &str = "signpost.dev/source-revision";
-/// Annotation of member objects: hash of the [`Template`] from which the content was made.
+/// Annotation of member objects: hash of the template from which the content was made.
 pub const TEMPLATE_HASH_ANNOTATION: &str = "signpost.dev/template-hash";
 /// Annotation of workloads in members: see [`Mark::source_replicas`].
 pub const SOURCE_REPLICAS_ANNOTATION: &str = "signpost.dev/source-replicas";
@@ -29,6 +26,14 @@ pub const SOURCE_REPLICAS_ANNOTATION: &str = "signpost.dev/source-replicas";
 pub const RELEASED_ANNOTATION: &str = "signpost.dev/released-by";
 /// Annotation of member objects that existed before the federated object. They stay when that object is deleted.
 pub const ADOPTED_ANNOTATION: &str = "signpost.dev/adopted";
+/// Annotations that the controller sets on a copy in a member cluster, to link it to the original federated object.
+pub const MARKS: [&str; 5] = [
+    SOURCE_UID_ANNOTATION,
+    SOURCE_REPLICAS_ANNOTATION,
+    SOURCE_REVISION_ANNOTATION,
+    TEMPLATE_HASH_ANNOTATION,
+    ADOPTED_ANNOTATION,
+];
 /// Finalizer of federated objects. It delays their deletion until all members have been handled.
 pub const FINALIZER: &str = "signpost.dev/federation";
 /// Finalizers that `kubectl delete --cascade` adds. Normally, the Kubernetes garbage collector removes them, but the
@@ -103,86 +108,6 @@ pub type ClusterName = Arc<str>;
 /// `resourceVersion` of an object. Kubernetes guarantees since version 1.35 that it is a number that grows with
 /// each write (KEP-5504).
 pub type Revision = u64;
-
-/// Object of the federation API, reduced to what the controller needs.
-#[derive(Debug, Clone, PartialEq)]
-pub struct FederatedObject {
-    pub key: ObjectKey,
-    pub uid: Arc<str>,
-    pub revision: Revision,
-    /// `metadata.generation`; `None` for Services and Namespaces, which have none.
-    pub generation: Option<i64>,
-    /// True if `metadata.deletionTimestamp` is set.
-    pub is_deleted: bool,
-    pub finalizers: Vec<String>,
-    /// True if the copies in the members stay when this object is deleted. It is set even if `placement` is an error.
-    pub is_orphaned: bool,
-    /// Placement (clusters, replica weights, policies) parsed from the user's annotations, or the error in them.
-    pub placement: Result<Placement, AnnotationError>,
-    /// Location of the object's data; `None` until the members have been searched.
-    pub data: Option<DataRecord>,
-    /// False if only the controller still knows `data`, because a client has replaced the annotations.
-    pub is_data_stored: bool,
-    pub template: Template,
-    /// `spec.replicas` of a workload.
-    pub replicas: Option<u32>,
-    /// Label selector of a workload's pods, in the form of the API's `labelSelector` parameter.
-    pub pod_selector: Option<String>,
-    /// Labels of the pods that a Service selects, or that any other object keeps running. Empty for pods that end.
-    pub pod_labels: Labels,
-    /// Objects that must be in the same cluster: the ConfigMaps, Secrets and claims without which pods cannot start, the
-    /// target of an autoscaler, or the Service of a webhook.
-    pub dependencies: Vec<ObjectKey>,
-    /// ConfigMaps and Secrets that the pods read if they exist.
-    pub optional_dependencies: Vec<ObjectKey>,
-    /// ServiceAccounts as `NAMESPACE/NAME`: that of a workload's pods, or the subjects of a ClusterRoleBinding.
-    pub accounts: Vec<String>,
-    /// Lowest number of replicas that an autoscaler sets; `None` for other kinds.
-    pub min_replicas: Option<u32>,
-    /// True if the kind [is stateful](Kind::is_stateful). The controller applies `signpost.dev/configuration-kinds`.
-    pub is_stateful: bool,
-    /// True if this is a custom resource whose status was ever written, which shows that it needs an operator.
-    pub has_operator: bool,
-    /// Reason why no member can get the object, although a user has created it.
-    pub omission: Option<&'static str>,
-    /// Limit of a workload's rolling update; `None` if a new template starts no rolling update.
-    pub budget: Option<Budget>,
-    /// True for a Service of type LoadBalancer.
-    pub is_load_balancer: bool,
-    /// `status` as last read.
-    pub status: Value,
-}
-
-impl FederatedObject {
-    pub fn has_finalizer(&self) -> bool {
-        self.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
-    }
-
-    /// Reports whether the status shows that a Job or Pod has started in a member.
-    pub fn has_started(&self) -> bool {
-        self.key.kind.runs_once() && !self.status["startTime"].is_null() || self.has_finished()
-    }
-
-    /// Reports whether the status shows that a Job or Pod has ended.
-    pub fn has_finished(&self) -> bool {
-        self.key.kind.runs_once() && is_final(&self.status)
-    }
-
-    /// Reports whether `other` has the same desired state. Status and server-generated metadata may differ.
-    pub fn has_same_intent(&self, other: &FederatedObject) -> bool {
-        let state = |one: &FederatedObject| (one.uid.clone(), one.is_deleted, one.has_finalizer());
-        state(self) == state(other) && self.has_same_content(other)
-    }
-
-    /// Reports whether `other` has the same template, replicas, annotations and need for an operator.
-    pub fn has_same_content(&self, other: &FederatedObject) -> bool {
-        self.template.hash == other.template.hash
-            && self.replicas == other.replicas
-            && self.placement == other.placement
-            && self.data == other.data
-            && self.has_operator == other.has_operator
-    }
-}
 
 /// Reports whether the `status` of a Job or Pod shows its end, with or without success.
 pub fn is_final(status: &Value) -> bool {

@@ -15,8 +15,9 @@ use jiff::Timestamp;
 pub use namespace::{describe_survival, placed_condition};
 use serde_json::{Map, Value, json};
 
+use crate::federated::FederatedObject;
 use crate::layout::Layout;
-use crate::model::{FederatedObject, Kind, MemberObject};
+use crate::model::{Kind, MemberObject};
 
 /// Condition that shows whether all clusters have the object as the user wants it.
 pub const PROPAGATED: &str = "signpost.dev/Propagated";

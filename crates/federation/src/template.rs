@@ -3,31 +3,23 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+pub use compare::Difference;
+pub(crate) use compare::content_fields;
 pub use ownership::{adoption_patch, release_patch, scale_patch};
-pub use read::{for_each_observed_generation, read_federated, read_member};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 use serde_json_borrow::ObjectAsVec;
 
 use crate::annotations::PLACEMENT_ANNOTATIONS;
 use crate::model::{
-    ADOPTED_ANNOTATION, FEDERATION_LABEL, IntoJson, Json, Kind, Mark, MemberObject, SOURCE_REPLICAS_ANNOTATION,
+    ADOPTED_ANNOTATION, FEDERATION_LABEL, IntoJson, Json, Kind, MARKS, Mark, MemberObject, SOURCE_REPLICAS_ANNOTATION,
     SOURCE_REVISION_ANNOTATION, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::request::Precondition;
 
 mod compare;
-mod ownership;
-mod read;
+pub(crate) mod ownership;
 
-/// Annotations that the controller sets on a copy in a member cluster, to link it to the original federated object.
-const MARKS: [&str; 5] = [
-    SOURCE_UID_ANNOTATION,
-    SOURCE_REPLICAS_ANNOTATION,
-    SOURCE_REVISION_ANNOTATION,
-    TEMPLATE_HASH_ANNOTATION,
-    ADOPTED_ANNOTATION,
-];
 /// Annotations that are not copied to member clusters, because each cluster's own tools and controllers write them.
 const LOCAL_ANNOTATIONS: [&str; 5] = [
     "argocd.argoproj.io/tracking-id",
@@ -47,8 +39,6 @@ const PRUNING_ANNOTATIONS: [(&str, &str); 3] = [
 pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Annotation with the number of a Deployment's ReplicaSet in `kubectl rollout history`.
 pub const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
-/// Top-level fields of an object that are not its content.
-const OTHER_FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "status"];
 /// Labels with which an API server ties the pods of a Job to the Job's UID.
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 /// Node label that no node has. An idle DaemonSet selects it.
@@ -98,17 +88,6 @@ pub struct Share {
     pub count: u64,
     /// False if the cluster gets the whole maximum.
     pub divides_maximum: bool,
-}
-
-/// Field of a member object whose value differs from the template.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Difference {
-    /// JSON pointer (RFC 6901) into the template, such as `/spec/ports/0/targetPort`. The member may have the list
-    /// element at another index.
-    pub path: String,
-    pub desired: Value,
-    /// Value in the member; `null` if the field is missing.
-    pub actual: Value,
 }
 
 impl Difference {
@@ -288,13 +267,6 @@ fn short_hash(text: &str) -> String {
     format!("{:016x}", u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
 }
 
-/// Returns the top-level fields that are copied, such as `spec` or `data`.
-fn content_fields<'a>(kind: Kind, object: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a Json<'a>)> {
-    // The `spec` of a Namespace holds only the finalizers of its own cluster.
-    let fields = object.as_object().filter(|_| kind != Kind::Namespace).into_iter().flat_map(ObjectAsVec::iter);
-    fields.filter(|(name, value)| !OTHER_FIELDS.contains(name) && !value.is_null())
-}
-
 /// Keeps the tools and controllers of a member from deleting a copy or its claims.
 fn prevent_deletions(kind: Kind, content: &mut Value) {
     // `render` adds these annotations. If the manifest has another value, a tool in the member may write that value back.
@@ -343,7 +315,7 @@ fn remove_local_fields(kind: Kind, content: &mut Value) {
 
 /// Returns the labels and annotations to copy to member clusters, without those of the controller and of local tools.
 /// Annotations such as `signpost.dev/weight` are kept, because the DNS servers read them there.
-fn user_metadata<'a>(metadata: &'a Json<'a>) -> Json<'a> {
+pub(crate) fn user_metadata<'a>(metadata: &'a Json<'a>) -> Json<'a> {
     let local_annotations = [&MARKS[..], &PLACEMENT_ANNOTATIONS, &LOCAL_ANNOTATIONS].concat();
     let labels = without(metadata.get("labels"), &LOCAL_LABELS);
     let annotations = without(metadata.get("annotations"), &local_annotations);

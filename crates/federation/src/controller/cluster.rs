@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::member::is_copy;
 use super::queue::WorkQueue;
-use crate::model::{ClusterLabels, FederatedObject, HashMap, Kind, MemberObject, ObjectKey, Revision, in_namespace};
+use crate::federated::FederatedObject;
+use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectKey, Revision, in_namespace};
 use crate::report::PropagationState;
 use crate::request::{NamespaceContent, Presence, Refusal};
 use crate::template::{Difference, Variant};

@@ -7,8 +7,9 @@ use super::cluster::Cluster;
 use super::member::{MemberCopy, Step};
 use super::{Controller, MAX_SILENT_FAILURES};
 use crate::annotations::{DataRecord, START_EMPTY_ANNOTATION};
+use crate::federated::FederatedObject;
 use crate::layout::Assignment;
-use crate::model::{FederatedObject, Kind, ObjectKey};
+use crate::model::{Kind, ObjectKey};
 use crate::report::DATA_LOST;
 use crate::request::{MemberRequest, Presence};
 

@@ -9,7 +9,8 @@ use super::Controller;
 use super::cluster::Cluster;
 use super::member::{MemberCopy, Step};
 use super::queue::Priority;
-use crate::model::{ClusterName, FederatedObject, Kind, ObjectKey, in_namespace, keys_of};
+use crate::federated::FederatedObject;
+use crate::model::{ClusterName, Kind, ObjectKey, in_namespace, keys_of};
 use crate::report::{PropagationState, has_current_template};
 
 /// Time in which an operator must give the copy of a custom resource its first status.

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Layout, LayoutCluster, Limit, placement};
 use crate::annotations::{OnClusterLoss, Placement};
-use crate::model::{FederatedObject, Kind, ObjectKey};
+use crate::federated::FederatedObject;
+use crate::model::{Kind, ObjectKey};
 
 /// Effect that the loss of any one cluster would have on a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::kind::Resource;
-use crate::template::read_federated;
+use crate::read::read_federated;
 
 /// Parses a text such as `Deployment web 3 spread=each`: kind, name, replicas and annotations. The pods of an object have its
 /// name as their label, and a Service selects that label. The word `tls` makes the pods need a Secret with that name.

@@ -3,8 +3,9 @@
 use serde_json::{Map, Value, json};
 
 use super::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
-use crate::model::{FederatedObject, Kind, is_final};
-use crate::template::for_each_observed_generation;
+use crate::federated::FederatedObject;
+use crate::model::{Kind, is_final};
+use crate::read::for_each_observed_generation;
 
 /// Types of conditions that are true if an object works. Other types can have the opposite meaning, such as `Stalled`.
 const GOOD_CONDITIONS: [&str; 6] = ["Ready", "Available", "Accepted", "Programmed", "ResolvedRefs", "ScalingActive"];

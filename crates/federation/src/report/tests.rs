@@ -2,8 +2,9 @@ use super::*;
 use crate::annotations::{AnnotationError, Placement};
 use crate::kind::Resource;
 use crate::model::{IntoJson, Mark, MemberStatus, ObjectKey};
+use crate::read::read_member;
 use crate::rollout::Budget;
-use crate::template::{Template, read_member};
+use crate::template::Template;
 
 const ZONE: &str = "prod.example.com";
 

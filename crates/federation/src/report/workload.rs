@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 use super::conditions::{Condition, Conditions};
 use super::{ClusterReport, PropagationState, has_current_template, join};
-use crate::model::{FederatedObject, Kind};
+use crate::federated::FederatedObject;
+use crate::model::Kind;
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";

@@ -17,9 +17,10 @@ use super::{balancers, server_name};
 use crate::controller::{
     CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings,
 };
-use crate::model::{ClusterName, FederatedObject, Json, Kind, MemberObject, ObjectKey};
+use crate::federated::FederatedObject;
+use crate::model::{ClusterName, Json, Kind, MemberObject, ObjectKey};
+use crate::read::{read_federated, read_member};
 use crate::request::Target;
-use crate::template::{read_federated, read_member};
 
 /// Longest time for which other objects wait for the first list of a custom resource. The list can fail forever, for example
 /// if it needs a conversion webhook.

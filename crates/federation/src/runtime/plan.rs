@@ -14,7 +14,7 @@ use super::selection::{ObjectChange, ObjectSelection, refusal};
 use super::{Member, RunError, within};
 use crate::controller::{Controller, Event, PlannedChange, Settings};
 use crate::model::{ClusterName, Json, Kind};
-use crate::template::{read_federated, read_member};
+use crate::read::{read_federated, read_member};
 
 /// Time for reading all objects of one API server.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,9 +8,10 @@ use serde_json::{Map, Value, json};
 
 use super::data::Volumes;
 use super::{BROKEN, MIRROR, NAMESPACE, OTHER_FINALIZER};
-use crate::model::{FIELD_MANAGER, FederatedObject, Kind, MemberObject, ObjectKey, Revision, is_final};
+use crate::federated::FederatedObject;
+use crate::model::{FIELD_MANAGER, Kind, MemberObject, ObjectKey, Revision, is_final};
+use crate::read::{read_federated, read_member};
 use crate::request::Failure;
-use crate::template::{read_federated, read_member};
 
 /// Objects and changes of one API server.
 #[derive(Debug)]

@@ -2,7 +2,8 @@
 
 use super::api_server::StoredObject;
 use super::{Fault, MINUTE, MIRROR, Millis, PROGRESS_TIME, Rule, Simulation, Violation, WIDGET, violation};
-use crate::model::{FederatedObject, Kind, MemberObject, ObjectKey};
+use crate::federated::FederatedObject;
+use crate::model::{Kind, MemberObject, ObjectKey};
 use crate::request::Target;
 use crate::template::Variant;
 

@@ -8,7 +8,8 @@ use serde_json::Value;
 use super::api_server::{ApiServer, StoredObject};
 use super::rules::NOTICE_TIME;
 use super::{DATABASE, Fault, Flight, Millis, Rule, Simulation, Violation, violation};
-use crate::model::{FederatedObject, Kind, ObjectKey, Revision};
+use crate::federated::FederatedObject;
+use crate::model::{Kind, ObjectKey, Revision};
 use crate::request::{MemberRequest, Presence, Request};
 
 /// Contents of the volumes of each object in a member, as the revision at which each volume was first written.

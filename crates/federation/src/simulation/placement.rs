@@ -7,8 +7,9 @@ use super::api_server::{Change, StoredObject};
 use super::rules::NOTICE_TIME;
 use super::{Fault, MINUTE, Millis, Rule, SECOND, Simulation, Violation, WIDGET, violation};
 use crate::annotations::{OnClusterLoss, Placement};
+use crate::federated::FederatedObject;
 use crate::layout::{Assignment, Layout, LayoutCluster, width_key};
-use crate::model::{ClusterLabels, FederatedObject, Kind, ObjectKey};
+use crate::model::{ClusterLabels, Kind, ObjectKey};
 use crate::report::placed_condition;
 use crate::request::Target;
 

@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::api_server::{ApiServer, StoredObject};
 use super::{Fault, Flight, MINUTE, Millis, NAMESPACE, SECOND, Simulation};
 use crate::annotations::{OnClusterLoss, OnDelete};
-use crate::model::{FederatedObject, Kind, ObjectKey, Revision};
+use crate::federated::FederatedObject;
+use crate::model::{Kind, ObjectKey, Revision};
 use crate::request::{MemberRequest, Request};
 
 /// Time in which the controller may not know yet that replicas or foreign objects have changed.

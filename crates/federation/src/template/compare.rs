@@ -2,10 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
 use serde_json_borrow::ObjectAsVec;
 
-use super::{Difference, content_fields};
 use crate::model::{Json, Kind};
+
+/// Top-level fields of an object that are not its content.
+const OTHER_FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "status"];
+
+/// Field of a member object whose value differs from the template.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Difference {
+    /// JSON pointer (RFC 6901) into the template, such as `/spec/ports/0/targetPort`. The member may have the list
+    /// element at another index.
+    pub path: String,
+    pub desired: Value,
+    /// Value in the member; `null` if the field is missing.
+    pub actual: Value,
+}
 
 /// Lists whose elements are separate fields for server-side apply, and the keys that identify an element. Any other
 /// list is one field. Source: `x-kubernetes-list-map-keys` in the OpenAPI document of Kubernetes 1.37.
@@ -149,4 +163,11 @@ fn is_empty(value: &Json<'_>) -> bool {
         Json::Array(elements) => elements.iter().all(is_empty),
         Json::Bool(_) | Json::Number(_) | Json::Str(_) => false,
     }
+}
+
+/// Returns the top-level fields that are copied, such as `spec` or `data`.
+pub fn content_fields<'a>(kind: Kind, object: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a Json<'a>)> {
+    // The `spec` of a Namespace holds only the finalizers of its own cluster.
+    let fields = object.as_object().filter(|_| kind != Kind::Namespace).into_iter().flat_map(ObjectAsVec::iter);
+    fields.filter(|(name, value)| !OTHER_FIELDS.contains(name) && !value.is_null())
 }

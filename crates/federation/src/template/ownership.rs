@@ -5,9 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::MARKS;
 use crate::model::{
-    ADOPTED_ANNOTATION, FEDERATION_LABEL, FIELD_MANAGER, Json, RELEASED_ANNOTATION, SOURCE_REPLICAS_ANNOTATION,
+    ADOPTED_ANNOTATION, FEDERATION_LABEL, FIELD_MANAGER, Json, MARKS, RELEASED_ANNOTATION, SOURCE_REPLICAS_ANNOTATION,
 };
 
 /// Fields of `spec` that are specific to a member cluster. They keep their values when the federation adopts an object.

@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::defects::{Defect, with_defect};
 use crate::model::{FIELD_MANAGER, FINALIZER};
+use crate::read::{read_federated, read_member};
 
 mod ownership;
 mod read;

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use serde_json::Value;
 use serde_json_borrow::ObjectAsVec;
 
-use super::{Template, content_fields, ownership, user_metadata};
 use crate::annotations::{
     AnnotationError, DataRecord, ON_DELETE_ANNOTATION, PROPAGATE_ANNOTATION, Placement, RECORDED_DATA_ANNOTATION,
     SPREAD_ANNOTATION,
 };
+use crate::federated::FederatedObject;
 use crate::model::{
-    ADOPTED_ANNOTATION, Balancer, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, FederatedObject,
-    IntoJson, Json, Kind, Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REPLICAS_ANNOTATION,
+    ADOPTED_ANNOTATION, Balancer, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Json, Kind,
+    Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REPLICAS_ANNOTATION,
     SOURCE_REVISION_ANNOTATION, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::rollout::Budget;
+use crate::template::{Template, content_fields, ownership, user_metadata};
 
 /// Namespaces that each cluster has for itself.
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];

@@ -1,0 +1,90 @@
+//! Objects of the federation API.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::annotations::{AnnotationError, DataRecord, Placement};
+use crate::model::{FINALIZER, Labels, ObjectKey, Revision, is_final};
+use crate::rollout::Budget;
+use crate::template::Template;
+
+/// Object of the federation API, reduced to what the controller needs.
+#[derive(Debug, Clone, PartialEq)]
+pub struct FederatedObject {
+    pub key: ObjectKey,
+    pub uid: Arc<str>,
+    pub revision: Revision,
+    /// `metadata.generation`; `None` for Services and Namespaces, which have none.
+    pub generation: Option<i64>,
+    /// True if `metadata.deletionTimestamp` is set.
+    pub is_deleted: bool,
+    pub finalizers: Vec<String>,
+    /// True if the copies in the members stay when this object is deleted. It is set even if `placement` is an error.
+    pub is_orphaned: bool,
+    /// Placement (clusters, replica weights, policies) parsed from the user's annotations, or the error in them.
+    pub placement: Result<Placement, AnnotationError>,
+    /// Location of the object's data; `None` until the members have been searched.
+    pub data: Option<DataRecord>,
+    /// False if only the controller still knows `data`, because a client has replaced the annotations.
+    pub is_data_stored: bool,
+    pub template: Template,
+    /// `spec.replicas` of a workload.
+    pub replicas: Option<u32>,
+    /// Label selector of a workload's pods, in the form of the API's `labelSelector` parameter.
+    pub pod_selector: Option<String>,
+    /// Labels of the pods that a Service selects, or that any other object keeps running. Empty for pods that end.
+    pub pod_labels: Labels,
+    /// Objects that must be in the same cluster: the ConfigMaps, Secrets and claims without which pods cannot start, the
+    /// target of an autoscaler, or the Service of a webhook.
+    pub dependencies: Vec<ObjectKey>,
+    /// ConfigMaps and Secrets that the pods read if they exist.
+    pub optional_dependencies: Vec<ObjectKey>,
+    /// ServiceAccounts as `NAMESPACE/NAME`: that of a workload's pods, or the subjects of a ClusterRoleBinding.
+    pub accounts: Vec<String>,
+    /// Lowest number of replicas that an autoscaler sets; `None` for other kinds.
+    pub min_replicas: Option<u32>,
+    /// True if the kind [is stateful](crate::kind::Kind::is_stateful). The controller applies `signpost.dev/configuration-kinds`.
+    pub is_stateful: bool,
+    /// True if this is a custom resource whose status was ever written, which shows that it needs an operator.
+    pub has_operator: bool,
+    /// Reason why no member can get the object, although a user has created it.
+    pub omission: Option<&'static str>,
+    /// Limit of a workload's rolling update; `None` if a new template starts no rolling update.
+    pub budget: Option<Budget>,
+    /// True for a Service of type LoadBalancer.
+    pub is_load_balancer: bool,
+    /// `status` as last read.
+    pub status: Value,
+}
+
+impl FederatedObject {
+    pub fn has_finalizer(&self) -> bool {
+        self.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
+    }
+
+    /// Reports whether the status shows that a Job or Pod has started in a member.
+    pub fn has_started(&self) -> bool {
+        self.key.kind.runs_once() && !self.status["startTime"].is_null() || self.has_finished()
+    }
+
+    /// Reports whether the status shows that a Job or Pod has ended.
+    pub fn has_finished(&self) -> bool {
+        self.key.kind.runs_once() && is_final(&self.status)
+    }
+
+    /// Reports whether `other` has the same desired state. Status and server-generated metadata may differ.
+    pub fn has_same_intent(&self, other: &FederatedObject) -> bool {
+        let state = |one: &FederatedObject| (one.uid.clone(), one.is_deleted, one.has_finalizer());
+        state(self) == state(other) && self.has_same_content(other)
+    }
+
+    /// Reports whether `other` has the same template, replicas, annotations and need for an operator.
+    pub fn has_same_content(&self, other: &FederatedObject) -> bool {
+        self.template.hash == other.template.hash
+            && self.replicas == other.replicas
+            && self.placement == other.placement
+            && self.data == other.data
+            && self.has_operator == other.has_operator
+    }
+}
