@@ -13,6 +13,7 @@ mod queue;
 mod records;
 mod restore_guard;
 mod status;
+mod step;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,16 +22,17 @@ use std::time::Duration;
 
 use cluster::{Cluster, Failed, PodCapacity, Progress, SETTLING_TIME, backoff};
 use jiff::Timestamp;
-use member::{MemberCopy, REPLICAS_PATH, Step, is_copy, replicas_difference};
+use member::{REPLICAS_PATH, replicas_difference};
 use placement::{CREATION_DELAY, SETTLED_AFTER, Unassigned};
 use queue::{Priority, WorkQueue};
 use records::{Tombstone, read_record, read_tombstone, recorded_revision, tombstone_name};
 use restore_guard::RestoreGuard;
 use serde_json::{Value, json};
 pub use status::{ClusterStatus, FederationStatus, NamespaceStatus, ObjectStatus, PlannedChange};
+use step::{MemberCopy, Step};
 
 use crate::annotations::{ON_DELETE_ANNOTATION, OnClusterLoss, RECORDED_DATA_ANNOTATION};
-use crate::federated::FederatedObject;
+use crate::federated::{FederatedObject, is_copy};
 use crate::layout::Layout;
 use crate::model::{
     Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, HashMap, Kind, MemberObject, ObjectKey,

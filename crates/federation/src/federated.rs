@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::annotations::{AnnotationError, DataRecord, Placement};
-use crate::model::{FINALIZER, Labels, ObjectKey, Revision, is_final};
+use crate::model::{FINALIZER, Labels, MemberObject, ObjectKey, Revision, is_final};
 use crate::rollout::Budget;
 use crate::template::Template;
 
@@ -87,4 +87,9 @@ impl FederatedObject {
             && self.data == other.data
             && self.has_operator == other.has_operator
     }
+}
+
+/// Reports whether the controller made the member object for this federated object.
+pub fn is_copy(object: &MemberObject, federated: &FederatedObject) -> bool {
+    object.mark.as_ref().is_some_and(|mark| mark.source_uid == federated.uid)
 }

@@ -186,3 +186,11 @@ pub struct UserEvent {
     pub reason: String,
     pub message: String,
 }
+
+/// Returns an API server's name for logs and metrics: the cluster's name, or "federation API", which no cluster can have.
+pub fn server_name(target: &Target) -> &str {
+    match target {
+        Target::Federation => "federation API",
+        Target::Member(cluster) => cluster,
+    }
+}

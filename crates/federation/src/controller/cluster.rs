@@ -7,9 +7,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::member::is_copy;
 use super::queue::WorkQueue;
-use crate::federated::FederatedObject;
+use crate::federated::{FederatedObject, is_copy};
 use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectKey, Revision, in_namespace};
 use crate::report::PropagationState;
 use crate::request::{NamespaceContent, Presence, Refusal};

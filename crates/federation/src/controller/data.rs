@@ -4,7 +4,7 @@
 //! existing database is not started a second time elsewhere. From then on, the [layout](crate::layout) keeps the object there.
 
 use super::cluster::Cluster;
-use super::member::{MemberCopy, Step};
+use super::step::{MemberCopy, Step};
 use super::{Controller, MAX_SILENT_FAILURES};
 use crate::annotations::{DataRecord, START_EMPTY_ANNOTATION};
 use crate::federated::FederatedObject;

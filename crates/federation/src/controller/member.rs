@@ -5,8 +5,9 @@ use serde_json::json;
 
 use super::cluster::{Cluster, MAX_REVERTS, Progress};
 use super::placement::Unassigned;
+use super::step::{MemberCopy, Step};
 use super::{CLUSTER_KINDS_ANNOTATION, Controller};
-use crate::federated::FederatedObject;
+use crate::federated::{FederatedObject, is_copy};
 use crate::layout::Assignment;
 use crate::model::{FEDERATION_LABEL, Kind, Mark, MemberObject, ObjectKey};
 use crate::report::{DATA_LOST, PropagationState};
@@ -15,59 +16,6 @@ use crate::template::{Difference, Variant};
 
 /// JSON pointer to a workload's replica count. The count is set per cluster, unlike the rest of the copied content.
 pub const REPLICAS_PATH: &str = "/spec/replicas";
-
-/// Next action for one object in one member cluster. It is only a decision; the caller carries it out.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Step {
-    /// Nothing needs to be done: the member's copy is as desired, or the object does not belong in this cluster.
-    Settled,
-    /// Nothing can be done until a further event arrives.
-    Wait,
-    /// The copy has this state until another object of its namespace changes, or a rollout in other clusters proceeds.
-    Blocked(PropagationState),
-    Problem {
-        reason: &'static str,
-        message: String,
-    },
-    Send {
-        request: MemberRequest,
-        /// Fields that somebody has changed in the member cluster, and that the request sets back to the desired values.
-        reverts: Vec<Difference>,
-        /// Reason why the member keeps a deleted Namespace. If set, the request only removes our label and annotations.
-        reason_to_keep: Option<String>,
-    },
-}
-
-impl Step {
-    pub fn blocked(reason: &str, message: String) -> Step {
-        Step::Blocked(PropagationState::Problem { reason: reason.to_owned(), message })
-    }
-
-    pub fn problem(reason: &'static str, message: impl Into<String>) -> Step {
-        Step::Problem { reason, message: message.into() }
-    }
-
-    pub fn send(request: MemberRequest) -> Step {
-        Step::Send { request, reverts: Vec::new(), reason_to_keep: None }
-    }
-}
-
-/// Copy of a federated object in one member cluster, which may not exist yet, with all that its next step depends on.
-pub struct MemberCopy<'a> {
-    pub now: Timestamp,
-    /// Name of the cluster.
-    pub name: &'a str,
-    pub progress: Option<&'a Progress>,
-    pub federated: &'a FederatedObject,
-    pub assignment: &'a Assignment<'a>,
-}
-
-impl MemberCopy<'_> {
-    /// Returns the current value for [`Mark::source_replicas`].
-    pub fn source_replicas(&self) -> Option<u32> {
-        self.federated.replicas.filter(|_| self.assignment.min_replicas().is_none())
-    }
-}
 
 impl Controller {
     /// Decides what to do next with the object `key` in the member cluster `name`: send a request, wait, or nothing. `now`
@@ -518,11 +466,6 @@ fn scaling_step(copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>)
     let is_revert = progress.is_some_and(|progress| progress.written_replicas == Some(replicas));
     let request = MemberRequest::Scale { precondition: precondition(object), replicas, source: copy.source_replicas() };
     Some(Step::Send { request, reverts: Vec::from_iter(is_revert.then_some(difference)), reason_to_keep: None })
-}
-
-/// Reports whether the controller made the member object for this federated object.
-pub fn is_copy(object: &MemberObject, federated: &FederatedObject) -> bool {
-    object.mark.as_ref().is_some_and(|mark| mark.source_uid == federated.uid)
 }
 
 pub fn replicas_difference(desired: Option<u32>, object: &MemberObject) -> Difference {

@@ -9,11 +9,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::member::{MemberCopy, is_copy};
 use super::queue::Priority;
+use super::step::MemberCopy;
 use super::{Controller, UNREADY_TIME};
 use crate::annotations::{OnClusterLoss, RECORDED_ORDER_ANNOTATION, SETTLED_WIDTHS_ANNOTATION};
-use crate::federated::FederatedObject;
+use crate::federated::{FederatedObject, is_copy};
 use crate::layout::{Assignment, Layout, LayoutCluster, affects_layout, selects, width_key};
 use crate::model::{ClusterName, Kind, MemberObject, ObjectKey, in_namespace, keys_of};
 use crate::planner::{ClusterReplicas, limit_decreases};

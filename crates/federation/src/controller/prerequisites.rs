@@ -7,8 +7,8 @@ use jiff::Timestamp;
 
 use super::Controller;
 use super::cluster::Cluster;
-use super::member::{MemberCopy, Step};
 use super::queue::Priority;
+use super::step::{MemberCopy, Step};
 use crate::federated::FederatedObject;
 use crate::model::{ClusterName, Kind, ObjectKey, in_namespace, keys_of};
 use crate::report::{PropagationState, has_current_template};

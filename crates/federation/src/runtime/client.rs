@@ -1,8 +1,23 @@
 //! Clients for the federation API and the members.
 
+use std::error::Error;
 use std::time::Duration;
 
 use signpost_kube::{Access, AccessError, CheckedClient, ClusterIdentity, Timing};
+use tokio::time::timeout;
+
+use crate::model::{ClusterLabels, ClusterName};
+
+/// Member cluster with a client for its API server.
+#[derive(Clone)]
+pub struct Member {
+    pub name: ClusterName,
+    pub labels: ClusterLabels,
+    /// Client for the member's API server, from [`connect`].
+    pub client: CheckedClient,
+    /// Number that changes with `client`, such as a hash of its credentials. A change restarts the member's connections.
+    pub client_version: u64,
+}
 
 /// Creates a client with the timing of the control plane. The arguments are those of [`signpost_kube::connect`].
 pub async fn connect(
@@ -23,4 +38,13 @@ pub async fn connect(
         ..Timing::default()
     };
     signpost_kube::connect(name, access, identity, timing).await
+}
+
+/// Awaits `request` for at most `time_limit`. On failure or timeout, returns the cause as text.
+pub async fn within<T, E: Error + 'static>(
+    time_limit: Duration,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, String> {
+    let result = timeout(time_limit, request).await.map_err(|_| format!("no response within {time_limit:?}"))?;
+    result.map_err(|error| signpost_kube::root_cause(&error))
 }

@@ -141,7 +141,7 @@ pub async fn run(
     contacts: &Contacts,
     restart: impl Fn(),
 ) {
-    let server = super::server_name(target);
+    let server = crate::request::server_name(target);
     let (api, first) = (Api::<Namespace>::all(client), ListParams::default().limit(1));
     let mut history = History::new(Instant::now());
     loop {

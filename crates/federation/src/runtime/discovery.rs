@@ -13,7 +13,7 @@ use kube::core::discovery::v2::{APIGroupDiscovery, APIResourceDiscovery};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::within;
+use super::client::within;
 use crate::kind::{Kind, Resource};
 
 /// Time between two discoveries. It is the longest time until the controller notices a new CustomResourceDefinition.

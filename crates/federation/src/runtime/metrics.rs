@@ -7,9 +7,8 @@ use std::time::Duration;
 use signpost_admin::{MetricsText, encode_metrics};
 use signpost_core::metrics::{Distribution, Scrape};
 
-use super::server_name;
 use crate::controller::FederationStatus;
-use crate::request::{Failure, FederationRequest, MemberRequest, Request, Response, Target};
+use crate::request::{Failure, FederationRequest, MemberRequest, Request, Response, Target, server_name};
 
 /// Maximum number of distinct values of the metric label `reason`. Further reasons are counted as `Other`.
 const MAX_REASONS: usize = 32;

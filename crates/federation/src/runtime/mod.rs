@@ -2,6 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `error` | errors that end the process |
 //! | `client` | clients for the API servers |
 //! | `settings` | checks the settings and the federation API before the start |
 //! | `shared` | the controller behind a mutex |
@@ -24,6 +25,7 @@ mod client;
 mod clock;
 mod contact;
 mod discovery;
+mod error;
 mod metrics;
 mod observe;
 mod plan;
@@ -35,8 +37,7 @@ mod votes;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,57 +46,27 @@ use signpost_admin::{AllowedHosts, Liveness};
 use signpost_kube::{Candidate, CheckedClient, Standing};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::admin::AdminState;
 use self::api::ApiServer;
-pub use self::client::connect;
+pub use self::client::{Member, connect};
 use self::contact::Contacts;
 pub use self::discovery::discover;
+pub use self::error::RunError;
 use self::metrics::Metrics;
 pub use self::plan::{Plan, UnreadableMember, plan};
 pub use self::settings::ProcessSettings;
 use self::shared::SharedController;
-use crate::model::{ClusterLabels, ClusterName};
+use crate::model::ClusterName;
 use crate::request::Target;
 
-/// Name of the Lease whose holder sends requests.
-const LEASE: &str = "signpost-federate";
 /// Maximum time that a shutdown waits for unfinished requests to API servers.
 const WORKER_STOP_TIME: Duration = Duration::from_secs(10);
 /// Maximum time that a shutdown waits for the release of the Leases and for unfinished requests to the admin server.
 const SERVICE_STOP_TIME: Duration = Duration::from_secs(5);
-
-/// Member cluster with a client for its API server.
-#[derive(Clone)]
-pub struct Member {
-    pub name: ClusterName,
-    pub labels: ClusterLabels,
-    /// Client for the member's API server, from [`connect`].
-    pub client: CheckedClient,
-    /// Number that changes with `client`, such as a hash of its credentials. A change restarts the member's connections.
-    pub client_version: u64,
-}
-
-/// Reason why the process cannot start or continue.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error("{name} is {value:?}: expected {expected}")]
-    InvalidSetting { name: &'static str, value: String, expected: &'static str },
-    #[error(
-        "the federation API has Nodes, such as {0}, so the Pods of federated workloads would run there: \
-         use an API server without nodes, or delete the Nodes"
-    )]
-    HasNodes(String),
-    #[error("cannot listen on {address}: {error}")]
-    Listen { address: SocketAddr, error: std::io::Error },
-    #[error("cannot read the federation API: {0}")]
-    Unreadable(String),
-    #[error("internal error: {0}")]
-    Panic(JoinError),
-}
 
 /// Runs the federation control plane until `stop` is cancelled. `members` delivers the current list of member clusters.
 /// `federation` is the client for the federation API, from [`connect`].
@@ -194,7 +165,7 @@ impl Runtime {
                 }
                 controller.set_leader_until(leader_until);
             };
-            Candidate { client, namespace, lease: LEASE, identity }.run(stop, report).await;
+            Candidate { client, namespace, lease: votes::LEASE, identity }.run(stop, report).await;
         });
         let (settings, controller, stop, client) =
             (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
@@ -272,21 +243,4 @@ async fn wait_for(tasks: &mut JoinSet<()>) -> Result<(), RunError> {
         result.map_err(RunError::Panic)?;
     }
     Ok(())
-}
-
-/// Awaits `request` for at most `time_limit`. On failure or timeout, returns the cause as text.
-async fn within<T, E: Error + 'static>(
-    time_limit: Duration,
-    request: impl Future<Output = Result<T, E>>,
-) -> Result<T, String> {
-    let result = timeout(time_limit, request).await.map_err(|_| format!("no response within {time_limit:?}"))?;
-    result.map_err(|error| signpost_kube::root_cause(&error))
-}
-
-/// Returns an API server's name for logs and metrics: the cluster's name, or "federation API", which no cluster can have.
-fn server_name(target: &Target) -> &str {
-    match target {
-        Target::Federation => "federation API",
-        Target::Member(cluster) => cluster,
-    }
 }

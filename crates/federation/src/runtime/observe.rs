@@ -9,18 +9,18 @@ use signpost_kube::CheckedClient;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::balancers;
 use super::contact::{self, Contacts};
 use super::discovery::{self, for_each_kind};
 use super::selection::{Listed, ObjectChange, ObjectSelection};
 use super::shared::SharedController;
-use super::{balancers, server_name};
 use crate::controller::{
     CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings,
 };
 use crate::federated::FederatedObject;
 use crate::model::{ClusterName, Json, Kind, MemberObject, ObjectKey};
 use crate::read::{read_federated, read_member};
-use crate::request::Target;
+use crate::request::{Target, server_name};
 
 /// Longest time for which other objects wait for the first list of a custom resource. The list can fail forever, for example
 /// if it needs a conversion webhook.

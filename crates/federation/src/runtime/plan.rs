@@ -8,10 +8,11 @@ use serde::Serialize;
 use serde_json::Value;
 use signpost_kube::{ApiError, CheckedClient};
 
+use super::client::{Member, within};
 use super::discovery::discover;
+use super::error::RunError;
 use super::observe::{federated_event, member_event, own_namespace_events};
 use super::selection::{ObjectChange, ObjectSelection, refusal};
-use super::{Member, RunError, within};
 use crate::controller::{Controller, Event, PlannedChange, Settings};
 use crate::model::{ClusterName, Json, Kind};
 use crate::read::{read_federated, read_member};

@@ -8,8 +8,9 @@ use kube::Client;
 use kube::api::{Api, ListParams};
 use tokio::time::sleep;
 
+use super::client::within;
+use super::error::RunError;
 use super::votes::lease_name;
-use super::{RunError, within};
 use crate::controller::Settings;
 
 /// Time between two attempts to reach the federation API at the start.

@@ -10,8 +10,8 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use tokio::sync::mpsc;
 
+use super::client::within;
 use super::metrics::{EventResult, Metrics};
-use super::within;
 use crate::model::FIELD_MANAGER;
 use crate::request::UserEvent;
 

@@ -15,13 +15,14 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::LEASE;
+use super::client::within;
 use super::contact::Contacts;
 use super::shared::SharedController;
-use super::within;
 use crate::controller::{Event, Settings};
 use crate::model::FIELD_MANAGER;
 
+/// Name of the Lease whose holder sends requests.
+pub const LEASE: &str = "signpost-federate";
 /// Annotation of an instance's Lease: JSON list of the members that the instance has lost.
 const UNREACHABLE_ANNOTATION: &str = "signpost.dev/unreachable";
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(3);
