@@ -157,7 +157,6 @@ fn check_alert_documentation(file: &str, page: &str) {
     }
 }
 
-/// The names of gauges are in the source without their prefix, as first arguments of `add`.
 #[test]
 fn metrics_and_alerts_of_the_federation_are_documented() {
     let source = read("crates/federation/src/runtime/metrics.rs");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use selector::quote;
 pub use selector::{ClusterSelector, LabelRequirement};
 use serde::{Deserialize, Serialize};
 pub use spread::{ClusterSpread, Spread};
@@ -204,15 +205,6 @@ fn intended_annotation(unknown: &str) -> Option<&'static str> {
         (distance <= name.len() / 3).then_some((distance, annotation))
     });
     candidates.min().map(|(_, annotation)| annotation)
-}
-
-/// Quotes a user's text for an error message, cut to 80 characters, which show the mistake in most values.
-fn quote(text: &str) -> String {
-    const MAX_LENGTH: usize = 80;
-    match text.char_indices().nth(MAX_LENGTH) {
-        Some((end, _)) => format!("{:?}...", &text[..end]),
-        None => format!("{text:?}"),
-    }
 }
 
 #[cfg(test)]

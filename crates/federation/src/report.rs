@@ -1,5 +1,6 @@
 //! Status of a federated object, combined from all clusters.
 
+mod cluster;
 mod conditions;
 mod copied;
 mod namespace;
@@ -9,7 +10,8 @@ mod workload;
 
 use std::collections::BTreeSet;
 
-use conditions::{Condition, Conditions};
+pub use cluster::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
+use conditions::{Condition, Conditions, join};
 pub use copied::merge_patch;
 use jiff::Timestamp;
 pub use namespace::{describe_survival, placed_condition};
@@ -17,48 +19,10 @@ use serde_json::{Map, Value, json};
 
 use crate::federated::FederatedObject;
 use crate::layout::Layout;
-use crate::model::{Kind, MemberObject};
+use crate::model::Kind;
 
 /// Condition that shows whether all clusters have the object as the user wants it.
 pub const PROPAGATED: &str = "signpost.dev/Propagated";
-/// Reason of the problem that a member has lost a copy with data.
-pub const DATA_LOST: &str = "DataLost";
-/// Maximum length in bytes of the cluster list in a status condition's message, excluding the count of omitted clusters.
-const MAX_LIST_LENGTH: usize = 2000;
-/// Longest text about one cluster in the message of a condition, in bytes. Messages of admission plugins can
-/// contain whole objects.
-const MAX_ENTRY_LENGTH: usize = 500;
-
-/// State of a federated object in one cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PropagationState {
-    /// The cluster has the object as the user wants it.
-    Synced,
-    /// A request that changes the object in this cluster is running, or waits for another request.
-    Pending,
-    /// The cluster gets a workload's new template later, because too many pods are unavailable in other clusters.
-    Waiting,
-    /// The API server cannot be reached. The object in the cluster continues to work.
-    Unreachable,
-    /// The object is missing, or differs from what the user wants.
-    Problem { reason: String, message: String },
-}
-
-/// Propagation state of a federated object in one member cluster, with that cluster's copy of the object.
-#[derive(Debug, Clone)]
-pub struct ClusterReport<'a> {
-    pub cluster: &'a str,
-    pub state: PropagationState,
-    /// Last seen copy of the object in this cluster. The copy is kept while the cluster is merely unreachable. It is `None`
-    /// once the cluster is declared dead.
-    pub object: Option<&'a MemberObject>,
-    /// False if the API server does not respond, so that nobody knows whether the cluster's pods are ready.
-    pub is_reachable: bool,
-    /// Replicas that a workload should have in this cluster. They count only if `object` is `None`.
-    pub planned: u32,
-    /// Lowest sum of replicas that autoscalers may choose; `None` if the federation API shows no sign of an autoscaler.
-    pub min_replicas: Option<u32>,
-}
 
 /// Returns the JSON merge patch for `status` of the federated object, or `None` if the status is already right.
 /// `clusters` contains each cluster that has the object or should have it. `zone` is the DNS zone of the
@@ -174,34 +138,4 @@ fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Optio
         _ => "SeveralProblems",
     };
     condition("False", reason, join(problems, "; "))
-}
-
-/// Reports whether a member's copy was written from the current version of the federated object, replica count aside.
-pub fn has_current_template(federated: &FederatedObject, object: &MemberObject) -> bool {
-    object.mark.as_ref().is_some_and(|mark| mark.template_hash == federated.template.hash)
-}
-
-/// Joins texts about clusters. Limits the length of each text and of the result, and adds the number of omitted
-/// clusters.
-fn join(entries: impl IntoIterator<Item = String>, separator: &str) -> String {
-    let mut list = String::new();
-    let mut omitted = 0;
-    for mut entry in entries {
-        if entry.len() > MAX_ENTRY_LENGTH {
-            entry.truncate(entry.floor_char_boundary(MAX_ENTRY_LENGTH - 3));
-            entry.push_str("...");
-        }
-        if omitted > 0 || list.len() + separator.len() + entry.len() > MAX_LIST_LENGTH {
-            omitted += 1;
-            continue;
-        }
-        if !list.is_empty() {
-            list.push_str(separator);
-        }
-        list.push_str(&entry);
-    }
-    if omitted > 0 {
-        list.push_str(&format!("{separator}and {omitted} more"));
-    }
-    list
 }

@@ -1,6 +1,5 @@
 //! Annotation `signpost.dev/clusters`.
 
-use super::quote;
 use crate::model::ClusterLabels;
 
 /// Value of `signpost.dev/clusters`. If all items between the commas are cluster names (DNS labels), the value is a
@@ -158,4 +157,13 @@ fn is_name(text: &str) -> bool {
         && octets.first().is_some_and(u8::is_ascii_alphanumeric)
         && octets.last().is_some_and(u8::is_ascii_alphanumeric)
         && octets.iter().all(|octet| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.'))
+}
+
+/// Quotes a user's text for an error message, cut to 80 characters, which show the mistake in most values.
+pub(super) fn quote(text: &str) -> String {
+    const MAX_LENGTH: usize = 80;
+    match text.char_indices().nth(MAX_LENGTH) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
 }

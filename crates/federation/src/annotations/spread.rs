@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::quote;
-use super::selector::is_cluster_name;
+use super::selector::{is_cluster_name, quote};
 
 /// Value of `signpost.dev/spread`: the word `each`, or the weight and limits of each cluster in one of two formats.
 ///

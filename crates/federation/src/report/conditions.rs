@@ -5,6 +5,13 @@ use serde_json::{Value, json};
 
 use crate::model::Kind;
 
+/// Maximum length in bytes of the cluster list in a status condition's message, excluding the count of omitted clusters.
+pub const MAX_LIST_LENGTH: usize = 2000;
+
+/// Longest text about one cluster in the message of a condition, in bytes. Messages of admission plugins can
+/// contain whole objects.
+const MAX_ENTRY_LENGTH: usize = 500;
+
 /// Kubernetes status condition without its timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
@@ -69,4 +76,29 @@ impl Conditions {
     pub fn into_value(self) -> Value {
         Value::Array(self.list)
     }
+}
+
+/// Joins texts about clusters. Limits the length of each text and of the result, and adds the number of omitted
+/// clusters.
+pub fn join(entries: impl IntoIterator<Item = String>, separator: &str) -> String {
+    let mut list = String::new();
+    let mut omitted = 0;
+    for mut entry in entries {
+        if entry.len() > MAX_ENTRY_LENGTH {
+            entry.truncate(entry.floor_char_boundary(MAX_ENTRY_LENGTH - 3));
+            entry.push_str("...");
+        }
+        if omitted > 0 || list.len() + separator.len() + entry.len() > MAX_LIST_LENGTH {
+            omitted += 1;
+            continue;
+        }
+        if !list.is_empty() {
+            list.push_str(separator);
+        }
+        list.push_str(&entry);
+    }
+    if omitted > 0 {
+        list.push_str(&format!("{separator}and {omitted} more"));
+    }
+    list
 }

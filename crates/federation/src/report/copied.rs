@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
+use super::cluster::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
 use crate::federated::FederatedObject;
 use crate::model::{Kind, is_final};
 use crate::read::for_each_observed_generation;

@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use super::conditions::{Condition, Conditions};
-use super::join;
+use super::conditions::{Condition, Conditions, join};
 use crate::layout::{Layout, Limit, Obstacle, Survival, Survives};
 use crate::model::{ClusterName, Kind, ObjectKey};
 

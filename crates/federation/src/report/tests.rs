@@ -1,7 +1,7 @@
 use super::*;
 use crate::annotations::{AnnotationError, Placement};
 use crate::kind::Resource;
-use crate::model::{IntoJson, Mark, MemberStatus, ObjectKey};
+use crate::model::{IntoJson, Mark, MemberObject, MemberStatus, ObjectKey};
 use crate::read::read_member;
 use crate::rollout::Budget;
 use crate::template::Template;
@@ -467,7 +467,7 @@ fn long_messages_are_shortened() {
     let clusters: Vec<ClusterReport> = names.iter().map(|name| report(name.as_str())).collect();
     update(&mut federated, &clusters, 0);
     let message = condition(&federated, PROPAGATED);
-    assert!(message.len() < MAX_LIST_LENGTH + 50, "{}", message.len());
+    assert!(message.len() < conditions::MAX_LIST_LENGTH + 50, "{}", message.len());
     assert!(message.contains("cluster-12: Invalid: ü") && message.ends_with("...; and 47 more"), "{message}");
 }
 

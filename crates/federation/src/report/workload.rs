@@ -8,8 +8,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::conditions::{Condition, Conditions};
-use super::{ClusterReport, PropagationState, has_current_template, join};
+use super::cluster::{ClusterReport, PropagationState, has_current_template};
+use super::conditions::{Condition, Conditions, join};
 use crate::federated::FederatedObject;
 use crate::model::Kind;
 
