@@ -10,6 +10,7 @@ use signpost_core::model::Reason;
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::EncodedObject;
 
+use self::conversion::{Conversion, Rejection};
 pub use self::gateways::MAX_LISTENERS;
 pub use self::hosts::{MAX_BACKENDS, MAX_HOSTS};
 pub use self::load_balancers::{MAX_HOSTNAMES, MAX_INGRESS};
@@ -21,6 +22,7 @@ use super::raw::{self, JsonObject, RawKind};
 
 mod acme;
 mod controllers;
+mod conversion;
 mod directives;
 mod fields;
 mod gateways;
@@ -125,29 +127,6 @@ fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig)
             Converted::NotExported(key, Reason::OtherNamespace)
         }
         key => Converted::Malformed { key, problem },
-    }
-}
-
-/// State of the conversion of one object.
-struct Conversion<'a> {
-    kind: ObjectKind,
-    cluster: &'a ClusterConfig,
-    /// Undecoded object; `None` if it came in Protocol Buffers.
-    json: Option<JsonObject<'a>>,
-    /// Invalid parts of the object so far.
-    omitted: Vec<Reason>,
-}
-
-/// Reason why a decoded object yields no object of the model. See the variants of [`Converted`].
-enum Rejection {
-    NotExported(Reason),
-    Ignored,
-    Malformed(Reason),
-}
-
-impl From<Reason> for Rejection {
-    fn from(problem: Reason) -> Rejection {
-        Rejection::Malformed(problem)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use signpost_core::index::Object;
 
-use super::{Conversion, Rejection};
+use super::conversion::{Conversion, Rejection};
 use crate::source::raw::RawConfigMap;
 
 /// Converts the ConfigMap of a key. Those of keys that the configuration does not have are ignored.

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use signpost_core::model::{HTTP_PORT, HTTPS_PORT, ListenerProtocol, Reason};
 
-use super::Fault;
-use super::hosts::omit;
+use super::conversion::omit;
+use crate::source::problem::Fault;
 use crate::source::raw::RawMeta;
 
 /// Annotation that names the class of an Ingress without `spec.ingressClassName`.

@@ -2,7 +2,7 @@
 
 use signpost_core::index::Object;
 
-use super::{Conversion, Rejection};
+use super::conversion::{Conversion, Rejection};
 use crate::source::directive::{DirectiveData, read};
 use crate::source::raw::RawConfigMap;
 

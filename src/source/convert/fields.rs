@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use signpost_core::model::{AnnotationOverrides, Label, Load, Protocol, Reason, ServiceKey, parse_seconds};
 
-use super::Fault;
+use crate::source::problem::Fault;
 use crate::source::raw::RawMeta;
 
 /// Noun that the error message of [`Reason::long_list`] uses when a list has too many addresses.

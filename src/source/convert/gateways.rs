@@ -10,12 +10,13 @@ use signpost_core::model::{
 };
 
 use super::controllers::{is_internal_class, requests_internal};
+use super::conversion::{Conversion, Rejection, omit};
 use super::fields::{ADDRESSES, address, class_name, first_entries, object_name, port_number, subdomain};
-use super::hosts::{AnnotatedKind, host_name, omit, route_annotations};
+use super::hosts::{AnnotatedKind, host_name, route_annotations};
 use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, mark_internal};
 use super::namespaces::AllowedNamespaces;
 use super::routes::{GATEWAY_GROUP, ObjectReference, RawCondition, condition, gateway_key, gateway_kind};
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.

@@ -9,25 +9,16 @@ use signpost_core::model::{
     RouteKind, RouteRule, ServiceKey,
 };
 
-use super::Fault;
+use super::conversion::omit;
 use super::fields::{ADDRESSES, HOST_NAMES, TTL_SECONDS, first_entries, set_override};
 use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, declared_internal};
+use crate::source::problem::Fault;
 use crate::source::raw::{Annotation, RawMeta};
 
 /// Maximum number of host names of one object.
 pub const MAX_HOSTS: usize = 256;
 /// Maximum number of different backend Services of one host name in one object.
 pub const MAX_BACKENDS: usize = 64;
-/// Maximum number of problems that are reported for one route, Ingress or Gateway. These objects have nested lists, so one
-/// of them could otherwise cause very many reports.
-const MAX_OMITTED: usize = 32;
-
-/// Adds `problem` to `omitted`, which lists why parts of an object are ignored. Skips duplicates and respects the limit.
-pub(super) fn omit(omitted: &mut Vec<Reason>, problem: Reason) {
-    if omitted.len() < MAX_OMITTED && !omitted.contains(&problem) {
-        omitted.push(problem);
-    }
-}
 
 pub(super) fn host_name(path: impl FnOnce() -> String, text: &str, omitted: &mut Vec<Reason>) -> Option<HostName> {
     HostName::parse(text)

@@ -10,13 +10,12 @@ use signpost_core::model::{
 };
 
 use super::controllers::{ALB_ACTION_PORT, AlbTarget, INGRESS_CLASS, alb_targets, ingress_ports, is_idle_canary};
+use super::conversion::{Conversion, Rejection, omit};
 use super::fields::{HOST_NAMES, class_name, label_at, object_name, port_name, port_number};
 use super::hosts::{
-    AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, omit,
-    route_annotations,
+    AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, route_annotations,
 };
 use super::load_balancers::{RawStatus, mark_internal};
-use super::{Conversion, Rejection};
 use crate::source::raw::{RawMeta, RawObject};
 
 const RULES: &str = "spec.rules";

@@ -6,10 +6,10 @@ use prost::Message;
 use serde::Deserialize;
 use signpost_core::model::{GatewayAddresses, Reason, is_host_name};
 
-use super::Fault;
 use super::controllers::{is_internal_name, requests_internal};
+use super::conversion::omit;
 use super::fields::{HOST_NAMES, address, first_entries, is_unusable};
-use super::hosts::omit;
+use crate::source::problem::Fault;
 use crate::source::raw::RawMeta;
 
 /// Maximum number of a load balancer's `ingress` entries. Clouds give 1 to 3, large load balancers some dozens.

@@ -9,8 +9,9 @@ use serde::Deserialize;
 use signpost_core::index::{CLUSTER_LOAD_NAME, Object};
 use signpost_core::model::{Category, Load, LoadReport, Reason, ServiceKey};
 
+use super::conversion::{Conversion, Rejection};
 use super::fields::service_key;
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
 
 /// Permitted values of `validForSeconds`, the time for which a reported load stays valid.

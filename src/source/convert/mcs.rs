@@ -4,9 +4,10 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Reason, ServiceExport, ServiceImport};
 
+use super::conversion::{Conversion, Rejection};
 use super::fields::{ADDRESSES, first_entries, service_key, usable_address};
 use super::services::{MAX_CLUSTER_IPS, ServicePort, service_ports};
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::{RawMeta, RawObject};
 
 #[derive(Default, Deserialize)]

@@ -6,9 +6,9 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Label, LabelRequirement, Namespace, NamespaceSelector, Reason};
 
+use super::conversion::{Conversion, Rejection, omit};
 use super::fields::{first_entries, label};
-use super::hosts::omit;
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
 
 /// Maximum number of labels of a Namespace. One with more labels counts as unknown, so that it may match any selector.

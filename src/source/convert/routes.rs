@@ -12,12 +12,11 @@ use signpost_core::model::{
     RouteParent, RouteRule, ServiceKey,
 };
 
+use super::conversion::{Conversion, Rejection, omit};
 use super::fields::{HOST_NAMES, first_entries, label, object_name, port_number, subdomain};
 use super::hosts::{
-    AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, omit,
-    route_annotations,
+    AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, route_annotations,
 };
-use super::{Conversion, Rejection};
 use crate::source::raw::{RawMeta, RawObject};
 
 /// Maximum number of a route's `parentRefs`, as in the Gateway API.

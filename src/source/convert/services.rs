@@ -12,12 +12,13 @@ use signpost_core::model::{
 use signpost_core::settings::ExportRule;
 use signpost_core::table::missing_export;
 
+use super::conversion::{Conversion, Rejection};
 use super::fields::{
     ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, usable_address,
 };
 use super::hosts::{parse_targets, service_route};
 use super::load_balancers::{RawStatus, declared_internal, mark_internal};
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::{self, RawKind, RawMeta};
 
 /// Maximum number of `clusterIPs`. The API server allows one per address family.

@@ -5,10 +5,11 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port, Reason};
 
+use super::conversion::{Conversion, Rejection};
 use super::fields::{
     ADDRESSES, PortNames, first_entries, label, label_at, object_name, port_name, port_number, protocol, usable_address,
 };
-use super::{Conversion, Fault, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::{MANAGED_BY_LABEL, RawKind, RawMeta, SERVICE_NAME_LABEL};
 
 /// Maximum number of endpoints of an EndpointSlice: the API server's limit.

@@ -6,7 +6,8 @@ use signpost_core::index::Object;
 use signpost_core::model::Reason;
 use signpost_core::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
 
-use super::{Conversion, Fault, Rejection};
+use super::conversion::{Conversion, Rejection};
+use crate::source::problem::Fault;
 use crate::source::raw::{RawConfigMap, RawMeta, RawObject};
 use crate::source::report;
 
