@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use signpost_core::model::Label;
 use signpost_core::settings::{ClusterSource, KubeconfigDigests, MAX_CLUSTERS, Registration};
 use signpost_federation::controller::Settings;
-use signpost_federation::runtime::{self, Member, Plan, ProcessSettings, RunError, connect};
+use signpost_federation::runtime::{self, FederationPlan, Member, ProcessSettings, RunError, connect};
 use signpost_kube::{AccessError, ApiError, ClusterIdentity, Identities, kill_plugins};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -84,7 +84,7 @@ pub fn run(path: &Path) -> Result<(), FederateError> {
 }
 
 /// Returns the changes that the control plane would make now, without making them.
-pub fn plan(path: &Path) -> Result<Plan, FederateError> {
+pub fn plan(path: &Path) -> Result<FederationPlan, FederateError> {
     block_on(async {
         let config = FederateConfig::load(path).map_err(FederateError::Config)?;
         let api = connect(API_NAME, access::locate(API_NAME, &config.api)?, None).await?;

@@ -10,7 +10,7 @@ use signpost_core::model::Reason;
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::EncodedObject;
 
-use self::conversion::{Conversion, Rejection};
+use self::conversion::{Conversion, Unconverted};
 pub use self::gateways::MAX_LISTENERS;
 pub use self::hosts::{MAX_BACKENDS, MAX_HOSTS};
 pub use self::load_balancers::{MAX_HOSTNAMES, MAX_INGRESS};
@@ -135,7 +135,7 @@ impl Conversion<'_> {
     fn run<R: RawKind>(
         &mut self,
         raw: R,
-        convert: impl FnOnce(&R, &mut Self) -> Result<Object, Rejection>,
+        convert: impl FnOnce(&R, &mut Self) -> Result<Object, Unconverted>,
     ) -> Converted {
         let metadata = raw.metadata();
         // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
@@ -150,9 +150,9 @@ impl Conversion<'_> {
         }
         match convert(&raw, self) {
             Ok(object) => Converted::Object { object, omitted: std::mem::take(&mut self.omitted) },
-            Err(Rejection::NotExported(reason)) => Converted::NotExported(metadata.key(), reason),
-            Err(Rejection::Ignored) => Converted::Ignored(metadata.key()),
-            Err(Rejection::Malformed(problem)) => {
+            Err(Unconverted::NotExported(reason)) => Converted::NotExported(metadata.key(), reason),
+            Err(Unconverted::Ignored) => Converted::Ignored(metadata.key()),
+            Err(Unconverted::Malformed(problem)) => {
                 let lacks_namespace = self.kind.is_namespaced() && metadata.namespace.is_empty();
                 Converted::Malformed {
                     key: (!metadata.name.is_empty() && !lacks_namespace).then(|| metadata.key()),

@@ -15,7 +15,7 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::Reason;
 use signpost_core::settings::{ClusterConfig, Limits};
 
-use self::document::{Document, DocumentError};
+use self::document::{DocumentError, ManifestDocument};
 use self::files::{Listing, digest_contents, list_files, open, read_limited, syntax_of};
 use self::objects::DocumentReader;
 use super::conditions::Conditions;
@@ -193,7 +193,7 @@ impl DirectoryReader<'_> {
         }
     }
 
-    fn read_document(&mut self, name: &OsStr, document: &Document<'_>) {
+    fn read_document(&mut self, name: &OsStr, document: &ManifestDocument<'_>) {
         let mut document_reader = DocumentReader {
             location: DocumentLocation { name: name.to_owned(), document: document.number },
             problems: Vec::new(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use selector::quote;
-pub use selector::{ClusterSelector, LabelRequirement};
+pub use selector::{ClusterRequirement, ClusterSelector};
 use serde::{Deserialize, Serialize};
 pub use spread::{ClusterSpread, Spread};
 

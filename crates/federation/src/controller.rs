@@ -20,7 +20,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Cluster, Failed, PodCapacity, Progress, SETTLING_TIME, backoff};
+use cluster::{Failed, MemberState, PodCapacity, Progress, SETTLING_TIME, backoff};
 use jiff::Timestamp;
 use member::{REPLICAS_PATH, replicas_difference};
 use placement::{CREATION_DELAY, SETTLED_AFTER, Unassigned};
@@ -28,20 +28,20 @@ use queue::{Priority, WorkQueue};
 use records::{Tombstone, read_record, read_tombstone, recorded_revision, tombstone_name};
 use restore_guard::RestoreGuard;
 use serde_json::{Value, json};
-pub use status::{ClusterStatus, FederationStatus, NamespaceStatus, ObjectStatus, PlannedChange};
+pub use status::{FederationStatus, MemberSummary, NamespaceStatus, ObjectStatus, PlannedChange};
 use step::{MemberCopy, Step};
 
 use crate::annotations::{ON_DELETE_ANNOTATION, OnClusterLoss, RECORDED_DATA_ANNOTATION};
 use crate::federated::{FederatedObject, is_copy};
-use crate::layout::Layout;
+use crate::layout::NamespaceLayout;
 use crate::model::{
-    Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, HashMap, Kind, MemberObject, ObjectKey,
+    Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, HashMap, Kind, MemberObject, ObjectRef,
     RECORD_LABEL, Revision, keys_of,
 };
 use crate::read::{read_federated, read_member};
-use crate::report::{ClusterReport, DATA_LOST, PropagationState, describe_survival, placed_condition, status_patch};
+use crate::report::{CopyReport, DATA_LOST, PropagationState, describe_survival, placed_condition, status_patch};
 use crate::request::{
-    Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Refusal, Request, Response, Target,
+    ApiCall, Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Refusal, Response, Target,
     UserEvent,
 };
 use crate::template::{Difference, Variant};
@@ -93,7 +93,7 @@ impl Settings {
 
 /// Input of the controller.
 #[derive(Debug, Clone)]
-pub enum Event {
+pub enum Observation {
     /// All kinds that the federation API has now.
     KindsDiscovered(BTreeSet<Kind>),
     /// The first list of a kind in the federation API is overdue, so other kinds stop waiting for it.
@@ -111,7 +111,7 @@ pub enum Event {
     FederatedStored(Box<FederatedObject>),
     /// The object with this UID no longer exists in the federation API.
     FederatedRemoved {
-        key: ObjectKey,
+        key: ObjectRef,
         uid: Arc<str>,
     },
     /// Complete list of the controller's bookkeeping ConfigMaps (records of deletions) in the federation API, as JSON.
@@ -137,7 +137,7 @@ pub enum Event {
     /// The object with this UID is gone, or has lost the label of the federation.
     MemberRemoved {
         cluster: ClusterName,
-        key: ObjectKey,
+        key: ObjectRef,
         uid: Arc<str>,
     },
     /// Requests to the API server of a member fail, or succeed again.
@@ -157,8 +157,8 @@ pub enum Event {
 pub struct Controller {
     settings: Settings,
     /// Key of the ConfigMap that stores the revision at which a federated object was last deleted.
-    record_key: ObjectKey,
-    own_namespace_key: ObjectKey,
+    record_key: ObjectRef,
+    own_namespace_key: ObjectRef,
     is_leader: bool,
     /// Kinds of the federation API, each with true once it is listed; `None` before the first discovery.
     kinds: Option<BTreeMap<Kind, bool>>,
@@ -170,15 +170,15 @@ pub struct Controller {
     configuration_kinds: Vec<String>,
     /// Kinds whose copies the controller needs to know. The set never shrinks.
     watched: BTreeSet<Kind>,
-    federated: BTreeMap<ObjectKey, FederatedObject>,
+    federated: BTreeMap<ObjectRef, FederatedObject>,
     /// Layouts of all Namespaces with valid annotations, by name.
-    layouts: HashMap<Arc<str>, Layout>,
+    layouts: HashMap<Arc<str>, NamespaceLayout>,
     /// Namespaces whose layout must be computed again at the end of the current event.
     outdated_layouts: BTreeSet<Arc<str>>,
     /// Federated objects that are being deleted.
-    deleting: BTreeSet<ObjectKey>,
+    deleting: BTreeSet<ObjectRef>,
     guard: RestoreGuard,
-    clusters: BTreeMap<ClusterName, Cluster>,
+    clusters: BTreeMap<ClusterName, MemberState>,
     /// Deletions that unavailable clusters have missed, by ConfigMap name. Incomplete until `has_tombstones` is true.
     tombstones: BTreeMap<String, Tombstone>,
     has_tombstones: bool,
@@ -188,18 +188,18 @@ pub struct Controller {
     /// Objects that wait for a request to the federation API.
     queue: WorkQueue,
     /// Failed requests to the federation API.
-    failures: HashMap<ObjectKey, Failed>,
+    failures: HashMap<ObjectRef, Failed>,
     /// Status patch that was sent for the current revision of an object. If the revision stays, the API server has dropped
     /// or replaced the values, and the same patch is not sent again.
-    sent_statuses: HashMap<ObjectKey, Value>,
+    sent_statuses: HashMap<ObjectRef, Value>,
     events: Vec<UserEvent>,
 }
 
 impl Controller {
     pub fn new(settings: Settings) -> Controller {
         Controller {
-            record_key: ObjectKey::new(Kind::ConfigMap, &settings.namespace, "signpost-federation"),
-            own_namespace_key: ObjectKey::namespace(&settings.namespace),
+            record_key: ObjectRef::new(Kind::ConfigMap, &settings.namespace, "signpost-federation"),
+            own_namespace_key: ObjectRef::namespace(&settings.namespace),
             settings,
             is_leader: false,
             kinds: None,
@@ -231,7 +231,7 @@ impl Controller {
             match self.clusters.get_mut(&name) {
                 Some(cluster) => cluster.labels = labels,
                 None => {
-                    self.clusters.insert(name, Cluster::new(labels, now));
+                    self.clusters.insert(name, MemberState::new(labels, now));
                 }
             }
         }
@@ -262,43 +262,43 @@ impl Controller {
         self.is_leader = is_leader;
     }
 
-    pub fn handle(&mut self, now: Timestamp, event: Event) {
+    pub fn handle(&mut self, now: Timestamp, event: Observation) {
         match event {
-            Event::KindsDiscovered(kinds) => self.kinds_discovered(kinds),
-            Event::ListOverdue(kind) => _ = self.awaited.remove(&kind),
-            Event::ClusterKindsListed(names) if names == self.cluster_kinds => {}
-            Event::ClusterKindsListed(names) => {
+            Observation::KindsDiscovered(kinds) => self.kinds_discovered(kinds),
+            Observation::ListOverdue(kind) => _ = self.awaited.remove(&kind),
+            Observation::ClusterKindsListed(names) if names == self.cluster_kinds => {}
+            Observation::ClusterKindsListed(names) => {
                 self.cluster_kinds = names;
                 let copied = self.federated.values().filter(|object| !self.is_local(object));
                 self.watched.extend(copied.map(|object| object.key.kind).collect::<Vec<_>>());
                 self.push_all();
             }
-            Event::ConfigurationKindsListed(patterns) if patterns == self.configuration_kinds => {}
-            Event::ConfigurationKindsListed(patterns) => {
+            Observation::ConfigurationKindsListed(patterns) if patterns == self.configuration_kinds => {}
+            Observation::ConfigurationKindsListed(patterns) => {
                 self.federated.values_mut().for_each(|one| one.is_stateful = one.key.kind.is_stateful(&patterns));
                 self.configuration_kinds = patterns;
                 self.outdate_all_layouts();
                 self.push_all();
             }
-            Event::FederatedListed { kind, revision, objects } => self.federated_listed(kind, revision, objects),
-            Event::FederatedStored(object) => self.federated_stored(*object),
-            Event::FederatedRemoved { key, uid } => {
+            Observation::FederatedListed { kind, revision, objects } => self.federated_listed(kind, revision, objects),
+            Observation::FederatedStored(object) => self.federated_stored(*object),
+            Observation::FederatedRemoved { key, uid } => {
                 if self.federated.get(&key).is_some_and(|object| object.uid == uid) {
                     self.remove_federated(&key);
                 }
             }
-            Event::RecordsListed(records) => self.records_listed(&records),
-            Event::RestoreConfirmed(revision) => {
+            Observation::RecordsListed(records) => self.records_listed(&records),
+            Observation::RestoreConfirmed(revision) => {
                 self.guard.confirm(revision);
                 let deleted = self.deleting.iter().filter_map(|key| self.federated.get(key));
                 self.needed_record = deleted.map(|object| self.guard.stamp(object.revision)).max().unwrap_or_default();
                 self.push_all();
             }
-            Event::MemberRefused { cluster, kind, refusal } => self.member_refused(now, &cluster, kind, refusal),
-            Event::MemberListed { cluster, kind, objects } => self.member_listed(now, &cluster, kind, objects),
-            Event::MemberStored { cluster, object } => self.member_stored(now, &cluster, object),
-            Event::MemberRemoved { cluster, key, uid } => self.member_removed(&cluster, &key, &uid),
-            Event::MemberReachable { cluster, is_reachable } => {
+            Observation::MemberRefused { cluster, kind, refusal } => self.member_refused(now, &cluster, kind, refusal),
+            Observation::MemberListed { cluster, kind, objects } => self.member_listed(now, &cluster, kind, objects),
+            Observation::MemberStored { cluster, object } => self.member_stored(now, &cluster, object),
+            Observation::MemberRemoved { cluster, key, uid } => self.member_removed(&cluster, &key, &uid),
+            Observation::MemberReachable { cluster, is_reachable } => {
                 if let Some(state) = self.clusters.get_mut(&cluster).filter(|state| state.is_reachable != is_reachable)
                 {
                     state.set_reachable(now, is_reachable);
@@ -307,7 +307,7 @@ impl Controller {
                     self.push_workloads_at(now + SETTLING_TIME);
                 }
             }
-            Event::MemberDead { cluster, is_dead } => {
+            Observation::MemberDead { cluster, is_dead } => {
                 if let Some(state) = self.clusters.get_mut(&cluster).filter(|state| state.is_dead != is_dead) {
                     state.is_dead = is_dead;
                     self.cluster_changed(&cluster);
@@ -324,7 +324,7 @@ impl Controller {
     ///
     /// `None` can also mean that the controller has examined many objects without a request. Then
     /// [`next_deadline`](Controller::next_deadline) has passed, and the caller should ask again.
-    pub fn next_request(&mut self, now: Timestamp, target: &Target) -> Option<(ObjectKey, Request)> {
+    pub fn next_request(&mut self, now: Timestamp, target: &Target) -> Option<(ObjectRef, ApiCall)> {
         if !self.is_leader || self.is_blocked() {
             return None;
         }
@@ -384,7 +384,7 @@ impl Controller {
         let is_awaited = |kind: &&Kind| kind.is_stateful(&self.configuration_kinds) || kind.is_autoscaler();
         self.awaited.extend(discovered.iter().filter(is_awaited).filter(|kind| !old.contains_key(kind)));
         self.kinds = Some(discovered.into_iter().map(|kind| (kind, old.remove(&kind).unwrap_or(false))).collect());
-        let withdrawn: Vec<ObjectKey> = old.keys().flat_map(|kind| keys_of(&self.federated, *kind)).cloned().collect();
+        let withdrawn: Vec<ObjectRef> = old.keys().flat_map(|kind| keys_of(&self.federated, *kind)).cloned().collect();
         withdrawn.iter().for_each(|key| self.remove_federated(key));
     }
 
@@ -402,7 +402,7 @@ impl Controller {
 
     /// Queues the objects whose deletion a cluster has missed.
     fn push_tombstone_objects(&mut self) {
-        let keys: Vec<ObjectKey> = self.tombstones.values().map(|one| one.key.clone()).collect();
+        let keys: Vec<ObjectRef> = self.tombstones.values().map(|one| one.key.clone()).collect();
         keys.iter().for_each(|key| self.push_everywhere(key, Priority::Resync));
     }
 
@@ -413,8 +413,8 @@ impl Controller {
             *is_listed = true;
         }
         self.push_tombstone_objects();
-        let listed: BTreeSet<&ObjectKey> = objects.iter().map(|object| &object.key).collect();
-        let missing: Vec<ObjectKey> =
+        let listed: BTreeSet<&ObjectRef> = objects.iter().map(|object| &object.key).collect();
+        let missing: Vec<ObjectRef> =
             keys_of(&self.federated, kind).filter(|key| !listed.contains(key)).cloned().collect();
         missing.iter().for_each(|key| self.remove_federated(key));
         for object in objects {
@@ -492,7 +492,7 @@ impl Controller {
     }
 
     /// Removes a federated object and its per-cluster sync state from memory. Its copies in the members are not touched.
-    fn remove_federated(&mut self, key: &ObjectKey) {
+    fn remove_federated(&mut self, key: &ObjectRef) {
         let Some(object) = self.federated.remove(key) else { return };
         self.push_blocked(&key.namespace);
         self.deleting.remove(key);
@@ -525,9 +525,9 @@ impl Controller {
 
     fn member_listed(&mut self, now: Timestamp, name: &ClusterName, kind: Kind, objects: Vec<MemberObject>) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
-        let listed: BTreeSet<&ObjectKey> = objects.iter().map(|object| &object.key).collect();
+        let listed: BTreeSet<&ObjectRef> = objects.iter().map(|object| &object.key).collect();
         let missing = keys_of(&cluster.objects, kind).filter(|key| !listed.contains(key));
-        let missing: Vec<(ObjectKey, Arc<str>)> =
+        let missing: Vec<(ObjectRef, Arc<str>)> =
             missing.map(|key| (key.clone(), cluster.objects[key].uid.clone())).collect();
         cluster.listed.insert(kind);
         cluster.refused.remove(&kind);
@@ -581,7 +581,7 @@ impl Controller {
             let is_ready = object.has_ready_pod();
             if is_ready && ready_since.is_none() {
                 self.queue.wake(now);
-                self.queue.push_at(&ObjectKey::namespace(&key.namespace), now + SETTLED_AFTER);
+                self.queue.push_at(&ObjectRef::namespace(&key.namespace), now + SETTLED_AFTER);
             }
             *ready_since = is_ready.then(|| ready_since.unwrap_or(now));
             if is_unready {
@@ -618,7 +618,7 @@ impl Controller {
         }
     }
 
-    fn member_removed(&mut self, name: &ClusterName, key: &ObjectKey, uid: &str) {
+    fn member_removed(&mut self, name: &ClusterName, key: &ObjectRef, uid: &str) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let Some(object) = cluster.objects.get(key).filter(|object| *object.uid == *uid) else { return };
         // The controller deletes objects only if their federated object was deleted.
@@ -651,7 +651,7 @@ impl Controller {
 
     /// Queues a member's Namespace for reconciliation after an object in it is gone, which may unblock its deletion.
     fn push_namespace(&mut self, cluster: &ClusterName, namespace: &str) {
-        let key = ObjectKey::namespace(namespace);
+        let key = ObjectRef::namespace(namespace);
         if let Some(cluster) = self.clusters.get_mut(cluster).filter(|cluster| cluster.objects.contains_key(&key)) {
             cluster.queue.push(&key, Priority::Resync);
         }
@@ -688,7 +688,7 @@ impl Controller {
         }
     }
 
-    fn push_everywhere(&mut self, key: &ObjectKey, priority: Priority) {
+    fn push_everywhere(&mut self, key: &ObjectRef, priority: Priority) {
         self.queue.push(key, priority);
         self.clusters.values_mut().for_each(|cluster| cluster.queue.push(key, priority));
     }
@@ -708,20 +708,20 @@ impl Controller {
     fn push_tombstones(&mut self, uid: &str) {
         let names = self.tombstones.iter().filter(|(_, tombstone)| *tombstone.uid == *uid).map(|(name, _)| name);
         for name in names {
-            self.queue.push(&ObjectKey::new(Kind::ConfigMap, &self.settings.namespace, name), Priority::Resync);
+            self.queue.push(&ObjectRef::new(Kind::ConfigMap, &self.settings.namespace, name), Priority::Resync);
         }
     }
 
     fn push_all_tombstones(&mut self) {
         for name in self.tombstones.keys() {
-            self.queue.push(&ObjectKey::new(Kind::ConfigMap, &self.settings.namespace, name), Priority::Resync);
+            self.queue.push(&ObjectRef::new(Kind::ConfigMap, &self.settings.namespace, name), Priority::Resync);
         }
     }
 }
 
 /// Methods that take the next requests from the queues and process their results.
 impl Controller {
-    fn next_federation_request(&mut self, now: Timestamp) -> Option<(ObjectKey, Request)> {
+    fn next_federation_request(&mut self, now: Timestamp) -> Option<(ObjectRef, ApiCall)> {
         for _ in 0..MAX_STEPS {
             let key = self.queue.pop(now)?;
             if let Some(failure) = self.failures.get(&key).filter(|failure| failure.retry_at > now) {
@@ -735,7 +735,7 @@ impl Controller {
                     continue;
                 }
                 self.queue.start(&key);
-                return Some((key, Request::Federation(request)));
+                return Some((key, ApiCall::Federation(request)));
             }
             let next = match self.deleting.contains(&key) {
                 true => self.end_of_deletion_delay(now, &key),
@@ -751,7 +751,7 @@ impl Controller {
         None
     }
 
-    fn next_member_request(&mut self, now: Timestamp, name: &ClusterName) -> Option<(ObjectKey, Request)> {
+    fn next_member_request(&mut self, now: Timestamp, name: &ClusterName) -> Option<(ObjectRef, ApiCall)> {
         for _ in 0..MAX_STEPS {
             let key = self.clusters.get_mut(name)?.queue.pop(now)?;
             let request = self.process(now, name, &key);
@@ -775,14 +775,14 @@ impl Controller {
                 let progress = cluster.progress.entry(key.clone()).or_default();
                 progress.may_exist |= matches!(request, MemberRequest::Create { .. });
                 (progress.applying, progress.requested_replicas) = (applying, replicas);
-                return Some((key, Request::Member(request)));
+                return Some((key, ApiCall::Member(request)));
             }
         }
         None
     }
 
     /// Returns the variant, without replicas, that the object `key` needs in the member `name`.
-    fn current_variant(&self, now: Timestamp, name: &str, key: &ObjectKey) -> Option<Variant> {
+    fn current_variant(&self, now: Timestamp, name: &str, key: &ObjectRef) -> Option<Variant> {
         let (federated, progress) = (self.federated.get(key)?, self.clusters.get(name)?.progress.get(key));
         Some(self.variant(
             &MemberCopy { now, name, progress, federated, assignment: &self.assignment(federated).ok()? },
@@ -791,7 +791,7 @@ impl Controller {
     }
 
     /// Reconciles the object `key` in the member cluster `name`: updates its sync state, and returns the request to send.
-    fn process(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<MemberRequest> {
+    fn process(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<MemberRequest> {
         let operator_problem = self.check_operator(now, name, key);
         let step = self.member_step(now, name, &self.clusters[name], key);
         let step = operator_problem.filter(|_| step == Step::Settled).unwrap_or(step);
@@ -854,7 +854,7 @@ impl Controller {
     }
 
     /// Makes sure that the object `key` is examined again when other objects or restored data can change its `step`.
-    fn await_change(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, step: &Step) {
+    fn await_change(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, step: &Step) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         // A StatefulSet that moves stops when the objects that it needs have arrived in its new cluster.
         if matches!(step, Step::Blocked(_)) || key.kind == Kind::StatefulSet && cluster.objects.contains_key(key) {
@@ -872,7 +872,7 @@ impl Controller {
     }
 
     /// Replaces the creation of a copy by a wait, during the first [`CREATION_DELAY`] in which it may still be needless.
-    fn delay_creation(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, step: Step) -> Step {
+    fn delay_creation(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, step: Step) -> Step {
         let is_creation = matches!(step, Step::Send { request: MemberRequest::Create { .. }, .. });
         let is_tentative = is_creation && self.is_tentative(name, key);
         let Some(cluster) = self.clusters.get_mut(name) else { return step };
@@ -897,7 +897,7 @@ impl Controller {
     }
 
     /// Queues the object `key` in the member `name` for the times at which its next step can change without an event.
-    fn schedule_again(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<()> {
+    fn schedule_again(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<()> {
         if key.kind == Kind::Namespace {
             let (cluster, delay) = (self.clusters.get_mut(name)?, self.settings.dead_after);
             if let Some(progress) = cluster.progress.get_mut(key) {
@@ -920,7 +920,7 @@ impl Controller {
     }
 
     /// Records the sync state of the object `key` in the member `name`, and emits a warning Event if it is a new problem.
-    fn set_state(&mut self, name: &ClusterName, key: &ObjectKey, state: PropagationState) {
+    fn set_state(&mut self, name: &ClusterName, key: &ObjectRef, state: PropagationState) {
         if !self.federated.contains_key(key) {
             return;
         }
@@ -948,14 +948,14 @@ impl Controller {
     }
 
     /// Queues a Kubernetes warning Event about the federated object `key`.
-    fn report(&mut self, key: &ObjectKey, reason: &str, message: String) {
+    fn report(&mut self, key: &ObjectRef, reason: &str, message: String) {
         let Some(federated) = self.federated.get(key) else { return };
         self.warn(key, federated.uid.clone(), reason, message);
     }
 
     /// Emits a warning Event: a Namespace was deleted in the federation API, but the member cluster `name` keeps its copy
     /// for the given `reason`.
-    fn report_kept_namespace(&mut self, name: &ClusterName, key: &ObjectKey, reason: &str) {
+    fn report_kept_namespace(&mut self, name: &ClusterName, key: &ObjectRef, reason: &str) {
         let Some(mark) = self.clusters[name].objects.get(key).and_then(|object| object.mark.as_ref()) else { return };
         self.warn(key, mark.source_uid.clone(), "NamespaceKept", format!("{name}: keeps the namespace: {reason}"));
     }
@@ -973,7 +973,7 @@ impl Controller {
         self.emit(UserEvent { key: key.clone(), uid: uid.clone(), is_warning, reason, message });
     }
 
-    fn warn(&mut self, key: &ObjectKey, uid: Arc<str>, reason: &str, message: String) {
+    fn warn(&mut self, key: &ObjectRef, uid: Arc<str>, reason: &str, message: String) {
         self.emit(UserEvent { key: key.clone(), uid, is_warning: true, reason: reason.to_owned(), message });
     }
 
@@ -984,7 +984,7 @@ impl Controller {
     }
 
     /// Returns a request to count a workload's unschedulable pods in a member, if pods were unready for `UNREADY_TIME`.
-    fn count_request(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey) -> Option<MemberRequest> {
+    fn count_request(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<MemberRequest> {
         let federated = key.kind.is_divisible().then(|| self.federated.get(key))?;
         let selector = federated?.pod_selector.clone()?;
         let cluster = self.clusters.get_mut(name).filter(|cluster| cluster.is_available(key.kind))?;
@@ -1000,7 +1000,7 @@ impl Controller {
     }
 
     /// Processes the result of a request from [`next_request`](Controller::next_request).
-    pub fn finish(&mut self, now: Timestamp, target: &Target, key: &ObjectKey, result: Result<Response, Failure>) {
+    pub fn finish(&mut self, now: Timestamp, target: &Target, key: &ObjectRef, result: Result<Response, Failure>) {
         match target {
             Target::Federation => self.finish_federation(now, key, result),
             Target::Member(name) => {
@@ -1025,7 +1025,7 @@ impl Controller {
         self.update_layouts();
     }
 
-    fn finish_federation(&mut self, now: Timestamp, key: &ObjectKey, result: Result<Response, Failure>) {
+    fn finish_federation(&mut self, now: Timestamp, key: &ObjectRef, result: Result<Response, Failure>) {
         self.queue.finish(key);
         let is_record = *key.namespace == *self.settings.namespace;
         match result {
@@ -1057,7 +1057,7 @@ impl Controller {
     }
 
     /// Stores an object from a response of the federation API, so that the next step need not wait for the watch.
-    fn store_response(&mut self, key: &ObjectKey, object: &Value) {
+    fn store_response(&mut self, key: &ObjectRef, object: &Value) {
         let is_own = object["metadata"]["namespace"] == *self.settings.namespace;
         if let Some(revision) = read_record(object).filter(|_| is_own) {
             self.guard.set_own_record(revision);
@@ -1078,7 +1078,7 @@ impl Controller {
         &mut self,
         now: Timestamp,
         name: &ClusterName,
-        key: &ObjectKey,
+        key: &ObjectRef,
         result: Result<Response, Failure>,
     ) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
@@ -1115,7 +1115,7 @@ impl Controller {
         }
     }
 
-    fn member_failed(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, failure: Failure) {
+    fn member_failed(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, failure: Failure) {
         let is_adopting = self.federated.get(key).is_some_and(|federated| self.adopts(federated));
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let is_copied = cluster.objects.contains_key(key);
@@ -1150,7 +1150,7 @@ impl Controller {
                                the cluster, too";
                 let problem = (attempts >= MAX_SILENT_FAILURES).then(|| ("NoNamespace".to_owned(), message.to_owned()));
                 progress.fail(now, problem, error);
-                let namespace = ObjectKey::namespace(&key.namespace);
+                let namespace = ObjectRef::namespace(&key.namespace);
                 cluster.progress.entry(namespace.clone()).or_default().exists = false;
                 cluster.queue.push(&namespace, Priority::User);
             }
@@ -1191,7 +1191,7 @@ impl Controller {
     }
 
     /// Lowers the replicas of the workload `key` in the member `name` by its `unschedulable` pods, for a limited time.
-    fn limit_capacity(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectKey, unschedulable: u32) {
+    fn limit_capacity(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, unschedulable: u32) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let replicas = cluster.objects.get(key).and_then(|object| object.replicas).unwrap_or_default();
         let Some(progress) = cluster.progress.get_mut(key) else { return };
@@ -1234,7 +1234,7 @@ fn problem_of(failure: Failure) -> Option<(String, String)> {
 /// Methods that decide on writes to the federation API: finalizers, records of missed deletions, and object status.
 impl Controller {
     /// Returns the next write to the federation API that the object `key` needs, such as a status or finalizer update.
-    fn federation_step(&self, now: Timestamp, key: &ObjectKey) -> Option<FederationRequest> {
+    fn federation_step(&self, now: Timestamp, key: &ObjectRef) -> Option<FederationRequest> {
         if *key == self.record_key {
             return self.own_record_step();
         }
@@ -1283,7 +1283,7 @@ impl Controller {
     }
 
     /// Returns the state of the object in each cluster that should have it, runs its pods, or has a problem with it.
-    fn cluster_reports<'a>(&'a self, federated: &'a FederatedObject) -> Vec<ClusterReport<'a>> {
+    fn cluster_reports<'a>(&'a self, federated: &'a FederatedObject) -> Vec<CopyReport<'a>> {
         let (key, assignment) = (&federated.key, self.assignment(federated).ok());
         let is_member = |name: &str| self.clusters.contains_key(name);
         let mut unknown: Vec<&str> =
@@ -1294,12 +1294,12 @@ impl Controller {
         let unknown = unknown.into_iter().map(|cluster| {
             let message = "an annotation names this cluster, but the federation does not have it".to_owned();
             let state = PropagationState::Problem { reason: "UnknownCluster".to_owned(), message };
-            ClusterReport { cluster, state, object: None, is_reachable: false, planned: 0, min_replicas: None }
+            CopyReport { cluster, state, object: None, is_reachable: false, planned: 0, min_replicas: None }
         });
         let min_replicas = assignment.as_ref().and_then(|assignment| {
             assignment.min_replicas().or((assignment.on_cluster_loss == OnClusterLoss::Autoscaled).then_some(0))
         });
-        let report = |(name, cluster): (&'a ClusterName, &'a Cluster)| {
+        let report = |(name, cluster): (&'a ClusterName, &'a MemberState)| {
             let state = cluster.progress.get(key).and_then(|progress| progress.state.clone());
             let state = state.unwrap_or(PropagationState::Pending);
             let object = cluster.copy_of(federated);
@@ -1313,7 +1313,7 @@ impl Controller {
             let is_complete = is_assigned && assignment.as_ref().is_some_and(|assignment| assignment.is_complete);
             // The status of a deselected copy says nothing about the object.
             let counts = is_assigned || !key.kind.has_copied_status();
-            Some(ClusterReport {
+            Some(CopyReport {
                 cluster: name,
                 state: if is_gone && !(has_problem && federated.is_stateful) {
                     PropagationState::Unreachable
@@ -1373,14 +1373,14 @@ impl Controller {
     }
 
     /// Returns the next time at which the deletion of `key` stops waiting for an unavailable member, if there is one.
-    fn end_of_deletion_delay(&self, now: Timestamp, key: &ObjectKey) -> Option<Timestamp> {
+    fn end_of_deletion_delay(&self, now: Timestamp, key: &ObjectRef) -> Option<Timestamp> {
         let starts = self.clusters.values().filter_map(|cluster| cluster.unavailable_since(key.kind));
         starts.map(|since| since + self.settings.dead_after).filter(|end| *end > now).min()
     }
 
     /// Returns until when the status update of the workload `key` is postponed, or `None` if it need not wait. The status
     /// sums up all members, so it waits up to `dead_after` for each member to list its objects.
-    fn end_of_unknown_status(&self, now: Timestamp, key: &ObjectKey) -> Option<Timestamp> {
+    fn end_of_unknown_status(&self, now: Timestamp, key: &ObjectRef) -> Option<Timestamp> {
         let unknown =
             self.clusters.values().filter(|one| !one.is_listed(key.kind) && !one.refused.contains_key(&key.kind));
         unknown.map(|cluster| cluster.start + self.settings.dead_after).filter(|end| *end > now).min()
@@ -1422,7 +1422,7 @@ impl Controller {
 
     /// Returns the request that deletes the ConfigMap `record`, a reminder to delete a copy in a cluster that was
     /// unavailable. Returns `None` while the reminder is still needed.
-    fn forget_step(&self, record: &ObjectKey) -> Option<FederationRequest> {
+    fn forget_step(&self, record: &ObjectRef) -> Option<FederationRequest> {
         let tombstone = self.tombstones.get(&*record.name)?;
         self.is_applied(tombstone).then_some(FederationRequest::Forget)
     }
@@ -1527,8 +1527,8 @@ impl Controller {
     }
 
     /// Returns the status of a cluster, or `None` if it is no longer a member.
-    pub fn cluster_status(&self, name: &ClusterName) -> Option<ClusterStatus> {
-        self.clusters.get(name).map(|cluster| ClusterStatus {
+    pub fn cluster_status(&self, name: &ClusterName) -> Option<MemberSummary> {
+        self.clusters.get(name).map(|cluster| MemberSummary {
             name: name.to_string(),
             is_synced: self
                 .watched
@@ -1544,9 +1544,9 @@ impl Controller {
 
     /// Returns the status of up to `limit` federated objects after the key `last`, and the key of the last one if there
     /// may be more.
-    pub fn object_statuses(&self, last: Option<&ObjectKey>, limit: usize) -> (Vec<ObjectStatus>, Option<ObjectKey>) {
+    pub fn object_statuses(&self, last: Option<&ObjectRef>, limit: usize) -> (Vec<ObjectStatus>, Option<ObjectRef>) {
         let after = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let selected = || self.federated.range::<ObjectKey, _>((after, Bound::Unbounded)).take(limit);
+        let selected = || self.federated.range::<ObjectRef, _>((after, Bound::Unbounded)).take(limit);
         let copied = selected()
             .map(|(_, federated)| federated)
             .filter(|one| one.has_finalizer() || !self.is_local(one) || self.omission_step(one).is_some());

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::annotations::{AnnotationError, DataRecord, Placement};
-use crate::model::{FINALIZER, Labels, MemberObject, ObjectKey, Revision, is_final};
+use crate::model::{FINALIZER, MemberObject, ObjectLabels, ObjectRef, Revision, is_final};
 use crate::rollout::Budget;
 use crate::template::Template;
 
 /// Object of the federation API, reduced to what the controller needs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FederatedObject {
-    pub key: ObjectKey,
+    pub key: ObjectRef,
     pub uid: Arc<str>,
     pub revision: Revision,
     /// `metadata.generation`; `None` for Services and Namespaces, which have none.
@@ -34,12 +34,12 @@ pub struct FederatedObject {
     /// Label selector of a workload's pods, in the form of the API's `labelSelector` parameter.
     pub pod_selector: Option<String>,
     /// Labels of the pods that a Service selects, or that any other object keeps running. Empty for pods that end.
-    pub pod_labels: Labels,
+    pub pod_labels: ObjectLabels,
     /// Objects that must be in the same cluster: the ConfigMaps, Secrets and claims without which pods cannot start, the
     /// target of an autoscaler, or the Service of a webhook.
-    pub dependencies: Vec<ObjectKey>,
+    pub dependencies: Vec<ObjectRef>,
     /// ConfigMaps and Secrets that the pods read if they exist.
-    pub optional_dependencies: Vec<ObjectKey>,
+    pub optional_dependencies: Vec<ObjectRef>,
     /// ServiceAccounts as `NAMESPACE/NAME`: that of a workload's pods, or the subjects of a ClusterRoleBinding.
     pub accounts: Vec<String>,
     /// Lowest number of replicas that an autoscaler sets; `None` for other kinds.

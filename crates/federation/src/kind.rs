@@ -8,45 +8,45 @@ const MAX_KINDS: usize = 10_000;
 
 /// Custom resources that only configure something, as [patterns](Kind::matches). Each cluster that a namespace uses gets
 /// them. All other custom resources count as state. docs/federation.md shows this table.
-const CONFIGURATION_KINDS: [(&str, Status); 28] = [
+const CONFIGURATION_KINDS: [(&str, StatusUse); 28] = [
     // Routes and gateways
-    ("*.gateway.networking.k8s.io", Status::Expected),
-    ("*.gateway.networking.x-k8s.io", Status::Optional),
-    ("*.gateway.envoyproxy.io", Status::Optional),
-    ("*.istio.io", Status::Optional),
-    ("*.linkerd.io", Status::Optional),
-    ("*.traefik.io", Status::Optional),
-    ("*.projectcontour.io", Status::Optional),
-    ("*.configuration.konghq.com", Status::Optional),
-    ("*.multicluster.x-k8s.io", Status::Optional),
+    ("*.gateway.networking.k8s.io", StatusUse::Expected),
+    ("*.gateway.networking.x-k8s.io", StatusUse::Optional),
+    ("*.gateway.envoyproxy.io", StatusUse::Optional),
+    ("*.istio.io", StatusUse::Optional),
+    ("*.linkerd.io", StatusUse::Optional),
+    ("*.traefik.io", StatusUse::Optional),
+    ("*.projectcontour.io", StatusUse::Optional),
+    ("*.configuration.konghq.com", StatusUse::Optional),
+    ("*.multicluster.x-k8s.io", StatusUse::Optional),
     // Monitoring
-    ("servicemonitors.monitoring.coreos.com", Status::Optional),
-    ("podmonitors.monitoring.coreos.com", Status::Optional),
-    ("probes.monitoring.coreos.com", Status::Optional),
-    ("prometheusrules.monitoring.coreos.com", Status::Optional),
-    ("alertmanagerconfigs.monitoring.coreos.com", Status::Optional),
+    ("servicemonitors.monitoring.coreos.com", StatusUse::Optional),
+    ("podmonitors.monitoring.coreos.com", StatusUse::Optional),
+    ("probes.monitoring.coreos.com", StatusUse::Optional),
+    ("prometheusrules.monitoring.coreos.com", StatusUse::Optional),
+    ("alertmanagerconfigs.monitoring.coreos.com", StatusUse::Optional),
     // Certificates and secrets
-    ("certificates.cert-manager.io", Status::Expected),
-    ("issuers.cert-manager.io", Status::Expected),
-    ("externalsecrets.external-secrets.io", Status::Expected),
-    ("secretstores.external-secrets.io", Status::Expected),
-    ("sealedsecrets.bitnami.com", Status::Expected),
-    ("secretproviderclasses.secrets-store.csi.x-k8s.io", Status::Optional),
+    ("certificates.cert-manager.io", StatusUse::Expected),
+    ("issuers.cert-manager.io", StatusUse::Expected),
+    ("externalsecrets.external-secrets.io", StatusUse::Expected),
+    ("secretstores.external-secrets.io", StatusUse::Expected),
+    ("sealedsecrets.bitnami.com", StatusUse::Expected),
+    ("secretproviderclasses.secrets-store.csi.x-k8s.io", StatusUse::Optional),
     // Policies
-    ("ciliumnetworkpolicies.cilium.io", Status::Optional),
-    ("*.projectcalico.org", Status::Optional),
-    ("*.kyverno.io", Status::Optional),
+    ("ciliumnetworkpolicies.cilium.io", StatusUse::Optional),
+    ("*.projectcalico.org", StatusUse::Optional),
+    ("*.kyverno.io", StatusUse::Optional),
     // Settings of autoscalers and operators
-    ("scaledobjects.keda.sh", Status::Expected),
-    ("triggerauthentications.keda.sh", Status::Optional),
-    ("analysistemplates.argoproj.io", Status::Optional),
-    ("operatorconfigurations.acid.zalan.do", Status::Optional),
-    ("*.signpost.dev", Status::Optional),
+    ("scaledobjects.keda.sh", StatusUse::Expected),
+    ("triggerauthentications.keda.sh", StatusUse::Optional),
+    ("analysistemplates.argoproj.io", StatusUse::Optional),
+    ("operatorconfigurations.acid.zalan.do", StatusUse::Optional),
+    ("*.signpost.dev", StatusUse::Optional),
 ];
 
 /// Use of the subresource `status` by the operator of a kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Status {
+enum StatusUse {
     /// An object without a status has no operator.
     Expected,
     /// Working objects can lack a status, as Istio's do by default.
@@ -220,7 +220,8 @@ impl Kind {
 
     /// Reports whether this is a custom resource to which a working operator always gives a status.
     pub fn expects_status(self) -> bool {
-        let is_optional = |(pattern, status): &(&str, Status)| *status == Status::Optional && self.matches(pattern);
+        let is_optional =
+            |(pattern, status): &(&str, StatusUse)| *status == StatusUse::Optional && self.matches(pattern);
         self.is_custom() && self.resource().has_status && !CONFIGURATION_KINDS.iter().any(is_optional)
     }
 

@@ -19,7 +19,7 @@ pub use survival::{Obstacle, Survival, Survives};
 
 use crate::annotations::{ClusterSelector, ClusterSpread, OnClusterLoss, Placement, Spread};
 use crate::federated::FederatedObject;
-use crate::model::{ClusterLabels, ClusterName, Kind, ObjectKey};
+use crate::model::{ClusterLabels, ClusterName, Kind, ObjectRef};
 use crate::planner::{PlannedCluster, distribute, distribute_in_order};
 
 /// Member cluster as far as a layout depends on it.
@@ -30,12 +30,12 @@ pub struct LayoutCluster<'a> {
     /// True if the cluster is dead, so that its pods may be replaced.
     pub is_lost: bool,
     /// Custom resource of the namespace whose operator does not run in this cluster.
-    pub unserved: Option<&'a ObjectKey>,
+    pub unserved: Option<&'a ObjectRef>,
 }
 
 /// Clusters of one namespace.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Layout {
+pub struct NamespaceLayout {
     /// Annotations of the Namespace.
     defaults: Placement,
     /// True if the Namespace adopts, and the members have not been searched for its application yet.
@@ -51,15 +51,15 @@ pub struct Layout {
     /// Clusters that run pods of the namespace.
     pub used: Vec<ClusterName>,
     /// Object that prevents a greater width, and the reason.
-    pub limit: Option<(ObjectKey, Limit)>,
+    pub limit: Option<(ObjectRef, Limit)>,
     /// Services that have no endpoints in clusters that run pods of the namespace, with these clusters.
-    pub gaps: Vec<(ObjectKey, Vec<ClusterName>)>,
+    pub gaps: Vec<(ObjectRef, Vec<ClusterName>)>,
     /// Stateful objects that the annotations would move, each with a cluster in which it would start empty.
-    pub unconfirmed: Vec<(ObjectKey, ClusterName)>,
+    pub unconfirmed: Vec<(ObjectRef, ClusterName)>,
     /// Object that keeps the namespace in a lost cluster, and the reason.
-    obstacle: Option<(ObjectKey, Obstacle)>,
+    obstacle: Option<(ObjectRef, Obstacle)>,
     /// Workloads that a federated autoscaler targets.
-    autoscaled: BTreeMap<ObjectKey, Autoscaled>,
+    autoscaled: BTreeMap<ObjectRef, Autoscaled>,
     /// Effect that the loss of a cluster would have; `None` if the namespace runs nothing.
     pub survival: Option<Survival>,
 }
@@ -80,7 +80,7 @@ pub enum Limit {
     /// A Service selects the object's pods, so each cluster needs one of them.
     Replicas,
     /// The pods need this object, which the federation API does not have. A Job may create it, but only at home.
-    Dependency(ObjectKey),
+    Dependency(ObjectRef),
 }
 
 /// Clusters of one object.
@@ -102,16 +102,16 @@ pub struct Assignment<'a> {
     unconfirmed: Option<ClusterName>,
 }
 
-impl Layout {
+impl NamespaceLayout {
     /// Computes the layout of a Namespace with valid annotations. `objects` are its objects of the kinds
     /// that [affect a layout](affects_layout). `exists` reports whether the federation API has an object. `clusters` are all
     /// members, in the order that a new namespace gets.
     pub fn new(
         namespace: &FederatedObject,
         objects: &[&FederatedObject],
-        exists: impl Fn(&ObjectKey) -> bool,
+        exists: impl Fn(&ObjectRef) -> bool,
         clusters: &[LayoutCluster],
-    ) -> Layout {
+    ) -> NamespaceLayout {
         let (key, defaults) = (&namespace.key, placement(namespace));
         let is_copied = |one: &&FederatedObject| !placement(one).is_local && !defaults.is_local;
         let objects: Vec<&FederatedObject> = objects.iter().copied().filter(is_copied).collect();
@@ -135,7 +135,7 @@ impl Layout {
             let width = (*defaults.settled_widths.get(&key)?).min(replicas as usize).min(order.len());
             (width > 1 && !has_claim(object)).then_some((key, width))
         });
-        let mut layout = Layout {
+        let mut layout = NamespaceLayout {
             defaults: defaults.clone(),
             awaits_search: defaults.adopt == Some(true) && namespace.data.is_none(),
             usable: order.clone(),
@@ -250,9 +250,9 @@ impl Layout {
         objects: &[&FederatedObject],
         services: &Services,
         all: &[LayoutCluster],
-    ) -> Vec<(ObjectKey, Vec<ClusterName>)> {
+    ) -> Vec<(ObjectRef, Vec<ClusterName>)> {
         let mut with_pods: BTreeSet<ClusterName> = BTreeSet::new();
-        let mut with_endpoints: BTreeMap<&ObjectKey, BTreeSet<ClusterName>> = BTreeMap::new();
+        let mut with_endpoints: BTreeMap<&ObjectRef, BTreeSet<ClusterName>> = BTreeMap::new();
         for object in objects.iter().filter(|one| one.key.kind != Kind::Service && !one.pod_labels.is_empty()) {
             let assignment = self.assign(object, all.iter().copied());
             for name in assignment.clusters_with_pods(object) {
@@ -299,7 +299,7 @@ impl<'a> Assignment<'a> {
 
     /// Returns the assignment of a webhook configuration whose Service is in the namespace with this layout. In any further
     /// cluster, the webhook would have no server, and the requests of all users would fail.
-    pub fn of_webhook(layout: &'a Layout) -> Assignment<'a> {
+    pub fn of_webhook(layout: &'a NamespaceLayout) -> Assignment<'a> {
         Assignment { clusters: Cow::from(&layout.used), ..Assignment::default() }
     }
 
@@ -373,7 +373,7 @@ pub fn affects_layout(kind: Kind) -> bool {
 }
 
 /// Returns the key of a workload in [`Placement::settled_widths`], such as `Deployment/web`.
-pub fn width_key(key: &ObjectKey) -> String {
+pub fn width_key(key: &ObjectRef) -> String {
     format!("{}/{}", key.kind.name(), key.name)
 }
 
@@ -410,12 +410,12 @@ fn unconfirmed_target<'a>(
     new.find(|target| !may_start_empty(defaults, object, target))
 }
 
-/// Returns [`Layout::order`], and the objects whose data keeps the home from being the cluster that the annotations choose.
+/// Returns [`NamespaceLayout::order`], and the objects whose data keeps the home from being the cluster that the annotations choose.
 fn order(
     namespace: &FederatedObject,
     followers: &[&FederatedObject],
     clusters: &[LayoutCluster],
-) -> (Vec<ClusterName>, Vec<(ObjectKey, ClusterName)>) {
+) -> (Vec<ClusterName>, Vec<(ObjectRef, ClusterName)>) {
     let defaults = placement(namespace);
     let position = |names: &[String], name: &str| names.iter().position(|one| one == name).unwrap_or(usize::MAX);
     let named = match &defaults.clusters {
@@ -451,9 +451,9 @@ fn order(
     (order, held().filter_map(|object| Some((object.key.clone(), desired.clone()?))).collect())
 }
 
-/// Returns [`Layout::autoscaled`].
-fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectKey, Autoscaled> {
-    let replicas: BTreeMap<&ObjectKey, u32> =
+/// Returns [`NamespaceLayout::autoscaled`].
+fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectRef, Autoscaled> {
+    let replicas: BTreeMap<&ObjectRef, u32> =
         objects.iter().filter_map(|one| Some((&one.key, one.replicas?))).collect();
     let targets = objects.iter().filter_map(|autoscaler| {
         let (minimum, target) = (autoscaler.min_replicas?, autoscaler.dependencies.first()?);
@@ -469,7 +469,7 @@ fn width_limit(
     object: &FederatedObject,
     replicas: Option<u32>,
     services: &Services,
-    exists: impl Fn(&ObjectKey) -> bool,
+    exists: impl Fn(&ObjectRef) -> bool,
 ) -> Option<(usize, Limit)> {
     let kind = object.key.kind;
     if object.is_stateful {

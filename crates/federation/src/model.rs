@@ -65,32 +65,32 @@ impl<'a> IntoJson<'a> for &'a Value {
 
 /// Kind, namespace and name of an object, which are equal in the federation API and in all members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ObjectKey {
+pub struct ObjectRef {
     pub kind: Kind,
     /// Empty for cluster-scoped objects, such as Namespaces.
     pub namespace: Arc<str>,
     pub name: Arc<str>,
 }
 
-impl ObjectKey {
-    pub fn new(kind: Kind, namespace: &str, name: &str) -> ObjectKey {
-        ObjectKey { kind, namespace: namespace.into(), name: name.into() }
+impl ObjectRef {
+    pub fn new(kind: Kind, namespace: &str, name: &str) -> ObjectRef {
+        ObjectRef { kind, namespace: namespace.into(), name: name.into() }
     }
 
     /// Returns the key of the Namespace with this name.
-    pub fn namespace(name: &str) -> ObjectKey {
-        ObjectKey::new(Kind::Namespace, "", name)
+    pub fn namespace(name: &str) -> ObjectRef {
+        ObjectRef::new(Kind::Namespace, "", name)
     }
 
     /// Returns the key of an API object, or `None` if it has no name.
-    pub fn of(kind: Kind, object: &Json<'_>) -> Option<ObjectKey> {
+    pub fn of(kind: Kind, object: &Json<'_>) -> Option<ObjectRef> {
         let metadata = object.get("metadata");
         let namespace = metadata.get("namespace").as_str().unwrap_or_default();
-        Some(ObjectKey::new(kind, namespace, metadata.get("name").as_str()?))
+        Some(ObjectRef::new(kind, namespace, metadata.get("name").as_str()?))
     }
 }
 
-impl fmt::Display for ObjectKey {
+impl fmt::Display for ObjectRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.namespace {
             "" => write!(f, "{} {}", self.kind.name(), self.name),
@@ -118,17 +118,17 @@ pub fn is_final(status: &Value) -> bool {
 
 /// Returns the objects of one kind in one namespace, ordered by name.
 pub fn in_namespace<'a, T>(
-    objects: &'a BTreeMap<ObjectKey, T>,
+    objects: &'a BTreeMap<ObjectRef, T>,
     kind: Kind,
     namespace: &'a str,
 ) -> impl Iterator<Item = &'a T> {
-    let from_first = objects.range(ObjectKey::new(kind, namespace, "")..);
+    let from_first = objects.range(ObjectRef::new(kind, namespace, "")..);
     from_first.take_while(move |(key, _)| key.kind == kind && *key.namespace == *namespace).map(|(_, object)| object)
 }
 
 /// Returns the keys of one kind.
-pub fn keys_of<T>(objects: &BTreeMap<ObjectKey, T>, kind: Kind) -> impl Iterator<Item = &ObjectKey> {
-    objects.range(ObjectKey::new(kind, "", "")..).map(|(key, _)| key).take_while(move |key| key.kind == kind)
+pub fn keys_of<T>(objects: &BTreeMap<ObjectRef, T>, kind: Kind) -> impl Iterator<Item = &ObjectRef> {
+    objects.range(ObjectRef::new(kind, "", "")..).map(|(key, _)| key).take_while(move |key| key.kind == kind)
 }
 
 /// Annotations on a member cluster's copy of an object that identify its original in the federation API.
@@ -147,7 +147,7 @@ pub struct Mark {
 /// Copy of a federated object in a member cluster, as read from there. Such copies have the label [`FEDERATION_LABEL`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberObject {
-    pub key: ObjectKey,
+    pub key: ObjectRef,
     pub uid: Arc<str>,
     pub revision: Revision,
     /// True if `metadata.deletionTimestamp` is set.
@@ -202,10 +202,10 @@ pub struct MemberStatus {
 /// IP address or host name of a load balancer, and one of its TCP ports.
 pub type Balancer = (Arc<str>, u16);
 
-pub type Labels = BTreeMap<String, String>;
+pub type ObjectLabels = BTreeMap<String, String>;
 
 /// Labels of a member cluster. The selector in an object's annotation `signpost.dev/clusters` is matched against them.
-pub type ClusterLabels = Labels;
+pub type ClusterLabels = ObjectLabels;
 
 /// Label of the controller's own ConfigMaps in the federation API.
 pub const RECORD_LABEL: &str = "signpost.dev/record";

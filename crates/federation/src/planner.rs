@@ -38,13 +38,13 @@ pub fn distribute_in_order(total: u32, clusters: &[PlannedCluster]) -> Vec<u32> 
 fn distribute_with(total: u32, clusters: &[PlannedCluster], ties: Option<&[[u8; 32]]>) -> Vec<u32> {
     let mut assigned = vec![0; clusters.len()];
     let tie = |index: usize, rank: u32| ties.map(|ties| (rank, &ties[index]));
-    let minimums = clusters.iter().enumerate().map(|(index, cluster)| Share {
+    let minimums = clusters.iter().enumerate().map(|(index, cluster)| Recipient {
         weight: 1,
         limit: cluster.min.min(cluster.max),
         tie: tie(index, u32::MAX - cluster.weight),
     });
     assign(total, &minimums.collect::<Vec<_>>(), &mut assigned);
-    let shares = clusters.iter().enumerate().map(|(index, cluster)| Share {
+    let shares = clusters.iter().enumerate().map(|(index, cluster)| Recipient {
         weight: cluster.weight,
         limit: if cluster.weight == 0 { 0 } else { cluster.max },
         tie: tie(index, 0),
@@ -60,7 +60,7 @@ fn tie_breaker(uid: &str, cluster: &str) -> [u8; 32] {
 }
 
 /// Weight and limit of a cluster in one round of [`distribute`].
-struct Share<'a> {
+struct Recipient<'a> {
     weight: u32,
     /// Number of replicas at which the cluster gets no more in this round.
     limit: u32,
@@ -68,9 +68,9 @@ struct Share<'a> {
     tie: Option<(u32, &'a [u8; 32])>,
 }
 
-impl Share<'_> {
+impl Recipient<'_> {
     /// Orders two clusters by their claim to the next replica, `weight / (2 * assigned + 1)`. `Less`: `self` gets it.
-    fn compare(&self, assigned: u32, other: &Share, other_assigned: u32) -> Ordering {
+    fn compare(&self, assigned: u32, other: &Recipient, other_assigned: u32) -> Ordering {
         // a / b > c / d without division; the products have at most 65 bits.
         let quotient = u128::from(self.weight) * (2 * u128::from(other_assigned) + 1);
         let other_quotient = u128::from(other.weight) * (2 * u128::from(assigned) + 1);
@@ -87,7 +87,7 @@ impl Share<'_> {
 }
 
 /// Adds replicas to `assigned` (one count per cluster) by weight, until the sum is `total` or all limits are reached.
-fn assign(total: u32, shares: &[Share], assigned: &mut [u32]) {
+fn assign(total: u32, shares: &[Recipient], assigned: &mut [u32]) {
     let sum = |counts: &[u32]| counts.iter().map(|count| u64::from(*count)).sum::<u64>();
     // Most replicas are assigned at once: all up to the highest price that `total` can afford. The highest possible
     // price is (2 * u32::MAX + 1) / 1, which has 33 bits before the binary point.

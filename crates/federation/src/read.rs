@@ -13,7 +13,7 @@ use crate::annotations::{
 use crate::federated::FederatedObject;
 use crate::model::{
     ADOPTED_ANNOTATION, Balancer, CASCADE_FINALIZERS, FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Json, Kind,
-    Labels, Mark, MemberObject, MemberStatus, ObjectKey, Revision, SOURCE_REPLICAS_ANNOTATION,
+    Mark, MemberObject, MemberStatus, ObjectLabels, ObjectRef, Revision, SOURCE_REPLICAS_ANNOTATION,
     SOURCE_REVISION_ANNOTATION, SOURCE_UID_ANNOTATION, TEMPLATE_HASH_ANNOTATION,
 };
 use crate::rollout::Budget;
@@ -33,7 +33,7 @@ const CLUSTER_SECRET_LABEL: &str = "signpost.dev/cluster";
 /// anyway, with a [local](Placement::is_local) placement.
 pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces: &[&str]) -> Option<FederatedObject> {
     let object = object.into_json();
-    let key = ObjectKey::of(kind, &object)?;
+    let key = ObjectRef::of(kind, &object)?;
     let (metadata, spec) = (object.get("metadata"), object.get("spec"));
     let annotations = metadata.get("annotations");
     let finalizers = metadata.get("finalizers").as_array().unwrap_or_default();
@@ -100,7 +100,7 @@ fn read_placement(kind: Kind, annotations: &Json<'_>) -> Result<Placement, Annot
 }
 
 /// Returns [`FederatedObject::pod_labels`].
-fn pod_labels(kind: Kind, object: &Json<'_>) -> Labels {
+fn pod_labels(kind: Kind, object: &Json<'_>) -> ObjectLabels {
     let spec = object.get("spec");
     let labels = match kind {
         Kind::Service => spec.get("selector"),
@@ -113,7 +113,7 @@ fn pod_labels(kind: Kind, object: &Json<'_>) -> Labels {
 }
 
 /// Returns [`FederatedObject::dependencies`] and [`FederatedObject::optional_dependencies`].
-fn dependencies(key: &ObjectKey, object: &Json<'_>) -> [Vec<ObjectKey>; 2] {
+fn dependencies(key: &ObjectRef, object: &Json<'_>) -> [Vec<ObjectRef>; 2] {
     let (mut found, spec) = ([Vec::new(), Vec::new()], object.get("spec"));
     if let Some(path) = key.kind.pod_template_path() {
         let pod = path.split('/').skip(1).fold(object, |value, field| value.get(field));
@@ -122,18 +122,18 @@ fn dependencies(key: &ObjectKey, object: &Json<'_>) -> [Vec<ObjectKey>; 2] {
         let [kind, name] = ["kind", "name"].map(|field| spec.get("scaleTargetRef").get(field).as_str());
         // Only a ScaledObject may omit the kind.
         let kind = Kind::KNOWN.into_iter().find(|known| known.name() == kind.unwrap_or("Deployment"));
-        found[0].extend(kind.zip(name).map(|(kind, name)| ObjectKey::new(kind, &key.namespace, name)));
+        found[0].extend(kind.zip(name).map(|(kind, name)| ObjectRef::new(kind, &key.namespace, name)));
     } else if key.kind.is_webhook() {
         found[0].extend(elements(object.get("webhooks")).filter_map(|webhook| {
             let service = webhook.get("clientConfig").get("service");
-            Some(ObjectKey::new(Kind::Service, service.get("namespace").as_str()?, service.get("name").as_str()?))
+            Some(ObjectRef::new(Kind::Service, service.get("namespace").as_str()?, service.get("name").as_str()?))
         }));
     }
     found
 }
 
 /// Adds the required and the optional ConfigMaps, Secrets and claims of a pod to `found`. `value` is any part of its `spec`.
-fn find_references(value: &Json<'_>, namespace: &str, found: &mut [Vec<ObjectKey>; 2]) {
+fn find_references(value: &Json<'_>, namespace: &str, found: &mut [Vec<ObjectRef>; 2]) {
     for element in elements(value) {
         find_references(element, namespace, found);
     }
@@ -148,13 +148,13 @@ fn find_references(value: &Json<'_>, namespace: &str, found: &mut [Vec<ObjectKey
             }
         };
         let name = ["name", "secretName", "claimName"].into_iter().find_map(|field| value.get(field).as_str());
-        let key = name.filter(|name| *name != ROOT_CERTIFICATES).map(|name| ObjectKey::new(kind, namespace, name));
+        let key = name.filter(|name| *name != ROOT_CERTIFICATES).map(|name| ObjectRef::new(kind, namespace, name));
         found[usize::from(value.get("optional").as_bool() == Some(true))].extend(key);
     }
 }
 
 /// Returns [`FederatedObject::accounts`].
-fn accounts(key: &ObjectKey, object: &Json<'_>) -> Vec<String> {
+fn accounts(key: &ObjectRef, object: &Json<'_>) -> Vec<String> {
     if key.kind.is_workload() {
         let name = object.get("spec").get("template").get("spec").get("serviceAccountName").as_str();
         return vec![format!("{}/{}", key.namespace, name.unwrap_or("default"))];
@@ -191,7 +191,7 @@ fn pod_selector(selector: &Json<'_>) -> String {
 }
 
 /// Returns the reason why an object like this is never copied, if there is one.
-fn omission(key: &ObjectKey, object: &Json<'_>) -> Option<&'static str> {
+fn omission(key: &ObjectRef, object: &Json<'_>) -> Option<&'static str> {
     if SYSTEM_NAMESPACES.contains(&&*key.namespace) {
         Some("each member has its own namespace with this name")
     } else if key.kind.group_and_name().0 == "coordination.k8s.io" {
@@ -202,7 +202,7 @@ fn omission(key: &ObjectKey, object: &Json<'_>) -> Option<&'static str> {
 }
 
 /// Reports whether the object belongs to Kubernetes, Helm or Signpost, and so is never copied.
-fn is_system_object(key: &ObjectKey, object: &Json<'_>, own_namespaces: &[&str]) -> bool {
+fn is_system_object(key: &ObjectRef, object: &Json<'_>, own_namespaces: &[&str]) -> bool {
     let is_system = |namespace: &str| SYSTEM_NAMESPACES.contains(&namespace) || own_namespaces.contains(&namespace);
     let is_rollout_history = object.get("metadata").get("labels").get(SOURCE_UID_ANNOTATION).is_string();
     own_namespaces.contains(&&*key.namespace)
@@ -245,7 +245,7 @@ pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberOb
         content_fields(kind, object).chain([("metadata", &user_metadata)]).collect();
     let content = serde_json::to_string(&content).expect("the object was read from JSON");
     Some(MemberObject {
-        key: ObjectKey::of(kind, object)?,
+        key: ObjectRef::of(kind, object)?,
         uid: text(metadata.get("uid"))?,
         revision: revision(metadata.get("resourceVersion"))?,
         is_deleted: !metadata.get("deletionTimestamp").is_null(),

@@ -10,15 +10,15 @@ mod workload;
 
 use std::collections::BTreeSet;
 
-pub use cluster::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
-use conditions::{Condition, Conditions, join};
+pub use cluster::{CopyReport, DATA_LOST, PropagationState, has_current_template};
+use conditions::{StatusCondition, StatusConditions, join};
 pub use copied::merge_patch;
 use jiff::Timestamp;
 pub use namespace::{describe_survival, placed_condition};
 use serde_json::{Map, Value, json};
 
 use crate::federated::FederatedObject;
-use crate::layout::Layout;
+use crate::layout::NamespaceLayout;
 use crate::model::Kind;
 
 /// Condition that shows whether all clusters have the object as the user wants it.
@@ -32,21 +32,21 @@ pub const PROPAGATED: &str = "signpost.dev/Propagated";
 /// as well.
 pub fn status_patch(
     federated: &FederatedObject,
-    clusters: &[ClusterReport],
-    layout: Option<&Layout>,
+    clusters: &[CopyReport],
+    layout: Option<&NamespaceLayout>,
     zone: &str,
     now: Timestamp,
 ) -> Option<Value> {
     let kind = federated.key.kind;
     // A fixed order prevents writes that only reorder a message.
-    let mut clusters: Vec<&ClusterReport> = clusters.iter().collect();
+    let mut clusters: Vec<&CopyReport> = clusters.iter().collect();
     clusters.sort_by_key(|report| report.cluster);
     if !kind.has_conditions() {
         return copied::status_patch(federated, &clusters);
     }
 
     let mut fields = Map::new();
-    let mut conditions = Conditions::new(kind, &federated.status, now);
+    let mut conditions = StatusConditions::new(kind, &federated.status, now);
     if kind == Kind::Service {
         fields.insert("loadBalancer".into(), json!({"ingress": ingress(federated, &clusters, zone)}));
     }
@@ -79,14 +79,14 @@ fn is_change(current: &Value, patch: &Value) -> bool {
 /// The name stays if all addresses are lost, because clients and other controllers may depend on it. It is removed
 /// if the type of the Service changes, or if all clusters are known not to have the Service. An empty list of
 /// clusters can be a configuration error and removes nothing.
-fn ingress(federated: &FederatedObject, clusters: &[&ClusterReport], zone: &str) -> Value {
+fn ingress(federated: &FederatedObject, clusters: &[&CopyReport], zone: &str) -> Value {
     // The API server rejects addresses of other types.
     if !federated.is_load_balancer {
         return Value::Null;
     }
     let has_address = clusters.iter().filter_map(|report| report.object).any(|object| object.status.has_address);
     let had_address = !federated.status["loadBalancer"]["ingress"][0].is_null();
-    let may_exist = |report: &&ClusterReport| {
+    let may_exist = |report: &&CopyReport| {
         report.object.is_some() || matches!(report.state, PropagationState::Pending | PropagationState::Unreachable)
     };
     if has_address || had_address && (clusters.is_empty() || clusters.iter().any(may_exist)) {
@@ -102,9 +102,9 @@ fn ingress(federated: &FederatedObject, clusters: &[&ClusterReport], zone: &str)
 ///
 /// An unreachable cluster only matters if it lacks the current template. Otherwise, each short interruption would
 /// cause two writes for every object of the federation.
-fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Option<Condition> {
+fn propagated(federated: &FederatedObject, clusters: &[&CopyReport]) -> Option<StatusCondition> {
     let condition = |status, reason: &str, message| {
-        Some(Condition { name: PROPAGATED, status, reason: reason.to_string(), message })
+        Some(StatusCondition { name: PROPAGATED, status, reason: reason.to_string(), message })
     };
     if let Err(error) = &federated.placement {
         return condition("False", "InvalidAnnotation", join([error.to_string()], ""));
@@ -112,7 +112,7 @@ fn propagated(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Optio
     let mut reasons = BTreeSet::new();
     let mut problems = Vec::new();
     let mut waiting = Vec::new();
-    for ClusterReport { cluster, state, object, .. } in clusters {
+    for CopyReport { cluster, state, object, .. } in clusters {
         match state {
             PropagationState::Synced => {}
             PropagationState::Pending => return None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::model::{ClusterName, ObjectKey, Revision};
+use crate::model::{ClusterName, ObjectRef, Revision};
 
 /// API server that receives a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -65,7 +65,7 @@ pub enum FederationRequest {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Request {
+pub enum ApiCall {
     Member(MemberRequest),
     Federation(FederationRequest),
 }
@@ -179,7 +179,7 @@ impl fmt::Display for FailureReason {
 /// Event that users read with `kubectl describe`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserEvent {
-    pub key: ObjectKey,
+    pub key: ObjectRef,
     pub uid: Arc<str>,
     pub is_warning: bool,
     /// Field `reason` of the Event, in CamelCase, such as `AlreadyExists`.

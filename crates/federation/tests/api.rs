@@ -6,9 +6,9 @@ use std::time::Duration;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde_json::{Value, json};
-use signpost_federation::model::{FEDERATION_LABEL, FINALIZER, Kind, ObjectKey};
+use signpost_federation::model::{FEDERATION_LABEL, FINALIZER, Kind, ObjectRef};
 use signpost_federation::request::{
-    Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Request, Response,
+    ApiCall, Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Response,
 };
 use signpost_federation::runtime::api::ApiServer;
 use signpost_testkit::cluster::{Cluster, Controllers, User};
@@ -38,23 +38,23 @@ impl TestApi {
         TestApi { cluster, api, namespace }
     }
 
-    fn key(&self, kind: Kind, name: &str) -> ObjectKey {
-        ObjectKey::new(kind, self.namespace, name)
+    fn key(&self, kind: Kind, name: &str) -> ObjectRef {
+        ObjectRef::new(kind, self.namespace, name)
     }
 
-    fn namespace_key(&self) -> ObjectKey {
-        ObjectKey::new(Kind::Namespace, "", self.namespace)
+    fn namespace_key(&self) -> ObjectRef {
+        ObjectRef::new(Kind::Namespace, "", self.namespace)
     }
 
-    async fn member(&self, key: &ObjectKey, request: MemberRequest) -> Result<Response, Failure> {
-        self.api.execute(key, &Request::Member(request)).await
+    async fn member(&self, key: &ObjectRef, request: MemberRequest) -> Result<Response, Failure> {
+        self.api.execute(key, &ApiCall::Member(request)).await
     }
 
-    async fn federation(&self, key: &ObjectKey, request: FederationRequest) -> Result<Response, Failure> {
-        self.api.execute(key, &Request::Federation(request)).await
+    async fn federation(&self, key: &ObjectRef, request: FederationRequest) -> Result<Response, Failure> {
+        self.api.execute(key, &ApiCall::Federation(request)).await
     }
 
-    async fn create(&self, key: &ObjectKey, content: Value) -> Result<Response, Failure> {
+    async fn create(&self, key: &ObjectRef, content: Value) -> Result<Response, Failure> {
         self.member(key, MemberRequest::Create { object: new_object(key, content) }).await
     }
 
@@ -63,7 +63,7 @@ impl TestApi {
         self.cluster.kubectl(&[&["--namespace", self.namespace], arguments].concat())
     }
 
-    fn read(&self, key: &ObjectKey) -> Value {
+    fn read(&self, key: &ObjectRef) -> Value {
         let printed = self.kubectl(&["get", key.kind.plural(), &key.name, "--output=json", "--show-managed-fields"]);
         serde_json::from_str(&printed).expect("kubectl prints JSON")
     }
@@ -81,7 +81,7 @@ fn client_with(mut config: Config) -> Client {
 }
 
 /// Returns an object that can only be created, like `Template::render`.
-fn new_object(key: &ObjectKey, content: Value) -> Value {
+fn new_object(key: &ObjectRef, content: Value) -> Value {
     let mut object = json!({
         "apiVersion": key.kind.api_version(),
         "kind": key.kind.name(),
@@ -258,7 +258,7 @@ async fn an_object_without_owners_of_its_fields_is_released() {
 #[ignore = "needs the test bed: run `make test`"]
 async fn missing_and_terminating_namespaces_are_reported() {
     let test = TestApi::start("terminating").await;
-    let missing = ObjectKey::new(Kind::ConfigMap, "missing", "settings");
+    let missing = ObjectRef::new(Kind::ConfigMap, "missing", "settings");
     assert_eq!(test.create(&missing, json!({})).await, Err(Failure::NoNamespace));
 
     let namespace = test.namespace_key();
@@ -287,7 +287,7 @@ async fn rejected_objects_are_reported_with_the_reason() {
 
     let unprivileged = client(&test.cluster.kubeconfig_text(User::Unprivileged)).await;
     let unprivileged = ApiServer::new(unprivileged, FEDERATION);
-    let create = Request::Member(MemberRequest::Create { object: new_object(&key, content) });
+    let create = ApiCall::Member(MemberRequest::Create { object: new_object(&key, content) });
     let expected = r#"User "unprivileged" cannot patch resource "services""#;
     assert_rejected(unprivileged.execute(&key, &create).await, FailureReason::Forbidden, expected);
 }
@@ -355,7 +355,7 @@ async fn search_as_federation(test: &TestApi) -> NamespaceContent {
     let mut kubeconfig: Value = serde_json::from_str(&test.cluster.kubeconfig_text(User::Admin)).unwrap();
     kubeconfig["users"][0]["user"]["as"] = json!("system:serviceaccount:signpost:signpost-federate");
     let api = ApiServer::new(client(&kubeconfig.to_string()).await, FEDERATION);
-    match api.execute(&test.namespace_key(), &Request::Member(MemberRequest::FindForeignObjects)).await {
+    match api.execute(&test.namespace_key(), &ApiCall::Member(MemberRequest::FindForeignObjects)).await {
         Ok(Response::ForeignObjects(content)) => content,
         other => panic!("expected the result of a search, got {other:?}"),
     }
@@ -463,7 +463,7 @@ async fn the_status_is_written_only_to_the_same_object() {
 #[ignore = "needs the test bed: run `make test`"]
 async fn records_are_stored_in_a_new_namespace() {
     let test = TestApi::start("records").await;
-    let key = ObjectKey::new(Kind::ConfigMap, "created-for-records", "tombstones");
+    let key = ObjectRef::new(Kind::ConfigMap, "created-for-records", "tombstones");
     for value in ["1", "2"] {
         let mut record = new_object(&key, json!({"data": {"value": value}}));
         record["metadata"].as_object_mut().unwrap().remove("resourceVersion");
@@ -478,8 +478,8 @@ async fn records_are_stored_in_a_new_namespace() {
 #[ignore = "needs the test bed: run `make test`"]
 async fn connection_errors_have_clear_messages() {
     let cluster = CLUSTER.lock();
-    let key = ObjectKey::new(Kind::Namespace, "", "default");
-    let request = Request::Member(MemberRequest::FindForeignObjects);
+    let key = ObjectRef::new(Kind::Namespace, "", "default");
+    let request = ApiCall::Member(MemberRequest::FindForeignObjects);
     let execute = async |client| ApiServer::new(client, FEDERATION).execute(&key, &request).await;
 
     let address = format!("https://{}", cluster.address);
@@ -501,7 +501,7 @@ async fn a_silent_server_is_unreachable_after_30_seconds() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", silent.local_addr().unwrap());
     let api = ApiServer::new(client_with(Config::new(address.parse().unwrap())), FEDERATION);
-    let key = ObjectKey::new(Kind::ConfigMap, "default", "settings");
-    let result = api.execute(&key, &Request::Federation(FederationRequest::Forget)).await;
+    let key = ObjectRef::new(Kind::ConfigMap, "default", "settings");
+    let result = api.execute(&key, &ApiCall::Federation(FederationRequest::Forget)).await;
     assert_unreachable(result, "no response within 30s");
 }

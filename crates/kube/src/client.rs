@@ -28,7 +28,8 @@ const SYSTEM_NAMESPACE: &str = "kube-system";
 /// `Accept` header of writes. Their response would contain the whole object, but its metadata is enough.
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
-type BuiltRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
+/// Result of a request builder of the kube crate.
+pub type BuiltRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
 
 /// Client for one cluster's API server.
 pub struct ApiClient {
@@ -41,12 +42,12 @@ pub struct ApiClient {
     is_building: Arc<AtomicBool>,
     /// Lock held while credentials and the HTTP client are renewed, so that concurrent tasks share one renewal.
     renewal_lock: tokio::sync::Mutex<()>,
-    session: Mutex<Session>,
+    session: Mutex<ApiSession>,
 }
 
 /// HTTP client with one set of credentials and connections.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub(crate) struct ApiSession {
     /// Number of the session. When many requests fail at the same time, only the first failure leads to a new session.
     pub generation: u64,
     pub client: Result<kube::Client, ApiError>,
@@ -68,7 +69,7 @@ impl ApiClient {
             timing,
             is_building: Arc::default(),
             renewal_lock: tokio::sync::Mutex::default(),
-            session: Mutex::new(Session { generation: 0, client, has_plugin: true, renew_at: None }),
+            session: Mutex::new(ApiSession { generation: 0, client, has_plugin: true, renew_at: None }),
         };
         if !loaded.has_plugin() {
             api.start_session(0, loaded).await?;
@@ -78,7 +79,7 @@ impl ApiClient {
 
     /// Runs the credential plugin if the cluster has one and it has not run yet.
     pub async fn fetch_first_credential(&self) {
-        let Session { generation: 0, client: Err(error), .. } = self.session().clone() else { return };
+        let ApiSession { generation: 0, client: Err(error), .. } = self.session().clone() else { return };
         self.renew(0, &error).await;
     }
 
@@ -106,7 +107,7 @@ impl ApiClient {
     /// session that the request used. Nothing happens if that session was already replaced.
     pub async fn renew(&self, failed_generation: u64, error: &ApiError) {
         let _lock = self.renewal_lock.lock().await;
-        let Session { generation, has_plugin, .. } = *self.session();
+        let ApiSession { generation, has_plugin, .. } = *self.session();
         let may_help = match error {
             ApiError::Credentials(_) | ApiError::Tls(_) => true,
             // A credential plugin does not run just for new connections.
@@ -134,7 +135,8 @@ impl ApiClient {
             Err(problem) => (Err(problem), None),
         };
         let renew_at = renew_at.filter(|_| client.is_ok());
-        *self.session() = Session { generation, client: client.map_err(ApiError::Credentials), has_plugin, renew_at };
+        *self.session() =
+            ApiSession { generation, client: client.map_err(ApiError::Credentials), has_plugin, renew_at };
         Ok(())
     }
 
@@ -173,13 +175,13 @@ impl ApiClient {
         })
     }
 
-    pub(crate) fn session(&self) -> MutexGuard<'_, Session> {
+    pub(crate) fn session(&self) -> MutexGuard<'_, ApiSession> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the current session (HTTP client with credentials). If its credential has expired, renews it first.
-    pub(crate) async fn valid_session(&self) -> Session {
-        let Session { generation, renew_at, .. } = *self.session();
+    pub(crate) async fn valid_session(&self) -> ApiSession {
+        let ApiSession { generation, renew_at, .. } = *self.session();
         if renew_at.is_some_and(|at| at <= Instant::now()) {
             self.renew(generation, &ApiError::Credentials("the credential has expired".to_owned())).await;
         }

@@ -72,7 +72,7 @@ struct ObjectVersion {
 
 #[derive(Message, Deserialize)]
 #[serde(default)]
-struct Status {
+struct StatusObject {
     #[prost(string, tag = 3)]
     message: String,
     #[prost(message, optional, tag = 5)]
@@ -119,7 +119,7 @@ impl EncodedObject {
 
     /// Decodes a `Status` object. Other content, such as a proxy's error page, becomes the message.
     pub(crate) fn to_status(&self) -> StatusError {
-        let Status { message, details, code } = self.decode().unwrap_or_default();
+        let StatusObject { message, details, code } = self.decode().unwrap_or_default();
         let message = if message.is_empty() { String::from_utf8_lossy(self.bytes()) } else { message.into() };
         let seconds = details.map(|details| details.retry_after_seconds).filter(|&seconds| seconds > 0);
         StatusError {

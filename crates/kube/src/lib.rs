@@ -44,7 +44,7 @@ mod watch;
 pub use self::access::{Access, AccessError, read_kubeconfig};
 pub use self::backoff::BackoffConfig;
 pub use self::body::ResponseBody;
-pub use self::client::ApiClient;
+pub use self::client::{ApiClient, BuiltRequest};
 pub use self::collection::{Collection, collection_path};
 pub use self::election::{Candidate, Standing};
 pub use self::encoding::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ObjectName};

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use signpost_federation::controller::{ClusterStatus, FederationStatus, ObjectStatus};
+use signpost_federation::controller::{FederationStatus, MemberSummary, ObjectStatus};
 
 use crate::report::columns;
 
@@ -126,12 +126,12 @@ fn table<const N: usize>(
     Ok(())
 }
 
-fn describe(cluster: &ClusterStatus) -> &'static str {
+fn describe(cluster: &MemberSummary) -> &'static str {
     match cluster {
-        ClusterStatus { is_dead: true, .. } => "dead",
-        ClusterStatus { is_reachable: false, .. } => "unreachable",
-        ClusterStatus { is_synced: false, .. } => "not synced",
-        ClusterStatus { .. } => "synced",
+        MemberSummary { is_dead: true, .. } => "dead",
+        MemberSummary { is_reachable: false, .. } => "unreachable",
+        MemberSummary { is_synced: false, .. } => "not synced",
+        MemberSummary { .. } => "synced",
     }
 }
 

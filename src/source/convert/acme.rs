@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use signpost_core::index::Object;
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use crate::source::raw::RawConfigMap;
 
 /// Converts the ConfigMap of a key. Those of keys that the configuration does not have are ignored.
 pub(super) fn updates(
     raw: &RawConfigMap<BTreeMap<String, String>>,
     conversion: &mut Conversion<'_>,
-) -> Result<Object, Rejection> {
+) -> Result<Object, Unconverted> {
     let is_known = conversion.cluster.acme.as_ref().is_some_and(|acme| acme.names.contains(&raw.metadata.name));
-    is_known.then(|| Object::AcmeUpdates(raw.metadata.key(), raw.data.clone())).ok_or(Rejection::Ignored)
+    is_known.then(|| Object::AcmeUpdates(raw.metadata.key(), raw.data.clone())).ok_or(Unconverted::Ignored)
 }

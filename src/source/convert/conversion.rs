@@ -21,15 +21,15 @@ pub(super) struct Conversion<'a> {
 }
 
 /// Reason why a decoded object yields no object of the model. See the variants of [`Converted`](super::Converted).
-pub(super) enum Rejection {
+pub(super) enum Unconverted {
     NotExported(Reason),
     Ignored,
     Malformed(Reason),
 }
 
-impl From<Reason> for Rejection {
-    fn from(problem: Reason) -> Rejection {
-        Rejection::Malformed(problem)
+impl From<Reason> for Unconverted {
+    fn from(problem: Reason) -> Unconverted {
+        Unconverted::Malformed(problem)
     }
 }
 

@@ -10,7 +10,7 @@ use signpost_core::model::{
 };
 
 use super::controllers::{is_internal_class, requests_internal};
-use super::conversion::{Conversion, Rejection, omit};
+use super::conversion::{Conversion, Unconverted, omit};
 use super::fields::{ADDRESSES, address, class_name, first_entries, object_name, port_number, subdomain};
 use super::hosts::{AnnotatedKind, host_name, route_annotations};
 use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, mark_internal};
@@ -72,7 +72,7 @@ struct AllowedRoutes {
 pub(super) struct GatewayStatus {
     addresses: Vec<GatewayAddress>,
     conditions: Vec<RawCondition>,
-    listeners: Vec<ListenerStatus>,
+    listeners: Vec<RawListenerStatus>,
 }
 
 #[derive(Default, Deserialize)]
@@ -85,15 +85,15 @@ struct GatewayAddress {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct ListenerStatus {
+struct RawListenerStatus {
     name: String,
     conditions: Vec<RawCondition>,
 }
 
-pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let Some(IndexedKind::Gateway(kind)) = conversion.kind.indexed() else { unreachable!("only gateways are passed") };
     if kind == GatewayKind::ListenerSet && gateway_kind(&raw.spec.parent_ref) != Some(GatewayKind::Gateway) {
-        return Err(Rejection::Ignored);
+        return Err(Unconverted::Ignored);
     }
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;

@@ -10,7 +10,7 @@ use signpost_core::model::{
 };
 
 use super::controllers::{ALB_ACTION_PORT, AlbTarget, INGRESS_CLASS, alb_targets, ingress_ports, is_idle_canary};
-use super::conversion::{Conversion, Rejection, omit};
+use super::conversion::{Conversion, Unconverted, omit};
 use super::fields::{HOST_NAMES, class_name, label_at, object_name, port_name, port_number};
 use super::hosts::{
     AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, route_annotations,
@@ -85,7 +85,7 @@ struct IngressTls {
 pub(super) fn ingress(
     raw: &RawObject<IngressSpec, RawStatus>,
     conversion: &mut Conversion<'_>,
-) -> Result<Object, Rejection> {
+) -> Result<Object, Unconverted> {
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
     let (meta, spec) = (&raw.metadata, &raw.spec);
@@ -99,7 +99,7 @@ pub(super) fn ingress(
     let mut addresses = raw.status.addresses(omitted)?;
     mark_internal(&mut addresses, meta, omitted);
     if rules.is_empty() && omitted.is_empty() {
-        return Err(Rejection::Ignored);
+        return Err(Unconverted::Ignored);
     }
     let annotated_class = || class_name(&meta.foreign_annotation(INGRESS_CLASS)?.value);
     Ok(Object::Route(Route {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use signpost_core::index::{CLUSTER_LOAD_NAME, Object};
 use signpost_core::model::{Category, Load, LoadReport, Reason, ServiceKey};
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use super::fields::service_key;
 use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
@@ -36,11 +36,11 @@ enum NumberOrText {
 }
 
 /// Converts a ServiceLoad. It applies to the service with the same namespace and name.
-pub(super) fn service_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn service_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     Ok(load_report(raw, Some(service_key(&raw.metadata)?), &mut conversion.omitted))
 }
 
-pub(super) fn cluster_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn cluster_load(raw: &RawObject<LoadSpec>, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     if raw.metadata.name != CLUSTER_LOAD_NAME {
         let text = format!("is not {CLUSTER_LOAD_NAME:?}, the only name of a ClusterLoad");
         return Err(Fault::new(Category::Name, text).at("metadata.name", &raw.metadata.name).into());

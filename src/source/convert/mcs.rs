@@ -4,7 +4,7 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Reason, ServiceExport, ServiceImport};
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use super::fields::{ADDRESSES, first_entries, service_key, usable_address};
 use super::services::{MAX_CLUSTER_IPS, ServicePort, service_ports};
 use crate::source::problem::Fault;
@@ -18,7 +18,7 @@ pub(super) struct ImportSpec {
 }
 
 /// Converts a ServiceExport. Only its name and creation time are used.
-pub(super) fn service_export(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn service_export(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     conversion.omitted.extend(misplaced_address(&raw.metadata));
     Ok(Object::Export(ServiceExport { key: service_key(&raw.metadata)?, created_at: raw.metadata.created_at() }))
 }
@@ -27,7 +27,7 @@ pub(super) fn service_export(raw: &RawObject, conversion: &mut Conversion<'_>) -
 pub(super) fn service_import(
     raw: &RawObject<ImportSpec>,
     conversion: &mut Conversion<'_>,
-) -> Result<Object, Rejection> {
+) -> Result<Object, Unconverted> {
     let (key, omitted) = (service_key(&raw.metadata)?, &mut conversion.omitted);
     omitted.extend(misplaced_address(&raw.metadata));
     let ips = first_entries("spec.ips", &raw.spec.ips, MAX_CLUSTER_IPS, ADDRESSES, omitted).iter().enumerate();

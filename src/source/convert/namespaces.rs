@@ -6,7 +6,7 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Label, LabelRequirement, Namespace, NamespaceSelector, Reason};
 
-use super::conversion::{Conversion, Rejection, omit};
+use super::conversion::{Conversion, Unconverted, omit};
 use super::fields::{first_entries, label};
 use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
@@ -43,10 +43,10 @@ struct LabelExpression {
     values: Vec<String>,
 }
 
-pub(super) fn namespace(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn namespace(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let (name, labels) = (label("metadata.name", &raw.metadata.name)?, &raw.metadata.labels);
     if !conversion.cluster.namespaces.allows(name.as_str()) || labels.len() > MAX_LABELS {
-        return Err(Rejection::Ignored);
+        return Err(Unconverted::Ignored);
     }
     let labels = labels.iter().filter(|(key, value)| is_within_limits(key, std::slice::from_ref(value)));
     Ok(Object::Namespace(Namespace { name, labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect() }))

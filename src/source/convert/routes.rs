@@ -12,7 +12,7 @@ use signpost_core::model::{
     RouteParent, RouteRule, ServiceKey,
 };
 
-use super::conversion::{Conversion, Rejection, omit};
+use super::conversion::{Conversion, Unconverted, omit};
 use super::fields::{HOST_NAMES, first_entries, label, object_name, port_number, subdomain};
 use super::hosts::{
     AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, route_annotations,
@@ -104,11 +104,11 @@ pub(super) struct RawCondition {
     last_transition_time: String,
 }
 
-pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let Some(IndexedKind::Route(kind)) = conversion.kind.indexed() else { unreachable!("only routes are passed") };
     // The parents of a service mesh's routes are Services.
     if raw.spec.parent_refs.iter().all(|reference| gateway_kind(reference).is_none()) {
-        return Err(Rejection::Ignored);
+        return Err(Unconverted::Ignored);
     }
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;

@@ -12,7 +12,7 @@ use signpost_core::model::{
 use signpost_core::settings::ExportRule;
 use signpost_core::table::missing_export;
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use super::fields::{
     ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, usable_address,
 };
@@ -80,7 +80,7 @@ pub(super) struct ServicePort {
     app_protocol: String,
 }
 
-pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let (RawService { metadata, spec, status }, Conversion { cluster, json, omitted, .. }) = (raw, conversion);
     let exposure = exposure_of_type(&spec.r#type, cluster.hosts)?;
     let is_external_name = spec.r#type == "ExternalName";
@@ -93,7 +93,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     // If ServiceExports decide about exports, every Service is converted: its ServiceExport may arrive before or after
     // it. In the same way, a route may name any Service as its backend.
     if !exported && !cluster.uses_service_exports() && !cluster.hosts {
-        return Err(Rejection::NotExported(missing_export(cluster.export)));
+        return Err(Unconverted::NotExported(missing_export(cluster.export)));
     }
     let key = service_key(metadata)?;
     let cluster_address = cluster_address(spec, omitted)?;
@@ -145,13 +145,13 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
 }
 
 /// Returns the exposure that follows from `spec.type`. `has_hosts` is true if a zone serves host names.
-fn exposure_of_type(service_type: &str, has_hosts: bool) -> Result<Exposure, Rejection> {
+fn exposure_of_type(service_type: &str, has_hosts: bool) -> Result<Exposure, Unconverted> {
     match service_type {
         "LoadBalancer" => Ok(Exposure::LoadBalancer),
         "" | "ClusterIP" | "NodePort" => Ok(Exposure::ClusterOnly),
         // A route may forward to such a Service.
         "ExternalName" if has_hosts => Ok(Exposure::ClusterOnly),
-        "ExternalName" => Err(Rejection::NotExported(Reason::ExternalName)),
+        "ExternalName" => Err(Unconverted::NotExported(Reason::ExternalName)),
         other => Err(Fault::NOT_A_SERVICE_TYPE.at("spec.type", other).into()),
     }
 }

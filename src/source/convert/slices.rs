@@ -5,7 +5,7 @@ use serde::Deserialize;
 use signpost_core::index::Object;
 use signpost_core::model::{Endpoint, EndpointSlice, MAX_PORTS, Port, Reason};
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use super::fields::{
     ADDRESSES, PortNames, first_entries, label, label_at, object_name, port_name, port_number, protocol, usable_address,
 };
@@ -89,13 +89,13 @@ struct EndpointPort {
     port: Option<i64>,
 }
 
-pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let (labels, omitted) = (&raw.metadata.labels, &mut conversion.omitted);
     let is_imported = labels.keys().any(|key| key.starts_with("multicluster.kubernetes.io/"))
         || labels.get(MANAGED_BY_LABEL).is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager.as_str()));
     let service = labels.get(SERVICE_NAME_LABEL).map_or("", String::as_str);
     if is_imported || service.is_empty() || raw.address_type == "FQDN" {
-        return Err(Rejection::Ignored);
+        return Err(Unconverted::Ignored);
     }
     let (namespace, name) = object_name(&raw.metadata)?;
     let service = label("metadata.labels[kubernetes.io/service-name]", service)?;

@@ -6,7 +6,7 @@ use signpost_core::index::Object;
 use signpost_core::model::Reason;
 use signpost_core::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
 
-use super::conversion::{Conversion, Rejection};
+use super::conversion::{Conversion, Unconverted};
 use crate::source::problem::Fault;
 use crate::source::raw::{RawConfigMap, RawMeta, RawObject};
 use crate::source::report;
@@ -20,7 +20,7 @@ pub(super) struct ReportData {
 
 /// Converts the heartbeat Lease of a Signpost instance that votes on health. The heartbeat is in the annotations. The
 /// Lease's timestamps are ignored, because they come from another machine's clock.
-pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Rejection> {
+pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let content = parse_heartbeat(&raw.metadata).map_err(|problem| conversion.omitted.push(problem)).ok();
     // Invalid times do not affect the votes.
     let latency = raw.metadata.annotation("latency").and_then(|annotation| {
@@ -46,7 +46,7 @@ fn parse_heartbeat(metadata: &RawMeta) -> Result<HeartbeatContent, Reason> {
 pub(super) fn health_report(
     raw: &RawConfigMap<ReportData>,
     conversion: &mut Conversion<'_>,
-) -> Result<Object, Rejection> {
+) -> Result<Object, Unconverted> {
     let name = &raw.metadata.name;
     let (replica, shard) =
         VoteReport::parse_name(name).ok_or_else(|| Fault::NOT_A_REPORT_NAME.at("metadata.name", name))?;

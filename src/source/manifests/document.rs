@@ -17,7 +17,7 @@ const MAX_ALIAS_NODES: usize = 100_000;
 
 /// One document of a file.
 #[derive(Debug, Clone, Copy)]
-pub struct Document<'a> {
+pub struct ManifestDocument<'a> {
     /// Number of the document in the file, counted from 1.
     pub number: u32,
     /// Line of the file on which `text` begins, counted from 1.
@@ -42,14 +42,14 @@ pub struct DocumentError {
 
 /// Splits a file into its documents. Everything after the first error in a JSON file belongs to the last
 /// document, because JSON has no marker at which parsing could resume.
-pub fn split(text: &str, syntax: Syntax) -> Vec<Document<'_>> {
+pub fn split(text: &str, syntax: Syntax) -> Vec<ManifestDocument<'_>> {
     match syntax {
         Syntax::Yaml => split_yaml(text.strip_prefix('\u{feff}').unwrap_or(text)),
         Syntax::Json => split_json(text.strip_prefix('\u{feff}').unwrap_or(text)),
     }
 }
 
-impl Document<'_> {
+impl ManifestDocument<'_> {
     /// Parses the document. An empty document, which templates often leave behind, is `null`.
     pub fn parse(&self) -> Result<Value, DocumentError> {
         match self.syntax {
@@ -87,12 +87,12 @@ impl Document<'_> {
 
 /// Splits at the markers `---` and `...`. At the beginning of a line and followed by white space, they are
 /// markers even inside scalars (YAML 1.2 section 9.1.2), so this needs no parser.
-fn split_yaml(text: &str) -> Vec<Document<'_>> {
+fn split_yaml(text: &str) -> Vec<ManifestDocument<'_>> {
     let mut documents = Vec::new();
     let mut add = |line: u64, text| {
         // Comments and directives alone, without a marker, are no document.
         if !is_blank(text) {
-            documents.push(Document { number: documents.len() as u32 + 1, line, text, syntax: Syntax::Yaml });
+            documents.push(ManifestDocument { number: documents.len() as u32 + 1, line, text, syntax: Syntax::Yaml });
         }
     };
     let (mut start, mut start_line) = (0, 1);
@@ -120,7 +120,7 @@ fn is_blank(text: &str) -> bool {
     text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#') || line.starts_with('%'))
 }
 
-fn split_json(text: &str) -> Vec<Document<'_>> {
+fn split_json(text: &str) -> Vec<ManifestDocument<'_>> {
     let mut documents = Vec::new();
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     let (mut start, mut line) = (0, 1);
@@ -129,7 +129,12 @@ fn split_json(text: &str) -> Vec<Document<'_>> {
         let end = if good { values.byte_offset() } else { text.len() };
         let piece = &text[start..end];
         if !piece.trim().is_empty() {
-            documents.push(Document { number: documents.len() as u32 + 1, line, text: piece, syntax: Syntax::Json });
+            documents.push(ManifestDocument {
+                number: documents.len() as u32 + 1,
+                line,
+                text: piece,
+                syntax: Syntax::Json,
+            });
         }
         if !good {
             return documents;

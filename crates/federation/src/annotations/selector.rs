@@ -22,12 +22,12 @@ pub enum ClusterSelector {
     All,
     Names(Vec<String>),
     /// Label selector: a cluster is selected if its labels meet all of these requirements.
-    Labels(Vec<LabelRequirement>),
+    Labels(Vec<ClusterRequirement>),
 }
 
 /// Condition on one label of a cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub enum LabelRequirement {
+pub enum ClusterRequirement {
     /// `key=value` or `key in (value, ...)`
     In(String, Vec<String>),
     /// `key!=value` or `key notin (value, ...)`; also met without the label.
@@ -56,7 +56,7 @@ impl ClusterSelector {
         }
         let requirements = others
             .into_iter()
-            .map(|item| LabelRequirement::parse(item).ok_or_else(|| format!("{} is invalid; {SYNTAX}", quote(item))));
+            .map(|item| ClusterRequirement::parse(item).ok_or_else(|| format!("{} is invalid; {SYNTAX}", quote(item))));
         let requirements = requirements.collect::<Result<Vec<_>, _>>()?;
         match names.first() {
             Some(name) => Err(format!(
@@ -73,10 +73,10 @@ impl ClusterSelector {
             ClusterSelector::All => true,
             ClusterSelector::Names(names) => names.iter().any(|name| name == cluster),
             ClusterSelector::Labels(requirements) => requirements.iter().all(|requirement| match requirement {
-                LabelRequirement::In(key, values) => labels.get(key).is_some_and(|value| values.contains(value)),
-                LabelRequirement::NotIn(key, values) => labels.get(key).is_none_or(|value| !values.contains(value)),
-                LabelRequirement::Exists(key) => labels.contains_key(key),
-                LabelRequirement::Missing(key) => !labels.contains_key(key),
+                ClusterRequirement::In(key, values) => labels.get(key).is_some_and(|value| values.contains(value)),
+                ClusterRequirement::NotIn(key, values) => labels.get(key).is_none_or(|value| !values.contains(value)),
+                ClusterRequirement::Exists(key) => labels.contains_key(key),
+                ClusterRequirement::Missing(key) => !labels.contains_key(key),
             }),
         }
     }
@@ -91,11 +91,11 @@ impl ClusterSelector {
     }
 }
 
-impl LabelRequirement {
-    fn parse(item: &str) -> Option<LabelRequirement> {
+impl ClusterRequirement {
+    fn parse(item: &str) -> Option<ClusterRequirement> {
         let key = |text: &str| Some(text.trim()).filter(|key| is_label_key(key)).map(str::to_owned);
         if let Some(missing) = item.strip_prefix('!') {
-            return Some(LabelRequirement::Missing(key(missing)?));
+            return Some(ClusterRequirement::Missing(key(missing)?));
         }
         if let Some(list) = item.strip_suffix(')') {
             let (before, list) = list.split_once('(')?;
@@ -103,13 +103,13 @@ impl LabelRequirement {
             let values = list.split(',').map(|value| Some(value.trim()).filter(|value| is_name(value)));
             let values = values.map(|value| value.map(str::to_owned)).collect::<Option<Vec<_>>>()?;
             return match operator {
-                "in" => Some(LabelRequirement::In(key(name)?, values)),
-                "notin" => Some(LabelRequirement::NotIn(key(name)?, values)),
+                "in" => Some(ClusterRequirement::In(key(name)?, values)),
+                "notin" => Some(ClusterRequirement::NotIn(key(name)?, values)),
                 _ => None,
             };
         }
         let Some((name, value)) = item.split_once('=') else {
-            return item.contains('/').then(|| key(item).map(LabelRequirement::Exists))?;
+            return item.contains('/').then(|| key(item).map(ClusterRequirement::Exists))?;
         };
         let value = value.strip_prefix('=').unwrap_or(value).trim();
         if !value.is_empty() && !is_name(value) {
@@ -117,8 +117,8 @@ impl LabelRequirement {
         }
         let values = vec![value.to_owned()];
         match name.strip_suffix('!') {
-            Some(name) => Some(LabelRequirement::NotIn(key(name)?, values)),
-            None => Some(LabelRequirement::In(key(name)?, values)),
+            Some(name) => Some(ClusterRequirement::NotIn(key(name)?, values)),
+            None => Some(ClusterRequirement::In(key(name)?, values)),
         }
     }
 }

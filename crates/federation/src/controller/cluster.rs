@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::queue::WorkQueue;
 use crate::federated::{FederatedObject, is_copy};
-use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectKey, Revision, in_namespace};
+use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectRef, Revision, in_namespace};
 use crate::report::PropagationState;
 use crate::request::{NamespaceContent, Presence, Refusal};
 use crate::template::{Difference, Variant};
@@ -25,7 +25,7 @@ const FAILED_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duratio
 
 /// Member cluster.
 #[derive(Debug, Default)]
-pub struct Cluster {
+pub struct MemberState {
     pub labels: ClusterLabels,
     /// Kinds of objects that the controller has listed in this cluster since it started.
     pub listed: BTreeSet<Kind>,
@@ -35,10 +35,10 @@ pub struct Cluster {
     /// Kinds that were not listed again since the cluster was unreachable. A request may have created copies unnoticed.
     pub outdated: BTreeSet<Kind>,
     /// Objects in this cluster that the controller created or adopted (label `signpost.dev/federation`).
-    pub objects: BTreeMap<ObjectKey, MemberObject>,
+    pub objects: BTreeMap<ObjectRef, MemberObject>,
     pub queue: WorkQueue,
     /// Objects that wait for other objects of their namespace, by namespace.
-    pub blocked: HashMap<Arc<str>, BTreeSet<ObjectKey>>,
+    pub blocked: HashMap<Arc<str>, BTreeSet<ObjectRef>>,
     pub is_reachable: bool,
     /// Time at which the controller started to list the cluster.
     pub start: Timestamp,
@@ -48,9 +48,9 @@ pub struct Cluster {
     pub returned_at: Option<Timestamp>,
     /// True if the majority of all Signpost instances considers the cluster dead.
     pub is_dead: bool,
-    pub progress: HashMap<ObjectKey, Progress>,
+    pub progress: HashMap<ObjectRef, Progress>,
     /// UIDs of objects deleted while a request for them was in flight, so that a late response does not add them again.
-    pub removed: HashMap<ObjectKey, Arc<str>>,
+    pub removed: HashMap<ObjectRef, Arc<str>>,
     /// Revision of the federation API that the controller has saved in a ConfigMap in this cluster before deletions. If the
     /// federation API later shows an older record, it was restored from a backup.
     pub recorded: Revision,
@@ -134,9 +134,9 @@ pub struct PodCapacity {
     pub next_count: Option<Timestamp>,
 }
 
-impl Cluster {
-    pub fn new(labels: ClusterLabels, now: Timestamp) -> Cluster {
-        Cluster { labels, is_reachable: true, start: now, ..Cluster::default() }
+impl MemberState {
+    pub fn new(labels: ClusterLabels, now: Timestamp) -> MemberState {
+        MemberState { labels, is_reachable: true, start: now, ..MemberState::default() }
     }
 
     /// Reports whether the controller has listed both this kind and ConfigMaps in the cluster. ConfigMaps are always

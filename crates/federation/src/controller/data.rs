@@ -3,13 +3,13 @@
 //! State is created only in a cluster that its [`DataRecord`] names. The first record follows a search of the members, so an
 //! existing database is not started a second time elsewhere. From then on, the [layout](crate::layout) keeps the object there.
 
-use super::cluster::Cluster;
+use super::cluster::MemberState;
 use super::step::{MemberCopy, Step};
 use super::{Controller, MAX_SILENT_FAILURES};
 use crate::annotations::{DataRecord, START_EMPTY_ANNOTATION};
 use crate::federated::FederatedObject;
 use crate::layout::Assignment;
-use crate::model::{Kind, ObjectKey};
+use crate::model::{Kind, ObjectRef};
 use crate::report::DATA_LOST;
 use crate::request::{MemberRequest, Presence};
 
@@ -25,7 +25,7 @@ impl Controller {
     fn is_searched(&self, federated: &FederatedObject, assignment: &Assignment, name: &str) -> bool {
         let (cluster, namespace) = (&self.clusters[name], &federated.key.namespace);
         let was_used = || {
-            cluster.objects.contains_key(&ObjectKey::namespace(namespace))
+            cluster.objects.contains_key(&ObjectRef::namespace(namespace))
                 || cluster.objects_in(namespace).next().is_some()
         };
         assignment.maintains(name) || federated.is_stateful && (self.adopts(federated) || was_used())
@@ -126,7 +126,7 @@ fn find_data(federated: &FederatedObject) -> Step {
 }
 
 /// Returns what a member is known to have of `federated`. The last known copy counts even if the member is unreachable.
-fn presence(cluster: &Cluster, federated: &FederatedObject) -> Option<Presence> {
+fn presence(cluster: &MemberState, federated: &FederatedObject) -> Option<Presence> {
     match cluster.objects.get(&federated.key).filter(|_| federated.is_stateful) {
         Some(object) => Some(Presence { has_data: true, is_running: object.replicas != Some(0) }),
         None => cluster.progress.get(&federated.key)?.presence,

@@ -3,13 +3,12 @@
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::cluster::{Cluster, MAX_REVERTS, Progress};
+use super::cluster::{MAX_REVERTS, MemberState};
 use super::placement::Unassigned;
 use super::step::{MemberCopy, Step};
 use super::{CLUSTER_KINDS_ANNOTATION, Controller};
 use crate::federated::{FederatedObject, is_copy};
-use crate::layout::Assignment;
-use crate::model::{FEDERATION_LABEL, Kind, Mark, MemberObject, ObjectKey};
+use crate::model::{FEDERATION_LABEL, Kind, Mark, MemberObject, ObjectRef};
 use crate::report::{DATA_LOST, PropagationState};
 use crate::request::{MemberRequest, Precondition, Refusal};
 use crate::template::{Difference, Variant};
@@ -20,7 +19,7 @@ pub const REPLICAS_PATH: &str = "/spec/replicas";
 impl Controller {
     /// Decides what to do next with the object `key` in the member cluster `name`: send a request, wait, or nothing. `now`
     /// tells whether delays and temporary replica limits have expired.
-    pub(super) fn member_step(&self, now: Timestamp, name: &str, cluster: &Cluster, key: &ObjectKey) -> Step {
+    pub(super) fn member_step(&self, now: Timestamp, name: &str, cluster: &MemberState, key: &ObjectRef) -> Step {
         if *key == self.record_key {
             return self.record_step(cluster);
         }
@@ -86,7 +85,7 @@ impl Controller {
     }
 
     /// Returns the step for a federated object that exists and has valid annotations.
-    fn copy_step(&self, copy: &MemberCopy, cluster: &Cluster) -> Step {
+    fn copy_step(&self, copy: &MemberCopy, cluster: &MemberState) -> Step {
         let MemberCopy { now, name, federated, assignment, .. } = *copy;
         let (kind, is_assigned) = (federated.key.kind, assignment.contains(name));
         let Some(object) = cluster.objects.get(&federated.key) else {
@@ -118,7 +117,7 @@ impl Controller {
         let is_kept = |one: &FederatedObject| one.placement.as_ref().is_ok_and(|placement| placement.is_local);
         let cause = match federated.omission {
             _ if federated.has_finalizer() => return None,
-            Some(cause) if !self.federated.get(&ObjectKey::namespace(&key.namespace)).is_some_and(is_kept) => cause,
+            Some(cause) if !self.federated.get(&ObjectRef::namespace(&key.namespace)).is_some_and(is_kept) => cause,
             None if self.is_unlisted(key.kind) && !is_kept(federated) => {
                 &format!("{} is not listed in {CLUSTER_KINDS_ANNOTATION}", key.kind.qualified_plural())
             }
@@ -131,12 +130,12 @@ impl Controller {
     /// Reports whether the object, or else its Namespace, has `signpost.dev/adopt: "true"`.
     pub(super) fn adopts(&self, federated: &FederatedObject) -> bool {
         let value = |one: &FederatedObject| one.placement.as_ref().ok()?.adopt;
-        let inherited = || value(self.federated.get(&ObjectKey::namespace(&federated.key.namespace))?);
+        let inherited = || value(self.federated.get(&ObjectRef::namespace(&federated.key.namespace))?);
         value(federated).or_else(inherited).unwrap_or_default()
     }
 
     /// Returns the step that deletes a member object, or stops managing it, after its federated object was deleted.
-    fn removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
+    fn removal_step(&self, now: Timestamp, name: &str, cluster: &MemberState, object: &MemberObject) -> Step {
         if object.is_deleted {
             return Step::Wait;
         }
@@ -158,7 +157,7 @@ impl Controller {
     }
 
     /// Returns the step that deletes a member's Namespace, provided that it contains only objects of the federation.
-    fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &Cluster, object: &MemberObject) -> Step {
+    fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &MemberState, object: &MemberObject) -> Step {
         let keep = |reason| Step::Send {
             request: MemberRequest::Release { precondition: precondition(object), may_return: false },
             reverts: Vec::new(),
@@ -334,7 +333,7 @@ impl Controller {
             return Step::problem("Conflict", message);
         }
         let exists =
-            progress.is_some_and(|progress| progress.exists) || federated.key == ObjectKey::namespace("default");
+            progress.is_some_and(|progress| progress.exists) || federated.key == ObjectRef::namespace("default");
         if exists && federated.key.kind == Kind::Namespace && !self.adopts(federated) {
             // Objects can be created in any existing namespace.
             return Step::Settled;
@@ -397,7 +396,7 @@ impl Controller {
 
     /// Returns the step that saves `needed_record`, the revision of the latest object deletion, in a member's ConfigMap. If
     /// the federation API later has a lower revision than the member, the API was restored from a backup.
-    fn record_step(&self, cluster: &Cluster) -> Step {
+    fn record_step(&self, cluster: &MemberState) -> Step {
         let recorded = self.guard.own_record();
         if !cluster.is_available(Kind::ConfigMap)
             || self.needed_record <= cluster.recorded
@@ -429,7 +428,7 @@ impl Controller {
     }
 
     /// Returns the step that creates the controller's own namespace in a member, if it is missing.
-    fn own_namespace_step(&self, cluster: &Cluster) -> Step {
+    fn own_namespace_step(&self, cluster: &MemberState) -> Step {
         let progress = cluster.progress.get(&self.own_namespace_key);
         if !cluster.is_available(Kind::ConfigMap) || progress.is_none_or(|progress| progress.exists) {
             return Step::Settled;

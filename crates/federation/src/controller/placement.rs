@@ -8,14 +8,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
+use super::cluster::MemberState;
 use super::queue::Priority;
 use super::step::MemberCopy;
 use super::{Controller, UNREADY_TIME};
 use crate::annotations::{OnClusterLoss, RECORDED_ORDER_ANNOTATION, SETTLED_WIDTHS_ANNOTATION};
 use crate::federated::{FederatedObject, is_copy};
-use crate::layout::{Assignment, Layout, LayoutCluster, affects_layout, selects, width_key};
-use crate::model::{ClusterName, Kind, MemberObject, ObjectKey, in_namespace, keys_of};
+use crate::layout::{Assignment, LayoutCluster, NamespaceLayout, affects_layout, selects, width_key};
+use crate::model::{ClusterName, Kind, MemberObject, ObjectRef, in_namespace, keys_of};
 use crate::planner::{ClusterReplicas, limit_decreases};
 use crate::report::PropagationState;
 use crate::request::Presence;
@@ -55,7 +55,7 @@ impl Controller {
             return Ok(Assignment::selected_by(placement, self.layout_clusters()));
         }
         let Some(layout) = self.layouts.get(namespace).filter(|layout| layout.is_recorded()) else {
-            return Err(match self.federated.get(&ObjectKey::namespace(namespace)) {
+            return Err(match self.federated.get(&ObjectRef::namespace(namespace)) {
                 Some(namespace) if namespace.placement.is_err() => Unassigned::InvalidNamespace,
                 None if server.is_some() => Unassigned::NoServer,
                 Some(_) | None => Unassigned::NoLayout,
@@ -67,7 +67,7 @@ impl Controller {
         let mut assignment = layout.assign(federated, self.layout_clusters());
         if key.kind.runs_once() && !assignment.spare.is_empty() {
             // A Job or Pod stays where it is if its namespace gets another home.
-            let is_holder = |cluster: &Cluster| {
+            let is_holder = |cluster: &MemberState| {
                 cluster.copy_of(federated).is_some() || cluster.progress.get(key).is_some_and(|p| p.may_exist)
             };
             if let Some((name, _)) = self.clusters.iter().find(|(_, cluster)| is_holder(cluster)) {
@@ -103,7 +103,7 @@ impl Controller {
     }
 
     /// Queues the objects of matching kinds that have a matching [dependency](FederatedObject::dependencies).
-    pub(super) fn push_dependents(&mut self, is_dependency: impl Fn(&ObjectKey) -> bool, is_kind: fn(Kind) -> bool) {
+    pub(super) fn push_dependents(&mut self, is_dependency: impl Fn(&ObjectRef) -> bool, is_kind: fn(Kind) -> bool) {
         let candidates =
             self.watched.iter().filter(|kind| is_kind(**kind)).flat_map(|kind| keys_of(&self.federated, *kind));
         let dependents = candidates.filter(|key| self.federated[*key].dependencies.iter().any(&is_dependency));
@@ -125,7 +125,7 @@ impl Controller {
 
     /// Reports whether the copy of `key` in the member `name` would cost something, and the next objects of the application
     /// may still show that the namespace cannot use this cluster.
-    pub(super) fn is_tentative(&self, name: &str, key: &ObjectKey) -> bool {
+    pub(super) fn is_tentative(&self, name: &str, key: &ObjectRef) -> bool {
         let Some(federated) = self.federated.get(key).filter(|one| !one.is_stateful) else { return false };
         let is_free = matches!(key.kind, Kind::ConfigMap | Kind::Secret | Kind::Service) && !federated.is_load_balancer;
         let follows_layout =
@@ -148,7 +148,7 @@ impl Controller {
     /// Returns the members for the layout of a namespace. They have the order of the namespace `default`, so that operators and
     /// their resources get the same home, even after further members have joined.
     fn clusters_for<'a>(&'a self, namespace: &'a str) -> Vec<LayoutCluster<'a>> {
-        let default = self.federated.get(&ObjectKey::namespace("default")).and_then(|one| one.placement.as_ref().ok());
+        let default = self.federated.get(&ObjectRef::namespace("default")).and_then(|one| one.placement.as_ref().ok());
         let position = |name: &str| default?.recorded_order.iter().position(|one| one == name);
         let mut clusters: Vec<LayoutCluster> = self.layout_clusters().collect();
         clusters.sort_by_key(|cluster| position(cluster.name).unwrap_or(usize::MAX));
@@ -162,13 +162,13 @@ impl Controller {
 
     /// Reports whether the pods of a cluster may be replaced elsewhere. They may not if more than half of the clusters are
     /// dead, because the cause is then probably the network of the instances that vote on cluster health.
-    fn is_lost(&self, cluster: &Cluster) -> bool {
+    fn is_lost(&self, cluster: &MemberState) -> bool {
         let dead = || self.clusters.values().filter(|cluster| cluster.is_dead).count();
         (cluster.is_dead || defect!(LossWithoutMajority) && !cluster.is_reachable) && dead() * 2 <= self.clusters.len()
     }
 
     /// Notes that the federated object `key` has changed, on which the layout of its namespace may depend.
-    pub(super) fn outdate_layout(&mut self, key: &ObjectKey) {
+    pub(super) fn outdate_layout(&mut self, key: &ObjectRef) {
         if key.kind == Kind::Namespace {
             self.outdated_layouts.insert(key.name.clone());
         } else if affects_layout(key.kind)
@@ -190,18 +190,18 @@ impl Controller {
     /// Computes the outdated layouts, and queues the objects of those that have changed.
     pub(super) fn update_layouts(&mut self) {
         while let Some(name) = self.outdated_layouts.pop_first() {
-            let namespace = ObjectKey::namespace(&name);
+            let namespace = ObjectRef::namespace(&name);
             let layout = self.federated.get(&namespace).filter(|one| one.placement.is_ok()).map(|namespace| {
                 let kinds = self.watched.iter().filter(|kind| affects_layout(**kind));
                 let objects: Vec<_> = kinds.flat_map(|kind| in_namespace(&self.federated, *kind, &name)).collect();
-                let exists = |key: &ObjectKey| self.federated.contains_key(key);
-                Layout::new(namespace, &objects, exists, &self.clusters_for(&name))
+                let exists = |key: &ObjectRef| self.federated.contains_key(key);
+                NamespaceLayout::new(namespace, &objects, exists, &self.clusters_for(&name))
             });
             if layout.is_some() && self.layouts.get(&name) == layout.as_ref() {
                 continue;
             }
             let objects = self.discovered_kinds().flat_map(|kind| in_namespace(&self.federated, kind, &name));
-            let keys: Vec<ObjectKey> = objects.map(|object| object.key.clone()).collect();
+            let keys: Vec<ObjectRef> = objects.map(|object| object.key.clone()).collect();
             self.push_dependents(|service| service.namespace == name, Kind::is_webhook);
             match layout {
                 Some(layout) => self.layouts.insert(name, layout),
@@ -270,7 +270,7 @@ impl Controller {
 
     /// Returns the order of clusters on a member's copy of a Namespace. If the federation API has lost its data, and the user
     /// creates the Namespace again, it must get the home that has its volumes.
-    fn order_in_members(&self, namespace: &ObjectKey) -> Option<String> {
+    fn order_in_members(&self, namespace: &ObjectRef) -> Option<String> {
         self.clusters.values().find_map(|cluster| {
             let content: Value = serde_json::from_str(&cluster.objects.get(namespace)?.content).ok()?;
             let order = content["metadata"]["annotations"][RECORDED_ORDER_ANNOTATION].as_str()?;
@@ -336,7 +336,7 @@ impl Controller {
 
     /// Queues the workloads of a namespace in one member, where the last pod of one of their callers may have stopped.
     pub(super) fn push_workloads_in(&mut self, name: &str, namespace: &str) {
-        let keys: Vec<ObjectKey> = self.workloads_in(namespace).map(|workload| workload.key.clone()).collect();
+        let keys: Vec<ObjectRef> = self.workloads_in(namespace).map(|workload| workload.key.clone()).collect();
         if let Some(cluster) = self.clusters.get_mut(name) {
             keys.iter().for_each(|key| cluster.queue.push(key, Priority::Resync));
         }
@@ -406,7 +406,7 @@ fn webhook_namespace(federated: &FederatedObject) -> Option<&Arc<str>> {
     federated.dependencies.first().filter(|_| federated.key.kind.is_webhook()).map(|service| &service.namespace)
 }
 
-fn replicas(now: Timestamp, cluster: &Cluster, federated: &FederatedObject, target: u32) -> ClusterReplicas {
+fn replicas(now: Timestamp, cluster: &MemberState, federated: &FederatedObject, target: u32) -> ClusterReplicas {
     let object = cluster.copy_of(federated);
     let current = object.and_then(|object| object.replicas).unwrap_or_default();
     // Two clusters must not give up replicas because of the same surplus.
@@ -423,13 +423,13 @@ fn replicas(now: Timestamp, cluster: &Cluster, federated: &FederatedObject, targ
 }
 
 /// Returns the temporary replica limit of the workload `key` in a cluster that had unschedulable pods, or else `u32::MAX`.
-fn capacity(now: Timestamp, cluster: &Cluster, key: &ObjectKey) -> u32 {
+fn capacity(now: Timestamp, cluster: &MemberState, key: &ObjectRef) -> u32 {
     let limit = cluster.progress.get(key).and_then(|progress| progress.pods.limit);
     limit.filter(|(_, end)| *end > now).map_or(u32::MAX, |(limit, _)| limit)
 }
 
 /// Returns the state of a workload's rollout in a cluster, or `None` if the cluster has no copy.
-fn rollout_state(cluster: &Cluster, federated: &FederatedObject) -> Option<RolloutCluster> {
+fn rollout_state(cluster: &MemberState, federated: &FederatedObject) -> Option<RolloutCluster> {
     let object = cluster.copy_of(federated)?;
     let (status, progress) = (&object.status, cluster.progress.get(&federated.key));
     let is_applying = progress.is_some_and(|progress| progress.applying.is_some());

@@ -6,11 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::Controller;
-use super::cluster::Cluster;
+use super::cluster::MemberState;
 use super::queue::Priority;
 use super::step::{MemberCopy, Step};
 use crate::federated::FederatedObject;
-use crate::model::{ClusterName, Kind, ObjectKey, in_namespace, keys_of};
+use crate::model::{ClusterName, Kind, ObjectRef, in_namespace, keys_of};
 use crate::report::{PropagationState, has_current_template};
 
 /// Time in which an operator must give the copy of a custom resource its first status.
@@ -56,8 +56,9 @@ impl Controller {
     /// Returns the step of a workload that moves to a member in which a custom resource of its namespace has no status yet.
     fn move_step(&self, copy: &MemberCopy) -> Option<Step> {
         let MemberCopy { name, federated, assignment, .. } = *copy;
-        let is_left =
-            |(other, cluster): (&ClusterName, &Cluster)| !assignment.contains(other) && has_pods(cluster, federated);
+        let is_left = |(other, cluster): (&ClusterName, &MemberState)| {
+            !assignment.contains(other) && has_pods(cluster, federated)
+        };
         if !assignment.is_replacement(name) && !self.clusters.iter().any(is_left) {
             return None;
         }
@@ -73,7 +74,7 @@ impl Controller {
     }
 
     /// Returns a custom resource that must get a status in the member `name` before `workload` moves there.
-    pub(super) fn awaited_resource<'a>(&'a self, name: &str, workload: &'a FederatedObject) -> Option<&'a ObjectKey> {
+    pub(super) fn awaited_resource<'a>(&'a self, name: &str, workload: &'a FederatedObject) -> Option<&'a ObjectRef> {
         let cluster = self.clusters.get(name)?;
         let resource = self.served_resources(&workload.key.namespace).find(|resource| {
             self.assignment(resource).is_ok_and(|assignment| assignment.contains(name))
@@ -111,7 +112,7 @@ impl Controller {
     }
 
     /// Notes whether the member `name` lacks the operator of the object `key`. Returns the problem to report.
-    pub(super) fn check_operator(&mut self, now: Timestamp, name: &str, key: &ObjectKey) -> Option<Step> {
+    pub(super) fn check_operator(&mut self, now: Timestamp, name: &str, key: &ObjectRef) -> Option<Step> {
         let federated = key.kind.is_custom().then(|| self.federated.get(key))??;
         let is_expected = (key.kind.expects_status() || federated.has_operator)
             && self.assignment(federated).is_ok_and(|assignment| assignment.contains(name));
@@ -148,7 +149,7 @@ impl Controller {
 }
 
 /// Reports whether a member has pods of a workload, or is about to start some.
-fn has_pods(cluster: &Cluster, federated: &FederatedObject) -> bool {
+fn has_pods(cluster: &MemberState, federated: &FederatedObject) -> bool {
     cluster.copy_of(federated).is_some_and(|copy| copy.replicas > Some(0) || copy.status.replicas > 0)
         || cluster.progress.get(&federated.key).is_some_and(|progress| progress.requested_replicas > Some(0))
 }

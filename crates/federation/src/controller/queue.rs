@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use jiff::Timestamp;
 
-use crate::model::{HashMap, ObjectKey};
+use crate::model::{HashMap, ObjectRef};
 
 /// Reason for which an object is queued. Changes by users are processed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,16 +19,16 @@ pub enum Priority {
 /// request has finished.
 #[derive(Debug, Default)]
 pub struct WorkQueue {
-    user: VecDeque<ObjectKey>,
-    resync: VecDeque<ObjectKey>,
-    queued: HashMap<ObjectKey, Priority>,
+    user: VecDeque<ObjectRef>,
+    resync: VecDeque<ObjectRef>,
+    queued: HashMap<ObjectRef, Priority>,
     /// Objects with a request under way. The value is `Some(priority)` if the object was queued again in the meantime.
-    in_flight: HashMap<ObjectKey, Option<Priority>>,
-    delayed: BTreeSet<(Timestamp, ObjectKey)>,
+    in_flight: HashMap<ObjectRef, Option<Priority>>,
+    delayed: BTreeSet<(Timestamp, ObjectRef)>,
 }
 
 impl WorkQueue {
-    pub fn push(&mut self, key: &ObjectKey, priority: Priority) {
+    pub fn push(&mut self, key: &ObjectRef, priority: Priority) {
         if let Some(again) = self.in_flight.get_mut(key) {
             *again = (*again).max(Some(priority));
             return;
@@ -46,7 +46,7 @@ impl WorkQueue {
     }
 
     /// Schedules the object to be queued at `at`. Other times that are scheduled for it stay in effect.
-    pub fn push_at(&mut self, key: &ObjectKey, at: Timestamp) {
+    pub fn push_at(&mut self, key: &ObjectRef, at: Timestamp) {
         self.delayed.insert((at, key.clone()));
     }
 
@@ -59,7 +59,7 @@ impl WorkQueue {
     }
 
     /// Removes and returns the next object that is due. Objects that users have changed come first.
-    pub fn pop(&mut self, now: Timestamp) -> Option<ObjectKey> {
+    pub fn pop(&mut self, now: Timestamp) -> Option<ObjectRef> {
         self.wake(now);
         loop {
             let key = match self.user.pop_front() {
@@ -73,19 +73,19 @@ impl WorkQueue {
     }
 
     /// Marks an object from [`pop`](WorkQueue::pop) as having a request under way.
-    pub fn start(&mut self, key: &ObjectKey) {
+    pub fn start(&mut self, key: &ObjectRef) {
         self.in_flight.insert(key.clone(), None);
     }
 
     /// Marks the API request for this object as finished. The object is queued again if it was pushed in the meantime.
-    pub fn finish(&mut self, key: &ObjectKey) {
+    pub fn finish(&mut self, key: &ObjectRef) {
         if let Some(Some(priority)) = self.in_flight.remove(key) {
             self.push(key, priority);
         }
     }
 
     /// Reports whether a request for this object is under way.
-    pub fn is_in_flight(&self, key: &ObjectKey) -> bool {
+    pub fn is_in_flight(&self, key: &ObjectRef) -> bool {
         self.in_flight.contains_key(key)
     }
 
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
     use crate::model::Kind;
 
-    fn key(name: &str) -> ObjectKey {
-        ObjectKey::new(Kind::Service, "shop", name)
+    fn key(name: &str) -> ObjectRef {
+        ObjectRef::new(Kind::Service, "shop", name)
     }
 
     fn at(second: i64) -> Timestamp {

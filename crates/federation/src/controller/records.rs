@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::kind::Resource;
-use crate::model::{ClusterName, Kind, MemberObject, ObjectKey, RECORD_LABEL, Revision};
+use crate::model::{ClusterName, Kind, MemberObject, ObjectRef, RECORD_LABEL, Revision};
 
 /// Record of a deletion that an unavailable cluster has missed. It is stored as a ConfigMap in the federation API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tombstone {
     pub cluster: ClusterName,
-    pub key: ObjectKey,
+    pub key: ObjectRef,
     /// UID of the deleted federated object.
     pub uid: Arc<str>,
     /// True if the object stays in the member cluster, no longer managed, instead of being deleted.
@@ -42,7 +42,7 @@ pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
         is_namespaced: !namespace.is_empty(),
         has_status: text("hasStatus") == Some("true"),
     })?;
-    let key = ObjectKey::new(kind, namespace, text("name")?);
+    let key = ObjectRef::new(kind, namespace, text("name")?);
     let is_orphaned = text("orphan") == Some("true");
     Some(Tombstone { cluster: text("cluster")?.into(), key, uid: text("uid")?.into(), is_orphaned })
 }

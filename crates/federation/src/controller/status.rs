@@ -22,7 +22,7 @@ pub struct FederationStatus {
     pub is_leader: bool,
     /// Reason why writes to member clusters are paused, such as a federation API restored from backup; `None`: not paused.
     pub paused: Option<String>,
-    pub clusters: Vec<ClusterStatus>,
+    pub clusters: Vec<MemberSummary>,
     /// Namespaces that run something, ordered by name.
     pub namespaces: Vec<NamespaceStatus>,
     pub objects: Vec<ObjectStatus>,
@@ -30,7 +30,7 @@ pub struct FederationStatus {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ClusterStatus {
+pub struct MemberSummary {
     pub name: String,
     pub is_synced: bool,
     pub is_reachable: bool,

@@ -2,19 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, LayoutCluster, Limit, placement};
+use super::{LayoutCluster, Limit, NamespaceLayout, placement};
 use crate::annotations::{OnClusterLoss, Placement};
 use crate::federated::FederatedObject;
-use crate::model::{Kind, ObjectKey};
+use crate::model::{Kind, ObjectRef};
 
 /// Effect that the loss of any one cluster would have on a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survival {
     pub survives: Survives,
     /// Object that prevents the survival, and the reason.
-    pub obstacle: Option<(ObjectKey, Obstacle)>,
+    pub obstacle: Option<(ObjectRef, Obstacle)>,
     /// CronJobs that stay in a lost cluster.
-    pub cron_jobs: Vec<ObjectKey>,
+    pub cron_jobs: Vec<ObjectRef>,
 }
 
 /// Answer to whether a namespace survives the loss of a cluster, from the worst to the best.
@@ -46,7 +46,7 @@ pub enum Obstacle {
     /// Its `signpost.dev/on-cluster-loss` is not `replace`.
     Policy,
     /// Its pods need this object, which the federation API does not have.
-    Dependency(ObjectKey),
+    Dependency(ObjectRef),
     /// It is a Pod without a controller.
     BarePod,
     /// It is a custom resource whose operator runs in no other cluster.
@@ -57,13 +57,13 @@ pub enum Obstacle {
     NoMajority,
 }
 
-/// Returns [`Layout::obstacle`]. `limits` are the objects that limit the width.
+/// Returns [`NamespaceLayout::obstacle`]. `limits` are the objects that limit the width.
 pub(super) fn obstacle<'a>(
-    namespace: &ObjectKey,
+    namespace: &ObjectRef,
     defaults: &Placement,
     objects: &[&FederatedObject],
-    mut limits: impl Iterator<Item = (&'a ObjectKey, &'a Limit)>,
-) -> Option<(ObjectKey, Obstacle)> {
+    mut limits: impl Iterator<Item = (&'a ObjectRef, &'a Limit)>,
+) -> Option<(ObjectRef, Obstacle)> {
     let stays = |placement: &Placement| placement.on_cluster_loss.is_some_and(|one| one != OnClusterLoss::Replace);
     if let Some(object) = objects.iter().find(|object| object.is_stateful && !defect!(ClaimsMoved)) {
         return Some((object.key.clone(), Obstacle::Data));
@@ -80,8 +80,8 @@ pub(super) fn obstacle<'a>(
     })
 }
 
-impl Layout {
-    /// Returns [`Layout::survival`].
+impl NamespaceLayout {
+    /// Returns [`NamespaceLayout::survival`].
     pub(super) fn find_survival(&self, objects: &[&FederatedObject], clusters: &[LayoutCluster]) -> Option<Survival> {
         let running = objects.iter().filter(|one| match one.key.kind {
             Kind::CronJob => true,
@@ -108,7 +108,7 @@ impl Layout {
         &self,
         object: &FederatedObject,
         clusters: &[LayoutCluster],
-    ) -> Result<Survives, (ObjectKey, Obstacle)> {
+    ) -> Result<Survives, (ObjectRef, Obstacle)> {
         let (kind, assignment) = (object.key.kind, self.assign(object, clusters.iter().copied()));
         let working = || clusters.iter().filter(|cluster| !cluster.is_lost);
         let with_pods = assignment.clusters_with_pods(object);

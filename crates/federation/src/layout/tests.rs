@@ -51,7 +51,7 @@ fn place(annotations: &str, objects: &str, faults: &str) -> String {
     lay_out(annotations, objects, faults).1
 }
 
-fn lay_out(annotations: &str, objects: &str, faults: &str) -> (Layout, String) {
+fn lay_out(annotations: &str, objects: &str, faults: &str) -> (NamespaceLayout, String) {
     let namespace = object(&format!("Namespace shop recorded-order=a,b,c {annotations}"));
     let objects: Vec<FederatedObject> = objects.split("; ").map(object).collect();
     let (names, labels) = (["c", "b", "a"].map(ClusterName::from), ClusterLabels::new());
@@ -61,8 +61,8 @@ fn lay_out(annotations: &str, objects: &str, faults: &str) -> (Layout, String) {
         is_lost: faults.contains(&**name),
         unserved: objects.last().map(|last| &last.key).filter(|_| faults.contains(&name.to_uppercase())),
     });
-    let exists = |key: &ObjectKey| objects.iter().any(|object| object.key == *key);
-    let layout = Layout::new(&namespace, &objects.iter().collect::<Vec<_>>(), exists, &clusters);
+    let exists = |key: &ObjectRef| objects.iter().any(|object| object.key == *key);
+    let layout = NamespaceLayout::new(&namespace, &objects.iter().collect::<Vec<_>>(), exists, &clusters);
     let describe = |object: &FederatedObject| {
         let assignment = layout.assign(object, clusters.into_iter());
         let mut shares = assignment.divide(object, |_| Some(u32::MAX));

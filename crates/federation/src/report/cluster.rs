@@ -23,7 +23,7 @@ pub enum PropagationState {
 
 /// Propagation state of a federated object in one member cluster, with that cluster's copy of the object.
 #[derive(Debug, Clone)]
-pub struct ClusterReport<'a> {
+pub struct CopyReport<'a> {
     pub cluster: &'a str,
     pub state: PropagationState,
     /// Last seen copy of the object in this cluster. The copy is kept while the cluster is merely unreachable. It is `None`

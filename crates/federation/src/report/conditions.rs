@@ -14,7 +14,7 @@ const MAX_ENTRY_LENGTH: usize = 500;
 
 /// Kubernetes status condition without its timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub struct StatusCondition {
     /// Field `type`.
     pub name: &'static str,
     /// `True`, `False` or `Unknown`.
@@ -24,7 +24,7 @@ pub struct Condition {
 }
 
 /// Conditions of an object in the order of the API, including those of other writers.
-pub struct Conditions {
+pub struct StatusConditions {
     list: Vec<Value>,
     /// True for Deployments, whose conditions have a `lastUpdateTime`.
     has_update_time: bool,
@@ -32,10 +32,10 @@ pub struct Conditions {
     now: String,
 }
 
-impl Conditions {
+impl StatusConditions {
     /// Reads the conditions from `status` of an object.
-    pub fn new(kind: Kind, status: &Value, now: Timestamp) -> Conditions {
-        Conditions {
+    pub fn new(kind: Kind, status: &Value, now: Timestamp) -> StatusConditions {
+        StatusConditions {
             list: status["conditions"].as_array().cloned().unwrap_or_default(),
             has_update_time: kind == Kind::Deployment,
             now: now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
@@ -48,8 +48,8 @@ impl Conditions {
     }
 
     /// Adds or replaces a condition. If the condition is unchanged, its timestamps are kept.
-    pub fn set(&mut self, condition: Condition) {
-        let Condition { name, status, reason, message } = condition;
+    pub fn set(&mut self, condition: StatusCondition) {
+        let StatusCondition { name, status, reason, message } = condition;
         let index = self.list.iter().position(|old| old["type"] == name);
         let old = index.map_or(&Value::Null, |index| &self.list[index]);
         if old["status"] == status && old["reason"] == *reason && old["message"] == *message {

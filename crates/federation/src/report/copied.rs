@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::cluster::{ClusterReport, DATA_LOST, PropagationState, has_current_template};
+use super::cluster::{CopyReport, DATA_LOST, PropagationState, has_current_template};
 use crate::federated::FederatedObject;
 use crate::model::{Kind, is_final};
 use crate::read::for_each_observed_generation;
@@ -13,19 +13,20 @@ const GOOD_CONDITIONS: [&str; 6] = ["Ready", "Available", "Accepted", "Programme
 const MAX_ADDRESSES: usize = 16;
 
 /// Returns the merge patch for `status`, or `None` if the status is already right or no member has one.
-pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Option<Value> {
+pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&CopyReport]) -> Option<Value> {
     let (kind, current) = (federated.key.kind, &federated.status);
     if federated.has_finished() {
         return None;
     }
-    let is_lost = |report: &&ClusterReport| matches!(&report.state, PropagationState::Problem { reason, .. } if reason == DATA_LOST);
+    let is_lost =
+        |report: &&CopyReport| matches!(&report.state, PropagationState::Problem { reason, .. } if reason == DATA_LOST);
     if kind == Kind::PersistentVolumeClaim && clusters.iter().any(is_lost) {
         // Argo CD shows this phase as Degraded.
         return merge_patch(current, &json!({"phase": "Lost"}));
     }
-    let read = |report: &&ClusterReport| serde_json::from_str(report.object?.status.text.as_ref()?).ok();
+    let read = |report: &&CopyReport| serde_json::from_str(report.object?.status.text.as_ref()?).ok();
     let mut statuses: Vec<Value> = clusters.iter().filter_map(read).collect();
-    let has_template = |report: &&ClusterReport| match report.object {
+    let has_template = |report: &&CopyReport| match report.object {
         Some(object) => has_current_template(federated, object),
         // A lost member must not block the tools that wait for the others.
         None => !report.is_reachable,
@@ -36,7 +37,7 @@ pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&ClusterRepo
     }
     let mut status = match kind.runs_once() && clusters.len() > 1 {
         true => {
-            let is_awaited = |report: &&&ClusterReport| report.object.is_some() || report.is_reachable;
+            let is_awaited = |report: &&&CopyReport| report.object.is_some() || report.is_reachable;
             status_of_several_runs(current, &statuses, clusters.iter().filter(is_awaited).count())?
         }
         false => statuses.iter().max_by_key(|status| unreadiness(status))?.clone(),

@@ -1,10 +1,10 @@
-//! Conditions of a Namespace that explain its [layout](Layout).
+//! Conditions of a Namespace that explain its [layout](NamespaceLayout).
 
 use serde_json::Value;
 
-use super::conditions::{Condition, Conditions, join};
-use crate::layout::{Layout, Limit, Obstacle, Survival, Survives};
-use crate::model::{ClusterName, Kind, ObjectKey};
+use super::conditions::{StatusCondition, StatusConditions, join};
+use crate::layout::{Limit, NamespaceLayout, Obstacle, Survival, Survives};
+use crate::model::{ClusterName, Kind, ObjectRef};
 
 /// Condition that shows which clusters a namespace uses, and why.
 const PLACED: &str = "signpost.dev/Placed";
@@ -16,7 +16,7 @@ pub fn placed_condition(status: &Value) -> Option<&Value> {
     status["conditions"].as_array()?.iter().find(|condition| condition["type"] == PLACED)
 }
 
-pub(super) fn set_conditions(layout: &Layout, conditions: &mut Conditions) {
+pub(super) fn set_conditions(layout: &NamespaceLayout, conditions: &mut StatusConditions) {
     if let Some(condition) = placed(layout) {
         conditions.set(condition);
     }
@@ -27,7 +27,7 @@ pub(super) fn set_conditions(layout: &Layout, conditions: &mut Conditions) {
         Survives::No => ("False", "CannotMove"),
     };
     let message = describe_survival(survival);
-    conditions.set(Condition { name: SURVIVES, status, reason: reason.to_owned(), message });
+    conditions.set(StatusCondition { name: SURVIVES, status, reason: reason.to_owned(), message });
 }
 
 /// Returns the sentences that explain why a namespace survives the loss of a cluster, or why not.
@@ -56,12 +56,12 @@ pub fn describe_survival(survival: &Survival) -> String {
 }
 
 /// Returns the kind and name of an object.
-fn short_name(key: &ObjectKey) -> String {
+fn short_name(key: &ObjectRef) -> String {
     format!("{} {}", key.kind.name(), key.name)
 }
 
 /// Returns the condition for a layout, or `None` if the namespace has no clusters.
-fn placed(layout: &Layout) -> Option<Condition> {
+fn placed(layout: &NamespaceLayout) -> Option<StatusCondition> {
     let list = |clusters: &[ClusterName]| join(clusters.iter().map(ToString::to_string), ", ");
     let home = layout.order.first()?;
     let used: Vec<ClusterName> = layout.used.iter().filter(|name| layout.usable.contains(name)).cloned().collect();
@@ -116,5 +116,5 @@ fn placed(layout: &Layout) -> Option<Condition> {
             join(objects.map(|(key, _)| short_name(key)), ", ")
         );
     }
-    Some(Condition { name: PLACED, status, reason: reason.to_owned(), message })
+    Some(StatusCondition { name: PLACED, status, reason: reason.to_owned(), message })
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::annotations::{AnnotationError, Placement};
 use crate::kind::Resource;
-use crate::model::{IntoJson, Mark, MemberObject, MemberStatus, ObjectKey};
+use crate::model::{IntoJson, Mark, MemberObject, MemberStatus, ObjectRef};
 use crate::read::read_member;
 use crate::rollout::Budget;
 use crate::template::Template;
@@ -10,7 +10,7 @@ const ZONE: &str = "prod.example.com";
 
 fn federated(kind: Kind, status: Value) -> FederatedObject {
     FederatedObject {
-        key: ObjectKey::new(kind, "shop", "cart"),
+        key: ObjectRef::new(kind, "shop", "cart"),
         uid: "uid-1".into(),
         revision: 7,
         generation: (!matches!(kind, Kind::Namespace | Kind::Service)).then_some(2),
@@ -74,8 +74,8 @@ fn running(replicas: u32, available: u32) -> MemberStatus {
     }
 }
 
-fn in_cluster<'a>(cluster: &'a str, state: PropagationState, object: Option<&'a MemberObject>) -> ClusterReport<'a> {
-    ClusterReport {
+fn in_cluster<'a>(cluster: &'a str, state: PropagationState, object: Option<&'a MemberObject>) -> CopyReport<'a> {
+    CopyReport {
         cluster,
         is_reachable: state != PropagationState::Unreachable,
         state,
@@ -94,13 +94,13 @@ fn time(second: i64) -> Timestamp {
 }
 
 /// Applies the patch to the status like the API server. Checks that no second patch follows.
-fn update(federated: &mut FederatedObject, clusters: &[ClusterReport], now: i64) -> bool {
+fn update(federated: &mut FederatedObject, clusters: &[CopyReport], now: i64) -> bool {
     let Some(patch) = status_patch(federated, clusters, None, ZONE, time(now)) else { return false };
     merge(&mut federated.status, &patch);
     let number = |name: &str| federated.status[name].as_u64().unwrap_or(0);
     assert!(number("updatedReplicas") <= number("replicas"));
     assert!(number("availableReplicas") <= number("readyReplicas") && number("readyReplicas") <= number("replicas"));
-    let reversed: Vec<ClusterReport> = clusters.iter().rev().cloned().collect();
+    let reversed: Vec<CopyReport> = clusters.iter().rev().cloned().collect();
     assert_eq!(status_patch(federated, &reversed, None, ZONE, time(now + 1000)), None, "steady state");
     true
 }
@@ -263,7 +263,7 @@ fn a_deployment_is_available_while_a_rolling_update_keeps_its_limits() {
 }
 
 /// Returns reports in which the clusters a, b and c have these objects.
-fn synced(objects: &[MemberObject]) -> Vec<ClusterReport<'_>> {
+fn synced(objects: &[MemberObject]) -> Vec<CopyReport<'_>> {
     let report = |(object, cluster)| in_cluster(cluster, PropagationState::Synced, Some(object));
     objects.iter().zip(["a", "b", "c"]).map(report).collect()
 }
@@ -287,7 +287,7 @@ fn counts_equal_the_desired_replicas_once_all_pods_of_the_members_are_ready() {
         let mut federated = federated(Kind::Deployment, Value::Null);
         let objects =
             members.map(|(all, ready)| MemberObject { is_autoscaled, ..member(&federated, running(all, ready)) });
-        let reports: Vec<_> = synced(&objects).into_iter().map(|one| ClusterReport { min_replicas, ..one }).collect();
+        let reports: Vec<_> = synced(&objects).into_iter().map(|one| CopyReport { min_replicas, ..one }).collect();
         update(&mut federated, &reports, 0);
         let actual = format!(": {} of {} ready", members[1].1, members[1].0);
         assert_eq!(condition(&federated, "signpost.dev/Autoscaled").ends_with(&actual), is_autoscaled);
@@ -414,7 +414,7 @@ fn the_condition_names_each_cluster_that_lacks_the_object() {
         for kind in Kind::KNOWN.into_iter().filter(|kind| kind.has_conditions()) {
             let mut federated = federated(kind, Value::Null);
             let object = member(&federated, running(3, 3));
-            let clusters: Vec<ClusterReport> = states
+            let clusters: Vec<CopyReport> = states
                 .iter()
                 .zip(["a", "b", "c"])
                 .map(|(state, cluster)| {
@@ -464,7 +464,7 @@ fn long_messages_are_shortened() {
     let names: Vec<String> = (10..60).map(|number| format!("cluster-{number}")).collect();
     let state = PropagationState::Problem { reason: "Invalid".to_string(), message: "ü".repeat(5000) };
     let report = |cluster| in_cluster(cluster, state.clone(), None);
-    let clusters: Vec<ClusterReport> = names.iter().map(|name| report(name.as_str())).collect();
+    let clusters: Vec<CopyReport> = names.iter().map(|name| report(name.as_str())).collect();
     update(&mut federated, &clusters, 0);
     let message = condition(&federated, PROPAGATED);
     assert!(message.len() < conditions::MAX_LIST_LENGTH + 50, "{}", message.len());
@@ -518,7 +518,7 @@ fn a_service_keeps_its_name_until_no_cluster_can_have_it() {
             let mut federated = FederatedObject { is_load_balancer, ..federated(Kind::Service, status) };
             let object = cluster.as_ref().and_then(|(_, status)| Some(member(&federated, (*status)?.clone())));
             let state = cluster.iter().map(|(state, _)| state.clone());
-            let clusters: Vec<ClusterReport> = state.map(|state| in_cluster("a", state, object.as_ref())).collect();
+            let clusters: Vec<CopyReport> = state.map(|state| in_cluster("a", state, object.as_ref())).collect();
             update(&mut federated, &clusters, 0);
             let expected = if expected && is_load_balancer { ingress } else { Value::Null };
             assert_eq!(federated.status["loadBalancer"]["ingress"], expected, "{had_name} {cluster:?}");

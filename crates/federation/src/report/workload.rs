@@ -8,8 +8,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::cluster::{ClusterReport, PropagationState, has_current_template};
-use super::conditions::{Condition, Conditions, join};
+use super::cluster::{CopyReport, PropagationState, has_current_template};
+use super::conditions::{StatusCondition, StatusConditions, join};
 use crate::federated::FederatedObject;
 use crate::model::Kind;
 
@@ -38,9 +38,9 @@ struct Totals {
 /// Adds the combined status of a workload to `fields` and `conditions`.
 pub fn set_status(
     federated: &FederatedObject,
-    clusters: &[&ClusterReport],
+    clusters: &[&CopyReport],
     fields: &mut Map<String, Value>,
-    conditions: &mut Conditions,
+    conditions: &mut StatusConditions,
 ) {
     let (kind, totals) = (federated.key.kind, Totals::new(federated, clusters));
     let Totals { replicas, updated, ready, available: available_replicas } = totals;
@@ -95,16 +95,16 @@ pub fn set_status(
         conditions.remove(REPLICA_FAILURE);
     } else {
         let (reason, message) = ("FailedCreate".to_string(), join(failures, "; "));
-        conditions.set(Condition { name: REPLICA_FAILURE, status: "True", reason, message });
+        conditions.set(StatusCondition { name: REPLICA_FAILURE, status: "True", reason, message });
     }
 }
 
 impl Totals {
-    fn new(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Totals {
+    fn new(federated: &FederatedObject, clusters: &[&CopyReport]) -> Totals {
         let mut totals = Totals { replicas: 0, updated: 0, ready: 0, available: 0 };
         // Updated replicas according to outdated statuses.
         let mut outdated = 0u32;
-        for ClusterReport { state, object, is_reachable, .. } in clusters {
+        for CopyReport { state, object, is_reachable, .. } in clusters {
             let Some(object) = object else { continue };
             let status = &object.status;
             totals.replicas = totals.replicas.saturating_add(status.replicas);
@@ -151,12 +151,12 @@ struct Scale {
 }
 
 impl Scale {
-    fn new(federated: &FederatedObject, clusters: &[&ClusterReport]) -> Scale {
+    fn new(federated: &FederatedObject, clusters: &[&CopyReport]) -> Scale {
         let Some(desired) = federated.replicas.filter(|replicas| *replicas > 0).map(u64::from) else {
             return Scale { desired: 1, actual: 1 };
         };
         let replicas =
-            |report: &&ClusterReport| report.object.and_then(|object| object.replicas).unwrap_or(report.planned);
+            |report: &&CopyReport| report.object.and_then(|object| object.replicas).unwrap_or(report.planned);
         let actual = clusters.iter().map(replicas).map(u64::from).sum();
         // Only an autoscaler may decide that fewer replicas are enough. One in a member may have been deleted long ago.
         let autoscaled = clusters.iter().find(|report| report.object.is_some_and(|object| object.is_autoscaled));
@@ -180,7 +180,7 @@ impl Scale {
 /// Reports whether this cluster lets the federated workload's `observedGeneration` advance. That is the case once the
 /// cluster has processed the current generation. A cluster that is unreachable, has a problem, or waits for
 /// the rollout in others is not waited for.
-fn is_observed(federated: &FederatedObject, report: &ClusterReport) -> bool {
+fn is_observed(federated: &FederatedObject, report: &CopyReport) -> bool {
     match report.state {
         PropagationState::Synced => {
             report.object.is_none_or(|object| object.status.is_current && has_current_template(federated, object))
@@ -191,7 +191,7 @@ fn is_observed(federated: &FederatedObject, report: &ClusterReport) -> bool {
 }
 
 /// Returns the clusters in which the rollout has timed out, and those that cannot create pods, with messages.
-fn failures(federated: &FederatedObject, clusters: &[&ClusterReport]) -> (Vec<String>, Vec<String>) {
+fn failures(federated: &FederatedObject, clusters: &[&CopyReport]) -> (Vec<String>, Vec<String>) {
     let failures = clusters.iter().filter_map(|report| {
         let object = report.object.filter(|o| o.status.is_current && has_current_template(federated, o))?;
         Some(format!("{}: {}", report.cluster, object.status.failure.as_ref()?))
@@ -200,13 +200,13 @@ fn failures(federated: &FederatedObject, clusters: &[&ClusterReport]) -> (Vec<St
 }
 
 /// Returns the condition [`AUTOSCALED`], or `None` if no autoscaler has set replicas.
-fn autoscaled(clusters: &[&ClusterReport]) -> Option<Condition> {
+fn autoscaled(clusters: &[&CopyReport]) -> Option<StatusCondition> {
     clusters.iter().filter_map(|report| report.object).find(|object| object.is_autoscaled)?;
     let counts = clusters.iter().filter_map(|report| {
         let object = report.object.filter(|_| report.is_reachable)?;
         Some(format!("{}: {} of {} ready", report.cluster, object.status.ready_replicas, object.replicas?))
     });
-    Some(Condition {
+    Some(StatusCondition {
         name: AUTOSCALED,
         status: "True",
         reason: "ScaledInMembers".to_owned(),
@@ -215,16 +215,16 @@ fn autoscaled(clusters: &[&ClusterReport]) -> Option<Condition> {
 }
 
 /// Returns the condition `Available` of a Deployment. It is true if at most `maxUnavailable` replicas are missing.
-fn available(is_available: bool) -> Condition {
+fn available(is_available: bool) -> StatusCondition {
     let (status, reason, message) = if is_available {
         ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     } else {
         ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
-    Condition { name: AVAILABLE, status, reason: reason.to_string(), message: message.to_string() }
+    StatusCondition { name: AVAILABLE, status, reason: reason.to_string(), message: message.to_string() }
 }
 
-fn progressing(is_complete: bool, timeouts: Vec<String>) -> Condition {
+fn progressing(is_complete: bool, timeouts: Vec<String>) -> StatusCondition {
     let (status, reason, message) = if !timeouts.is_empty() {
         ("False", "ProgressDeadlineExceeded", join(timeouts, "; "))
     } else if is_complete {
@@ -232,5 +232,5 @@ fn progressing(is_complete: bool, timeouts: Vec<String>) -> Condition {
     } else {
         ("True", "ReplicaSetUpdated", "The rollout is in progress.".to_string())
     };
-    Condition { name: PROGRESSING, status, reason: reason.to_string(), message }
+    StatusCondition { name: PROGRESSING, status, reason: reason.to_string(), message }
 }

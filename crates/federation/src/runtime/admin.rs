@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::metrics::Metrics;
+use super::metrics::FederateMetrics;
 use super::shared::SharedController;
 use crate::controller::FederationStatus;
 
@@ -24,9 +24,9 @@ use crate::controller::FederationStatus;
 const REUSE_TIME: Duration = Duration::from_secs(1);
 
 /// Data sources of the request handlers.
-pub struct AdminState {
+pub struct FederateAdmin {
     pub controller: Arc<SharedController>,
-    pub metrics: Arc<Metrics>,
+    pub metrics: Arc<FederateMetrics>,
     pub liveness: Liveness,
     /// Names under which clients may reach the server.
     pub hosts: Arc<AllowedHosts>,
@@ -42,11 +42,11 @@ pub struct ComputedStatus {
 }
 
 /// Starts the server on its own thread.
-pub fn start(listener: TcpListener, state: AdminState, stop: CancellationToken) -> io::Result<ServerEnd> {
+pub fn start(listener: TcpListener, state: FederateAdmin, stop: CancellationToken) -> io::Result<ServerEnd> {
     signpost_admin::start(listener, router(Arc::new(state)), AdminLimits::default(), stop)
 }
 
-fn router(state: Arc<AdminState>) -> Router {
+fn router(state: Arc<FederateAdmin>) -> Router {
     let (hosts, metrics) = (Arc::clone(&state.hosts), Arc::clone(&state.metrics));
     let router = Router::new()
         .route("/livez", get(show_liveness))
@@ -58,11 +58,11 @@ fn router(state: Arc<AdminState>) -> Router {
     hosts.protect(router, move || metrics.count_refused_request())
 }
 
-async fn show_liveness(State(state): State<Arc<AdminState>>) -> Response {
+async fn show_liveness(State(state): State<Arc<FederateAdmin>>) -> Response {
     state.liveness.response()
 }
 
-async fn show_readiness(State(state): State<Arc<AdminState>>) -> Response {
+async fn show_readiness(State(state): State<Arc<FederateAdmin>>) -> Response {
     let unsynced = state.controller.unsynced();
     if unsynced.is_empty() {
         return "ok\n".into_response();
@@ -71,16 +71,16 @@ async fn show_readiness(State(state): State<Arc<AdminState>>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
-async fn show_metrics(State(state): State<Arc<AdminState>>) -> Response {
+async fn show_metrics(State(state): State<Arc<FederateAdmin>>) -> Response {
     let ComputedStatus { status, .. } = state.latest_status().await;
     signpost_admin::metrics_response(compute(move || state.metrics.text(&status)).await)
 }
 
-async fn show_status(State(state): State<Arc<AdminState>>) -> Response {
+async fn show_status(State(state): State<Arc<FederateAdmin>>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], state.latest_status().await.json).into_response()
 }
 
-impl AdminState {
+impl FederateAdmin {
     async fn latest_status(&self) -> ComputedStatus {
         let mut latest = self.latest.lock().await;
         if let Some((at, status)) = &*latest
@@ -132,7 +132,7 @@ mod tests {
             secret_namespace: "signpost-clusters".to_owned(),
             dead_after: DEADLINE,
         };
-        let metrics = Metrics::new();
+        let metrics = FederateMetrics::new();
         let controller = Arc::new(SharedController::new(settings, mpsc::channel(1).0, Arc::clone(&metrics)));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -140,7 +140,7 @@ mod tests {
         let main = Builder::new_current_thread().build().unwrap();
         let liveness = Liveness::of(main.handle());
         let state =
-            AdminState { controller: Arc::clone(&controller), metrics, liveness, hosts, latest: Mutex::default() };
+            FederateAdmin { controller: Arc::clone(&controller), metrics, liveness, hosts, latest: Mutex::default() };
         let _end = start(listener, state, CancellationToken::new()).unwrap();
 
         let (mut slow, mut ready) = (None, String::new());

@@ -11,13 +11,14 @@ use std::time::Duration;
 use kube::Client;
 use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
+use signpost_kube::BuiltRequest;
 
 use self::failure::{Operation, classify};
 use crate::model::{
-    FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Kind, ObjectKey, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION,
+    FEDERATION_LABEL, FIELD_MANAGER, FINALIZER, IntoJson, Kind, ObjectRef, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION,
     is_final,
 };
-use crate::request::{Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Request, Response};
+use crate::request::{ApiCall, Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Response};
 use crate::template::{adoption_patch, release_patch, scale_patch};
 
 /// Time limit of [`ApiServer::execute`].
@@ -51,11 +52,11 @@ impl ApiServer {
     /// Sends the request and returns its result after at most [`REQUEST_TIMEOUT`].
     ///
     /// A request that failed with [`Failure::Unreachable`] may have changed the object.
-    pub async fn execute(&self, key: &ObjectKey, request: &Request) -> Result<Response, Failure> {
+    pub async fn execute(&self, key: &ObjectRef, request: &ApiCall) -> Result<Response, Failure> {
         let result = async {
             match request {
-                Request::Member(request) => self.execute_in_member(key, request).await,
-                Request::Federation(request) => self.execute_in_federation(key, request).await,
+                ApiCall::Member(request) => self.execute_in_member(key, request).await,
+                ApiCall::Federation(request) => self.execute_in_federation(key, request).await,
             }
         };
         tokio::time::timeout(REQUEST_TIMEOUT, result)
@@ -63,7 +64,7 @@ impl ApiServer {
             .unwrap_or_else(|_| Err(Failure::Unreachable(format!("no response within {REQUEST_TIMEOUT:?}"))))
     }
 
-    async fn execute_in_member(&self, key: &ObjectKey, request: &MemberRequest) -> Result<Response, Failure> {
+    async fn execute_in_member(&self, key: &ObjectRef, request: &MemberRequest) -> Result<Response, Failure> {
         match request {
             MemberRequest::Create { object } => self.create(key, object).await,
             MemberRequest::Update { object } => self.apply(key, object, true).await.map(stored).map_err(change_failure),
@@ -87,7 +88,7 @@ impl ApiServer {
         }
     }
 
-    async fn execute_in_federation(&self, key: &ObjectKey, request: &FederationRequest) -> Result<Response, Failure> {
+    async fn execute_in_federation(&self, key: &ObjectRef, request: &FederationRequest) -> Result<Response, Failure> {
         match request {
             FederationRequest::SetMetadata { precondition, finalizers, annotations } => {
                 if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
@@ -105,7 +106,7 @@ impl ApiServer {
                 require(&mut patch, precondition);
                 self.merge_status(key, &patch).await.map(stored).map_err(change_failure)
             }
-            FederationRequest::Store { object } => match ObjectKey::of(Kind::ConfigMap, &object.into_json()) {
+            FederationRequest::Store { object } => match ObjectRef::of(Kind::ConfigMap, &object.into_json()) {
                 Some(record) => self.store(&record, object).await,
                 None => Err(Failure::Rejected { reason: FailureReason::Invalid, message: "no name".to_string() }),
             },
@@ -114,7 +115,7 @@ impl ApiServer {
     }
 
     /// Creates an object in a member, or takes back one that this federation has left there.
-    async fn create(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
+    async fn create(&self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
         let result = self.apply(key, object, false).await.map(stored).map_err(|e| classify(&e, Operation::Create));
         if result != Err(Failure::Exists) || !key.kind.is_definition() && key.kind != Kind::StatefulSet {
             return result;
@@ -139,7 +140,7 @@ impl ApiServer {
     }
 
     /// Deletes `existing` but nothing that it owns. Returns the failure after which the controller creates its own object.
-    async fn make_room(&self, key: &ObjectKey, existing: &Value) -> Failure {
+    async fn make_room(&self, key: &ObjectRef, existing: &Value) -> Failure {
         let [uid, resource_version] =
             ["uid", "resourceVersion"].map(|field| existing["metadata"][field].as_str().map(str::to_owned));
         let parameters = DeleteParams::orphan().preconditions(Preconditions { uid, resource_version });
@@ -148,7 +149,7 @@ impl ApiServer {
 
     /// Takes over an object that already exists in a member cluster: marks it as the federation's copy and writes `object`
     /// to it. Fails with [`Failure::Stale`] if someone else changes the object between the read and the write.
-    async fn adopt(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
+    async fn adopt(&self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
         let mut existing = self.get(key).await.map_err(change_failure)?;
         let metadata = &existing["metadata"];
         if !metadata["deletionTimestamp"].is_null() {
@@ -187,7 +188,7 @@ impl ApiServer {
 
     async fn release(
         &self,
-        key: &ObjectKey,
+        key: &ObjectRef,
         precondition: &Precondition,
         may_return: bool,
     ) -> Result<Response, Failure> {
@@ -202,7 +203,7 @@ impl ApiServer {
 
     /// Deletes the object with the propagation policy `Background`, so that its dependents are deleted too. The default
     /// policy of ReplicationControllers would keep their pods.
-    async fn delete(&self, key: &ObjectKey, precondition: Option<&Precondition>) -> Result<Response, Failure> {
+    async fn delete(&self, key: &ObjectRef, precondition: Option<&Precondition>) -> Result<Response, Failure> {
         let mut parameters = DeleteParams::background();
         parameters.preconditions = precondition.map(|precondition| Preconditions {
             uid: Some(precondition.uid.to_string()),
@@ -218,13 +219,13 @@ impl ApiServer {
     }
 
     /// Creates or replaces an object in which the controller keeps its own state. Creates a missing namespace, too.
-    async fn store(&self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
+    async fn store(&self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
         let create_failure = |error| classify(&error, Operation::Create);
         let result = self.apply(key, object, true).await.map_err(create_failure);
         if result != Err(Failure::NoNamespace) {
             return result.map(stored);
         }
-        let namespace = ObjectKey::namespace(&key.namespace);
+        let namespace = ObjectRef::namespace(&key.namespace);
         let content = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": *key.namespace}});
         self.apply(&namespace, &content, true).await.map_err(create_failure)?;
         self.apply(key, object, true).await.map(stored).map_err(create_failure)
@@ -244,22 +245,22 @@ impl ApiServer {
         Ok(u32::try_from(count).unwrap_or(u32::MAX))
     }
 
-    async fn get(&self, key: &ObjectKey) -> Result<Value, kube::Error> {
+    async fn get(&self, key: &ObjectRef) -> Result<Value, kube::Error> {
         self.send(objects(key).get(&key.name, &GetParams::default())).await
     }
 
     /// Sends a server-side apply. `force` takes over fields that other managers own.
-    async fn apply(&self, key: &ObjectKey, object: &Value, force: bool) -> Result<Value, kube::Error> {
+    async fn apply(&self, key: &ObjectRef, object: &Value, force: bool) -> Result<Value, kube::Error> {
         let parameters = PatchParams { force, ..PatchParams::apply(FIELD_MANAGER) };
         self.send(objects(key).patch(&key.name, &parameters, &Patch::Apply(object))).await
     }
 
     /// Sends a JSON merge patch (RFC 7396).
-    async fn merge(&self, key: &ObjectKey, patch: &Value) -> Result<Value, kube::Error> {
+    async fn merge(&self, key: &ObjectRef, patch: &Value) -> Result<Value, kube::Error> {
         self.send(objects(key).patch(&key.name, &merge_parameters(), &Patch::Merge(patch))).await
     }
 
-    async fn merge_status(&self, key: &ObjectKey, patch: &Value) -> Result<Value, kube::Error> {
+    async fn merge_status(&self, key: &ObjectRef, patch: &Value) -> Result<Value, kube::Error> {
         self.send(objects(key).patch_subresource("status", &key.name, &merge_parameters(), &Patch::Merge(patch))).await
     }
 
@@ -278,10 +279,8 @@ impl ApiServer {
     }
 }
 
-type BuiltRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
-
 /// Returns a builder for requests to the objects of the same kind and namespace.
-fn objects(key: &ObjectKey) -> kube::core::Request {
+fn objects(key: &ObjectRef) -> kube::core::Request {
     resource(key.kind.api_version(), &key.namespace, key.kind.plural())
 }
 

@@ -13,7 +13,7 @@ use signpost_kube::{KnownVersion, root_cause};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::shared::SharedController;
-use crate::controller::Event;
+use crate::controller::Observation;
 use crate::model::{ClusterName, Revision};
 use crate::request::Target;
 
@@ -74,7 +74,7 @@ impl Contacts {
 
 /// Result of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Probe {
+enum ApiProbe {
     Failed,
     /// The API server responded, with its current `resourceVersion`, or with `None` if it refused the request.
     Succeeded(Option<Revision>),
@@ -82,7 +82,7 @@ enum Probe {
 
 /// Conclusions from one probe of an API server: whether its reachability changed, and whether to restart its watches.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Finding {
+struct Conclusion {
     /// New reachability, if it has changed.
     is_reachable: Option<bool>,
     /// True if the watches of this API server must restart and list all objects again.
@@ -106,16 +106,16 @@ impl History {
     /// A lower `resourceVersion` than before means a restored etcd, and requires new lists. They are also required after
     /// the API server was unreachable, because old connections may be dead, and because a restored API server can exceed
     /// the old version within seconds.
-    fn add(&mut self, now: Instant, probe: Probe) -> Finding {
-        let mut finding = Finding::default();
+    fn add(&mut self, now: Instant, probe: ApiProbe) -> Conclusion {
+        let mut finding = Conclusion::default();
         let is_reachable = match probe {
-            Probe::Failed => {
+            ApiProbe::Failed => {
                 if now - self.last_success < UNREACHABLE_AFTER {
                     return finding;
                 }
                 false
             }
-            Probe::Succeeded(revision) => {
+            ApiProbe::Succeeded(revision) => {
                 finding.is_restart = self.is_reachable == Some(false);
                 if let Some(version) = revision.map(|revision| revision.to_string()) {
                     finding.is_restart |= self.version.check(&version).is_err();
@@ -147,14 +147,14 @@ pub async fn run(
     loop {
         let (probe, error) = match timeout(PROBE_TIMEOUT, api.list_metadata(&first)).await {
             Ok(Ok(list)) => {
-                (Probe::Succeeded(list.metadata.resource_version.and_then(|text| text.parse().ok())), String::new())
+                (ApiProbe::Succeeded(list.metadata.resource_version.and_then(|text| text.parse().ok())), String::new())
             }
             // Proxies return 5xx if the API server is gone.
-            Ok(Err(Error::Api(status))) if status.code < 500 => (Probe::Succeeded(None), String::new()),
-            Ok(Err(error)) => (Probe::Failed, root_cause(&error)),
-            Err(_) => (Probe::Failed, format!("no response within {PROBE_TIMEOUT:?}")),
+            Ok(Err(Error::Api(status))) if status.code < 500 => (ApiProbe::Succeeded(None), String::new()),
+            Ok(Err(error)) => (ApiProbe::Failed, root_cause(&error)),
+            Err(_) => (ApiProbe::Failed, format!("no response within {PROBE_TIMEOUT:?}")),
         };
-        let is_success = probe != Probe::Failed;
+        let is_success = probe != ApiProbe::Failed;
         if is_success && let Target::Member(cluster) = target {
             contacts.add(cluster);
         }
@@ -167,7 +167,7 @@ pub async fn run(
                 false => tracing::warn!(server, %error, "API server is unreachable"),
             }
             if let Target::Member(cluster) = target {
-                controller.handle(Event::MemberReachable { cluster: cluster.clone(), is_reachable });
+                controller.handle(Observation::MemberReachable { cluster: cluster.clone(), is_reachable });
             }
         }
         if finding.is_restart {
@@ -182,15 +182,15 @@ mod tests {
     use super::*;
 
     /// Adds probes at the given seconds and returns the findings.
-    fn findings(probes: &[(u64, Probe)]) -> Vec<(Option<bool>, bool)> {
+    fn findings(probes: &[(u64, ApiProbe)]) -> Vec<(Option<bool>, bool)> {
         let start = Instant::now();
         let mut history = History::new(start);
         let add = |&(at, probe)| history.add(start + Duration::from_secs(at), probe);
         probes.iter().map(add).map(|finding| (finding.is_reachable, finding.is_restart)).collect()
     }
 
-    fn ok(revision: Revision) -> Probe {
-        Probe::Succeeded(Some(revision))
+    fn ok(revision: Revision) -> ApiProbe {
+        ApiProbe::Succeeded(Some(revision))
     }
 
     #[tokio::test(start_paused = true)]
@@ -207,20 +207,20 @@ mod tests {
 
     #[test]
     fn one_failed_probe_does_not_make_a_member_unreachable() {
-        let probes = [(0, ok(5)), (15, Probe::Failed), (17, ok(5))];
+        let probes = [(0, ok(5)), (15, ApiProbe::Failed), (17, ok(5))];
         assert_eq!(findings(&probes), [(Some(true), false), (None, false), (None, false)]);
     }
 
     #[test]
     fn a_member_that_is_reachable_again_is_listed_again() {
-        let probes = [(0, ok(5)), (15, Probe::Failed), (22, Probe::Failed), (24, Probe::Failed), (30, ok(9))];
+        let probes = [(0, ok(5)), (15, ApiProbe::Failed), (22, ApiProbe::Failed), (24, ApiProbe::Failed), (30, ok(9))];
         let expected = [(Some(true), false), (None, false), (Some(false), false), (None, false), (Some(true), true)];
         assert_eq!(findings(&probes), expected);
     }
 
     #[test]
     fn a_member_that_was_never_reached_becomes_unreachable() {
-        let probes = [(5, Probe::Failed), (21, Probe::Failed)];
+        let probes = [(5, ApiProbe::Failed), (21, ApiProbe::Failed)];
         assert_eq!(findings(&probes), [(None, false), (Some(false), false)]);
     }
 
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_refused_probe_is_a_contact() {
-        let probes = [(0, ok(500)), (30, Probe::Succeeded(None)), (40, ok(501))];
+        let probes = [(0, ok(500)), (30, ApiProbe::Succeeded(None)), (40, ok(501))];
         assert_eq!(findings(&probes), [(Some(true), false), (None, false), (None, false)]);
     }
 }

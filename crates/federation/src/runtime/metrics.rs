@@ -8,7 +8,7 @@ use signpost_admin::{MetricsText, encode_metrics};
 use signpost_core::metrics::{Distribution, Scrape};
 
 use crate::controller::FederationStatus;
-use crate::request::{Failure, FederationRequest, MemberRequest, Request, Response, Target, server_name};
+use crate::request::{ApiCall, Failure, FederationRequest, MemberRequest, Response, Target, server_name};
 
 /// Maximum number of distinct values of the metric label `reason`. Further reasons are counted as `Other`.
 const MAX_REASONS: usize = 32;
@@ -16,7 +16,7 @@ const MAX_REASONS: usize = 32;
 const DURATION_BUCKETS: [u64; 9] = [5, 20, 50, 100, 250, 1_000, 2_500, 10_000, 30_000];
 
 /// Counters of this process. Gauges are computed from the state of the controller on every scrape.
-pub struct Metrics(Mutex<ProcessCounts>);
+pub struct FederateMetrics(Mutex<ProcessCounts>);
 
 #[derive(Default)]
 struct ProcessCounts {
@@ -41,15 +41,15 @@ pub enum EventResult {
     Dropped,
 }
 
-impl Metrics {
-    pub fn new() -> Arc<Metrics> {
-        Arc::new(Metrics(Mutex::default()))
+impl FederateMetrics {
+    pub fn new() -> Arc<FederateMetrics> {
+        Arc::new(FederateMetrics(Mutex::default()))
     }
 
     pub fn count_request(
         &self,
         target: &Target,
-        request: &Request,
+        request: &ApiCall,
         result: &Result<Response, Failure>,
         duration: Duration,
     ) {
@@ -166,21 +166,21 @@ fn count_problems(status: &FederationStatus) -> Vec<(&str, u64)> {
     counts.into_iter().collect()
 }
 
-fn verb(request: &Request) -> &'static str {
+fn verb(request: &ApiCall) -> &'static str {
     match request {
-        Request::Member(MemberRequest::Create { .. }) => "create",
-        Request::Member(MemberRequest::Update { .. }) => "update",
-        Request::Member(MemberRequest::Scale { .. }) => "scale",
-        Request::Member(MemberRequest::Adopt { .. }) => "adopt",
-        Request::Member(MemberRequest::Delete { .. }) => "delete",
-        Request::Member(MemberRequest::Release { .. }) => "release",
-        Request::Member(MemberRequest::CountUnschedulable { .. }) => "count_unschedulable",
-        Request::Member(MemberRequest::FindData { .. }) => "find_data",
-        Request::Member(MemberRequest::FindForeignObjects) => "find_foreign_objects",
-        Request::Federation(FederationRequest::SetMetadata { .. }) => "set_metadata",
-        Request::Federation(FederationRequest::SetStatus { .. }) => "set_status",
-        Request::Federation(FederationRequest::Store { .. }) => "store",
-        Request::Federation(FederationRequest::Forget) => "forget",
+        ApiCall::Member(MemberRequest::Create { .. }) => "create",
+        ApiCall::Member(MemberRequest::Update { .. }) => "update",
+        ApiCall::Member(MemberRequest::Scale { .. }) => "scale",
+        ApiCall::Member(MemberRequest::Adopt { .. }) => "adopt",
+        ApiCall::Member(MemberRequest::Delete { .. }) => "delete",
+        ApiCall::Member(MemberRequest::Release { .. }) => "release",
+        ApiCall::Member(MemberRequest::CountUnschedulable { .. }) => "count_unschedulable",
+        ApiCall::Member(MemberRequest::FindData { .. }) => "find_data",
+        ApiCall::Member(MemberRequest::FindForeignObjects) => "find_foreign_objects",
+        ApiCall::Federation(FederationRequest::SetMetadata { .. }) => "set_metadata",
+        ApiCall::Federation(FederationRequest::SetStatus { .. }) => "set_status",
+        ApiCall::Federation(FederationRequest::Store { .. }) => "store",
+        ApiCall::Federation(FederationRequest::Forget) => "forget",
     }
 }
 
@@ -201,7 +201,7 @@ fn result_name(result: &Result<Response, Failure>) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::{ClusterStatus, ObjectStatus};
+    use crate::controller::{MemberSummary, ObjectStatus};
 
     fn status(reasons: impl Iterator<Item = String>) -> FederationStatus {
         let object = ObjectStatus {
@@ -210,7 +210,7 @@ mod tests {
             name: "cart".to_owned(),
             clusters: reasons.map(|reason| ("east".to_owned(), reason)).collect(),
         };
-        let cluster = ClusterStatus {
+        let cluster = MemberSummary {
             name: "east".to_owned(),
             is_synced: true,
             is_reachable: true,
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn gauges_show_the_state_of_the_controller() {
         let states = ["synced", "AlreadyExists: the Service exists", "AlreadyExists", "pending"];
-        let text = Metrics::new().text(&status(states.map(str::to_owned).into_iter())).unwrap();
+        let text = FederateMetrics::new().text(&status(states.map(str::to_owned).into_iter())).unwrap();
         for line in [
             "signpost_federate_leader 1",
             "signpost_federate_paused 0",
@@ -255,8 +255,8 @@ mod tests {
 
     #[test]
     fn counters_of_a_removed_cluster_disappear() {
-        let (metrics, status) = (Metrics::new(), status(std::iter::empty()));
-        let request = Request::Member(MemberRequest::FindForeignObjects);
+        let (metrics, status) = (FederateMetrics::new(), status(std::iter::empty()));
+        let request = ApiCall::Member(MemberRequest::FindForeignObjects);
         for cluster in ["east", "west"] {
             let target = Target::Member(cluster.into());
             metrics.count_request(&target, &request, &Err(Failure::Throttled), Duration::from_millis(7));

@@ -50,14 +50,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::admin::AdminState;
+use self::admin::FederateAdmin;
 use self::api::ApiServer;
 pub use self::client::{Member, connect};
 use self::contact::Contacts;
 pub use self::discovery::discover;
 pub use self::error::RunError;
-use self::metrics::Metrics;
-pub use self::plan::{Plan, UnreadableMember, plan};
+use self::metrics::FederateMetrics;
+pub use self::plan::{FederationPlan, UnreadableMember, plan};
 pub use self::settings::ProcessSettings;
 use self::shared::SharedController;
 use crate::model::ClusterName;
@@ -77,7 +77,7 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<(), RunError> {
     settings.check()?;
-    let metrics = Metrics::new();
+    let metrics = FederateMetrics::new();
     let (user_events, event_queue) = mpsc::channel(user_events::MAX_QUEUED);
     let controller = Arc::new(SharedController::new(settings.federation.clone(), user_events, Arc::clone(&metrics)));
     let mut runtime = Runtime {
@@ -116,7 +116,7 @@ pub async fn run(
 struct Runtime {
     settings: Arc<ProcessSettings>,
     controller: Arc<SharedController>,
-    metrics: Arc<Metrics>,
+    metrics: Arc<FederateMetrics>,
     contacts: Arc<Contacts>,
     /// For each running member cluster: its `Member::client_version`, and the token that stops its tasks.
     members: BTreeMap<ClusterName, (u64, CancellationToken)>,
@@ -132,7 +132,7 @@ impl Runtime {
     fn start_admin(&mut self) -> Result<(), RunError> {
         let Some(address) = self.settings.admin else { return Ok(()) };
         let failed = |error| RunError::Listen { address, error };
-        let state = AdminState {
+        let state = FederateAdmin {
             controller: Arc::clone(&self.controller),
             metrics: Arc::clone(&self.metrics),
             liveness: Liveness::of(&Handle::current()),

@@ -15,10 +15,10 @@ use super::discovery::{self, for_each_kind};
 use super::selection::{Listed, ObjectChange, ObjectSelection};
 use super::shared::SharedController;
 use crate::controller::{
-    CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Event, Settings,
+    CLUSTER_KINDS_ANNOTATION, CONFIGURATION_KINDS_ANNOTATION, CONFIRMATION_ANNOTATION, Observation, Settings,
 };
 use crate::federated::FederatedObject;
-use crate::model::{ClusterName, Json, Kind, MemberObject, ObjectKey};
+use crate::model::{ClusterName, Json, Kind, MemberObject, ObjectRef};
 use crate::read::{read_federated, read_member};
 use crate::request::{Target, server_name};
 
@@ -40,7 +40,7 @@ pub async fn run(
                 contact::run(target, client.kube.clone(), controller, contacts, || controller.restart_federation());
             let kinds = watch::Sender::new(BTreeSet::new());
             let discovery =
-                discovery::run(&client.kube, &kinds, |kinds| controller.handle(Event::KindsDiscovered(kinds)));
+                discovery::run(&client.kube, &kinds, |kinds| controller.handle(Observation::KindsDiscovered(kinds)));
             let watches = for_each_kind(kinds.subscribe(), |kind| watch_federated(&client, kind, settings, controller));
             let records = watch_records(&client, settings, controller);
             join5(probes, discovery, watches, records, watch_own_namespace(&client, settings, controller)).await;
@@ -63,17 +63,17 @@ async fn watch_federated(client: &CheckedClient, kind: Kind, settings: &Settings
     let watch = source.watch(server_name(&Target::Federation), controller.federation_restart(), read, emit);
     let time_limit = async {
         sleep(FIRST_LIST_TIME).await;
-        controller.handle(Event::ListOverdue(kind));
+        controller.handle(Observation::ListOverdue(kind));
     };
     join(watch, time_limit).await;
 }
 
 /// Converts a change in the federation API into a controller event. Returns `None` if the list of `kind` is refused.
-pub fn federated_event(kind: Kind, change: ObjectChange<FederatedObject>) -> Option<Event> {
+pub fn federated_event(kind: Kind, change: ObjectChange<FederatedObject>) -> Option<Observation> {
     Some(match change {
-        ObjectChange::Listed(Listed { revision, objects }) => Event::FederatedListed { kind, revision, objects },
-        ObjectChange::Stored(object) => Event::FederatedStored(Box::new(object)),
-        ObjectChange::Removed(key, uid) => Event::FederatedRemoved { key, uid },
+        ObjectChange::Listed(Listed { revision, objects }) => Observation::FederatedListed { kind, revision, objects },
+        ObjectChange::Stored(object) => Observation::FederatedStored(Box::new(object)),
+        ObjectChange::Removed(key, uid) => Observation::FederatedRemoved { key, uid },
         ObjectChange::Refused(_) => return None,
     })
 }
@@ -93,19 +93,19 @@ async fn watch_member(
         .await;
 }
 
-pub fn member_event(cluster: ClusterName, kind: Kind, change: ObjectChange<MemberObject>) -> Event {
+pub fn member_event(cluster: ClusterName, kind: Kind, change: ObjectChange<MemberObject>) -> Observation {
     match change {
-        ObjectChange::Listed(list) => Event::MemberListed { cluster, kind, objects: list.objects },
-        ObjectChange::Stored(object) => Event::MemberStored { cluster, object },
-        ObjectChange::Removed(key, uid) => Event::MemberRemoved { cluster, key, uid },
-        ObjectChange::Refused(refusal) => Event::MemberRefused { cluster, kind, refusal },
+        ObjectChange::Listed(list) => Observation::MemberListed { cluster, kind, objects: list.objects },
+        ObjectChange::Stored(object) => Observation::MemberStored { cluster, object },
+        ObjectChange::Removed(key, uid) => Observation::MemberRemoved { cluster, key, uid },
+        ObjectChange::Refused(refusal) => Observation::MemberRefused { cluster, kind, refusal },
     }
 }
 
 /// Watches the ConfigMaps that store the controller's state. After each change, passes all of them to the controller.
 async fn watch_records(client: &CheckedClient, settings: &Settings, controller: &SharedController) {
     let mut records = BTreeMap::new();
-    let read = |object: Json<'_>| Some((ObjectKey::of(Kind::ConfigMap, &object)?, Value::from(object)));
+    let read = |object: Json<'_>| Some((ObjectRef::of(Kind::ConfigMap, &object)?, Value::from(object)));
     let emit = |change| {
         match change {
             ObjectChange::Listed(list) => records = list.objects.into_iter().collect(),
@@ -113,7 +113,7 @@ async fn watch_records(client: &CheckedClient, settings: &Settings, controller: 
             ObjectChange::Removed(key, _) => _ = records.remove(&key),
             ObjectChange::Refused(_) => return,
         }
-        controller.handle(Event::RecordsListed(records.values().cloned().collect()));
+        controller.handle(Observation::RecordsListed(records.values().cloned().collect()));
     };
     ObjectSelection::records(client.clone(), &settings.namespace)
         .watch(server_name(&Target::Federation), controller.federation_restart(), read, emit)
@@ -138,12 +138,12 @@ async fn watch_own_namespace(client: &CheckedClient, settings: &Settings, contro
 }
 
 /// Returns the events for the annotations of the controller's Namespace, which is `null` if it does not exist.
-pub fn own_namespace_events(namespace: &Value) -> [Event; 3] {
+pub fn own_namespace_events(namespace: &Value) -> [Observation; 3] {
     let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str().unwrap_or_default();
     let list = |name| annotation(name).split(',').map(|entry| entry.trim().to_owned()).collect();
     [
-        Event::ClusterKindsListed(list(CLUSTER_KINDS_ANNOTATION)),
-        Event::ConfigurationKindsListed(list(CONFIGURATION_KINDS_ANNOTATION)),
-        Event::RestoreConfirmed(annotation(CONFIRMATION_ANNOTATION).trim().parse().unwrap_or_default()),
+        Observation::ClusterKindsListed(list(CLUSTER_KINDS_ANNOTATION)),
+        Observation::ConfigurationKindsListed(list(CONFIGURATION_KINDS_ANNOTATION)),
+        Observation::RestoreConfirmed(annotation(CONFIRMATION_ANNOTATION).trim().parse().unwrap_or_default()),
     ]
 }

@@ -13,7 +13,7 @@ use super::discovery::discover;
 use super::error::RunError;
 use super::observe::{federated_event, member_event, own_namespace_events};
 use super::selection::{ObjectChange, ObjectSelection, refusal};
-use crate::controller::{Controller, Event, PlannedChange, Settings};
+use crate::controller::{Controller, Observation, PlannedChange, Settings};
 use crate::model::{ClusterName, Json, Kind};
 use crate::read::{read_federated, read_member};
 
@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Changes that [`run`](super::run) would make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Plan {
+pub struct FederationPlan {
     pub changes: Vec<PlannedChange>,
     /// Member clusters that could not be read, so that the plan lacks their changes.
     pub unreadable: Vec<UnreadableMember>,
@@ -36,12 +36,16 @@ pub struct UnreadableMember {
 }
 
 /// Reads the federation API and all members once, and returns the changes that [`run`](super::run) would make.
-pub async fn plan(settings: &Settings, federation: CheckedClient, members: Vec<Member>) -> Result<Plan, RunError> {
+pub async fn plan(
+    settings: &Settings,
+    federation: CheckedClient,
+    members: Vec<Member>,
+) -> Result<FederationPlan, RunError> {
     let now = jiff::Timestamp::now();
     let mut controller = Controller::new(settings.clone());
     controller.set_clusters(now, members.iter().map(|member| (member.name.clone(), member.labels.clone())).collect());
     let kinds = discover(&federation.kube).await.map_err(RunError::Unreadable)?;
-    controller.handle(now, Event::KindsDiscovered(kinds.clone()));
+    controller.handle(now, Observation::KindsDiscovered(kinds.clone()));
     for event in
         within(READ_TIMEOUT, read_federation(&federation, &kinds, settings)).await.map_err(RunError::Unreadable)?
     {
@@ -56,17 +60,17 @@ pub async fn plan(settings: &Settings, federation: CheckedClient, members: Vec<M
             Ok(events) => events.into_iter().for_each(|event| controller.handle(now, event)),
             Err(error) => unreadable.push(UnreadableMember { cluster: cluster.to_string(), error }),
         }
-        controller.handle(now, Event::MemberReachable { cluster, is_reachable });
+        controller.handle(now, Observation::MemberReachable { cluster, is_reachable });
     }
     controller.set_leader(true);
-    Ok(Plan { changes: controller.plan(now), unreadable })
+    Ok(FederationPlan { changes: controller.plan(now), unreadable })
 }
 
 async fn read_federation(
     client: &CheckedClient,
     kinds: &BTreeSet<Kind>,
     settings: &Settings,
-) -> Result<Vec<Event>, ApiError> {
+) -> Result<Vec<Observation>, ApiError> {
     let read = async |kind: &Kind| {
         let read = |object: Json<'_>| read_federated(*kind, object, &settings.own_namespaces());
         let list = ObjectSelection::all(client.clone(), *kind).list(read).await?;
@@ -77,14 +81,14 @@ async fn read_federation(
     let records = ObjectSelection::records(client.clone(), &settings.namespace).list(whole).await?;
     let namespace = ObjectSelection::namespace(client.clone(), &settings.namespace).list(whole).await?;
     let annotations = own_namespace_events(namespace.objects.first().unwrap_or(&Value::Null));
-    Ok(annotations.into_iter().chain(objects).chain([Event::RecordsListed(records.objects)]).collect())
+    Ok(annotations.into_iter().chain(objects).chain([Observation::RecordsListed(records.objects)]).collect())
 }
 
 async fn read_events(
     member: &Member,
     kinds: &BTreeSet<Kind>,
     settings: &Settings,
-) -> (ClusterName, Result<Vec<Event>, String>) {
+) -> (ClusterName, Result<Vec<Observation>, String>) {
     let read = async |kind: Kind| {
         let source = ObjectSelection::member(member.client.clone(), kind, &settings.federation);
         let change = match source.list(|object: Json<'_>| read_member(kind, object)).await {

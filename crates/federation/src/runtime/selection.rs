@@ -9,7 +9,7 @@ use signpost_kube::{
 };
 use tokio::sync::watch;
 
-use crate::model::{FEDERATION_LABEL, Json, Kind, ObjectKey, RECORD_LABEL, Revision};
+use crate::model::{FEDERATION_LABEL, Json, Kind, ObjectRef, RECORD_LABEL, Revision};
 use crate::request::Refusal;
 
 /// Number of responses such as 429 or 500 that are not logged. They never end if a kind's conversion webhook is broken.
@@ -36,7 +36,7 @@ pub enum ObjectChange<T> {
     Listed(Listed<T>),
     Stored(T),
     /// The object with this UID was deleted, or is no longer relevant.
-    Removed(ObjectKey, Arc<str>),
+    Removed(ObjectRef, Arc<str>),
     /// The API server refuses to list or watch the objects.
     Refused(Refusal),
 }
@@ -171,7 +171,7 @@ impl<T, R: Fn(Json<'_>) -> Option<T>, E: FnMut(ObjectChange<T>)> ReflectorStore 
 
     async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError> {
         if let (Some(ObjectName { name, namespace }), Some(uid)) = (object.name(), object.uid()) {
-            self.emit(ObjectChange::Removed(ObjectKey::new(self.selection.kind, &namespace, &name), uid.into()));
+            self.emit(ObjectChange::Removed(ObjectRef::new(self.selection.kind, &namespace, &name), uid.into()));
         }
         Ok(())
     }

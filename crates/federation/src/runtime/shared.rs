@@ -9,10 +9,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::clock::Clock;
-use super::metrics::{EventResult, Metrics};
-use crate::controller::{Controller, Event, FederationStatus, Settings};
-use crate::model::{Balancer, ClusterLabels, ClusterName, Kind, ObjectKey};
-use crate::request::{Failure, Request, Response, Target, UserEvent};
+use super::metrics::{EventResult, FederateMetrics};
+use crate::controller::{Controller, FederationStatus, Observation, Settings};
+use crate::model::{Balancer, ClusterLabels, ClusterName, Kind, ObjectRef};
+use crate::request::{ApiCall, Failure, Response, Target, UserEvent};
 
 /// Name under which [`SharedController::unsynced`] lists the watch of the controller's own ConfigMaps.
 const RECORDS: &str = "records";
@@ -42,7 +42,7 @@ pub struct SharedController {
     /// Copy of [`Controller::watched_kinds`].
     watched_kinds: watch::Sender<BTreeSet<Kind>>,
     user_events: mpsc::Sender<UserEvent>,
-    metrics: Arc<Metrics>,
+    metrics: Arc<FederateMetrics>,
 }
 
 struct State {
@@ -53,7 +53,7 @@ struct State {
 
 /// Next step for the worker that sends the controller's requests to one API server.
 pub enum Work {
-    Request(ObjectKey, Request),
+    Request(ObjectRef, ApiCall),
     /// No request was found yet, but the controller has more objects to examine. The worker should ask again at once.
     Continue,
     /// There is no request to send. The worker waits for a change of the controller, but at most for this time, if any.
@@ -62,7 +62,11 @@ pub enum Work {
 
 impl SharedController {
     /// Creates the controller. It queues Kubernetes Events in `user_events`, and drops them while that channel is full.
-    pub fn new(settings: Settings, user_events: mpsc::Sender<UserEvent>, metrics: Arc<Metrics>) -> SharedController {
+    pub fn new(
+        settings: Settings,
+        user_events: mpsc::Sender<UserEvent>,
+        metrics: Arc<FederateMetrics>,
+    ) -> SharedController {
         let state = State { controller: Controller::new(settings), leader_until: None };
         SharedController {
             clock: Clock::start(),
@@ -104,24 +108,24 @@ impl SharedController {
         self.change(|state| state.controller.set_clusters(self.clock.now(), clusters));
     }
 
-    pub fn handle(&self, event: Event) {
+    pub fn handle(&self, event: Observation) {
         self.change(|state| {
             let list = match &event {
-                Event::FederatedListed { kind, .. } => Kind::KNOWN.contains(kind).then(|| kind.name()),
-                Event::RecordsListed(_) => Some(RECORDS),
-                Event::RestoreConfirmed(_) => Some(CONFIRMATION),
-                Event::KindsDiscovered(_)
-                | Event::ListOverdue(_)
-                | Event::ClusterKindsListed(_)
-                | Event::ConfigurationKindsListed(_)
-                | Event::FederatedStored(_)
-                | Event::FederatedRemoved { .. }
-                | Event::MemberRefused { .. }
-                | Event::MemberListed { .. }
-                | Event::MemberStored { .. }
-                | Event::MemberRemoved { .. }
-                | Event::MemberReachable { .. }
-                | Event::MemberDead { .. } => None,
+                Observation::FederatedListed { kind, .. } => Kind::KNOWN.contains(kind).then(|| kind.name()),
+                Observation::RecordsListed(_) => Some(RECORDS),
+                Observation::RestoreConfirmed(_) => Some(CONFIRMATION),
+                Observation::KindsDiscovered(_)
+                | Observation::ListOverdue(_)
+                | Observation::ClusterKindsListed(_)
+                | Observation::ConfigurationKindsListed(_)
+                | Observation::FederatedStored(_)
+                | Observation::FederatedRemoved { .. }
+                | Observation::MemberRefused { .. }
+                | Observation::MemberListed { .. }
+                | Observation::MemberStored { .. }
+                | Observation::MemberRemoved { .. }
+                | Observation::MemberReachable { .. }
+                | Observation::MemberDead { .. } => None,
             };
             state.controller.handle(self.clock.now(), event);
             if let Some(list) = list {
@@ -130,7 +134,7 @@ impl SharedController {
         });
     }
 
-    pub fn finish(&self, target: &Target, key: &ObjectKey, result: Result<Response, Failure>) {
+    pub fn finish(&self, target: &Target, key: &ObjectRef, result: Result<Response, Failure>) {
         self.change(|state| state.controller.finish(self.clock.now(), target, key, result));
     }
 

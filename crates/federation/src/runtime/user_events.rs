@@ -11,7 +11,7 @@ use kube::api::{Api, PostParams};
 use tokio::sync::mpsc;
 
 use super::client::within;
-use super::metrics::{EventResult, Metrics};
+use super::metrics::{EventResult, FederateMetrics};
 use crate::model::FIELD_MANAGER;
 use crate::request::UserEvent;
 
@@ -25,7 +25,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// `kube::runtime::events::Recorder` is not used. It merges Events of the same reason and keeps only the first
 /// message, but the messages name different clusters.
-pub async fn run(client: Client, identity: &str, mut events: mpsc::Receiver<UserEvent>, metrics: Arc<Metrics>) {
+pub async fn run(client: Client, identity: &str, mut events: mpsc::Receiver<UserEvent>, metrics: Arc<FederateMetrics>) {
     let mut is_failing = false;
     while let Some(event) = events.recv().await {
         let UserEvent { key, reason, message, .. } = &event;

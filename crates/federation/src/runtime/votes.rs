@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::within;
 use super::contact::Contacts;
 use super::shared::SharedController;
-use crate::controller::{Event, Settings};
+use crate::controller::{Observation, Settings};
 use crate::model::FIELD_MANAGER;
 
 /// Name of the Lease whose holder sends requests.
@@ -127,7 +127,7 @@ pub async fn run(
                 true => tracing::warn!(%cluster, "the majority of the instances considers the cluster dead"),
                 false => tracing::info!(%cluster, "the cluster is no longer dead"),
             }
-            controller.handle(Event::MemberDead { cluster: cluster.as_str().into(), is_dead });
+            controller.handle(Observation::MemberDead { cluster: cluster.as_str().into(), is_dead });
         }
         dead = now_dead;
         stop.run_until_cancelled(sleep(PUBLISH_INTERVAL)).await;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::api::ApiServer;
-use super::metrics::Metrics;
+use super::metrics::FederateMetrics;
 use super::shared::{SharedController, Work};
 use crate::request::Target;
 
@@ -24,7 +24,7 @@ pub async fn run(
     target: Target,
     api: ApiServer,
     controller: Arc<SharedController>,
-    metrics: Arc<Metrics>,
+    metrics: Arc<FederateMetrics>,
     stop: CancellationToken,
 ) {
     let mut changes = controller.changes();

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::api_server::set_replicas_owner;
 use super::{ACTIVE_TIME, BROKEN, DATABASE, MINUTE, PROGRESS_TIME, SECOND, Simulation, Step, WIDGET};
 use crate::annotations::{ORDER_ANNOTATION, RECORDED_DATA_ANNOTATION, START_EMPTY_ANNOTATION};
-use crate::model::{FEDERATION_LABEL, Kind, ObjectKey};
+use crate::model::{FEDERATION_LABEL, Kind, ObjectRef};
 
 /// Namespaces of the users. `default` exists in all clusters.
 const NAMESPACES: [&str; 3] = ["shop", "blog", "default"];
@@ -14,10 +14,10 @@ const FIRST_USER_PORT: u64 = 29_000;
 
 impl Simulation {
     /// Returns a random key. There are few of them, so that objects with the same name follow each other.
-    fn random_key(&mut self) -> ObjectKey {
+    fn random_key(&mut self) -> ObjectRef {
         let namespace = self.random.choose(&NAMESPACES);
         if self.random.percent(15) && namespace != "default" {
-            return ObjectKey::new(Kind::Namespace, "", namespace);
+            return ObjectRef::new(Kind::Namespace, "", namespace);
         }
         let application = [
             (Kind::Deployment, "web"),
@@ -37,7 +37,7 @@ impl Simulation {
             true => self.random.choose(&application),
             false => (self.random.choose(others), "other"),
         };
-        ObjectKey::new(kind, namespace, name)
+        ObjectRef::new(kind, namespace, name)
     }
 
     /// Lets a user of the federation create, change or delete an object.
@@ -63,7 +63,7 @@ impl Simulation {
                 let object = self.random_object(&key);
                 if self.servers[0].create(&key, object).is_err() {
                     // Only the namespace can be missing.
-                    let namespace = ObjectKey::new(Kind::Namespace, "", &key.namespace);
+                    let namespace = ObjectRef::new(Kind::Namespace, "", &key.namespace);
                     drop(self.servers[0].create(&namespace, json!({})));
                 }
             }
@@ -93,7 +93,7 @@ impl Simulation {
 
     /// Reverses the order of a namespace's clusters. Half of the users accept an empty start, there and after a loss.
     fn change_home(&mut self) {
-        let key = ObjectKey::namespace(self.random.choose(&NAMESPACES));
+        let key = ObjectRef::namespace(self.random.choose(&NAMESPACES));
         let recorded = self.namespace_placement(&key.name).into_iter().flat_map(|one| &one.recorded_order);
         let order: Vec<String> = recorded.rev().cloned().collect();
         let Some(home) = order.first() else { return };
@@ -115,15 +115,15 @@ impl Simulation {
     /// Gives some runs a member that has a database before the federation does.
     pub(super) fn install_local_database(&mut self) {
         if self.random.percent(25) {
-            let key = ObjectKey::new(self.random.choose(&[Kind::StatefulSet, DATABASE]), "blog", "other");
-            for (key, object) in [(ObjectKey::namespace("blog"), json!({})), (key.clone(), self.random_object(&key))] {
+            let key = ObjectRef::new(self.random.choose(&[Kind::StatefulSet, DATABASE]), "blog", "other");
+            for (key, object) in [(ObjectRef::namespace("blog"), json!({})), (key.clone(), self.random_object(&key))] {
                 self.servers[2].create(&key, object).expect("the server is empty");
                 self.rules.record_local_change(2, &key, self.now);
             }
         }
     }
 
-    fn delete_as_user(&mut self, key: &ObjectKey) {
+    fn delete_as_user(&mut self, key: &ObjectRef) {
         if self.random.percent(15) && key.kind != Kind::Namespace {
             // kubectl delete --cascade=orphan
             self.servers[0].change(key, |object| {
@@ -181,7 +181,7 @@ impl Simulation {
         annotations
     }
 
-    fn random_object(&mut self, key: &ObjectKey) -> Value {
+    fn random_object(&mut self, key: &ObjectRef) -> Value {
         let mut object =
             json!({"metadata": {"labels": {"app": "web"}, "annotations": self.random_annotations(key.kind)}});
         set_content(key.kind, &mut object, &format!("v{}", self.random.below(1_000)));
@@ -274,7 +274,7 @@ impl Simulation {
     }
 
     /// Lets an agent in a member restore its value of a field.
-    pub(super) fn restore_field(&mut self, server: usize, key: &ObjectKey) {
+    pub(super) fn restore_field(&mut self, server: usize, key: &ObjectRef) {
         if self.held.contains(&(server, key.clone())) {
             self.servers[server].change(key, |object| set_content(key.kind, object, "held"));
         }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::data::Volumes;
 use super::{BROKEN, MIRROR, NAMESPACE, OTHER_FINALIZER};
 use crate::federated::FederatedObject;
-use crate::model::{FIELD_MANAGER, Kind, MemberObject, ObjectKey, Revision, is_final};
+use crate::model::{FIELD_MANAGER, Kind, MemberObject, ObjectRef, Revision, is_final};
 use crate::read::{read_federated, read_member};
 use crate::request::Failure;
 
@@ -22,7 +22,7 @@ pub struct ApiServer {
     created: u64,
     /// True if admission control rewrites images.
     has_mirror: bool,
-    pub objects: BTreeMap<ObjectKey, Arc<StoredObject>>,
+    pub objects: BTreeMap<ObjectRef, Arc<StoredObject>>,
     /// All changes, for watches.
     pub changes: Vec<Change>,
     pub volumes: Volumes,
@@ -42,7 +42,7 @@ pub struct StoredObject {
 
 #[derive(Debug)]
 pub struct Change {
-    pub key: ObjectKey,
+    pub key: ObjectRef,
     pub before: Option<Arc<StoredObject>>,
     /// `None` if the object was removed.
     pub after: Option<Arc<StoredObject>>,
@@ -52,7 +52,7 @@ pub struct Change {
 #[derive(Debug, Clone, Default)]
 pub struct Backup {
     pub revision: Revision,
-    objects: BTreeMap<ObjectKey, Arc<StoredObject>>,
+    objects: BTreeMap<ObjectRef, Arc<StoredObject>>,
 }
 
 impl StoredObject {
@@ -128,12 +128,12 @@ impl ApiServer {
         let (objects, changes, volumes) = Default::default();
         let mut server = ApiServer { number, revision, created: 0, has_mirror, objects, changes, volumes };
         for name in ["default", NAMESPACE] {
-            server.create(&ObjectKey::new(Kind::Namespace, "", name), json!({})).expect("the server is empty");
+            server.create(&ObjectRef::new(Kind::Namespace, "", name), json!({})).expect("the server is empty");
         }
         server
     }
 
-    pub fn get(&self, key: &ObjectKey) -> Option<&Arc<StoredObject>> {
+    pub fn get(&self, key: &ObjectRef) -> Option<&Arc<StoredObject>> {
         self.objects.get(key)
     }
 
@@ -149,16 +149,16 @@ impl ApiServer {
     }
 
     /// Creates an object for a user. Fails if it exists or its namespace cannot take it.
-    pub fn create(&mut self, key: &ObjectKey, object: Value) -> Result<Arc<StoredObject>, Failure> {
+    pub fn create(&mut self, key: &ObjectRef, object: Value) -> Result<Arc<StoredObject>, Failure> {
         self.insert(key, object, Value::Null)
     }
 
-    fn insert(&mut self, key: &ObjectKey, mut object: Value, applied: Value) -> Result<Arc<StoredObject>, Failure> {
+    fn insert(&mut self, key: &ObjectRef, mut object: Value, applied: Value) -> Result<Arc<StoredObject>, Failure> {
         if self.objects.contains_key(key) {
             return Err(Failure::Exists);
         }
         if key.kind != Kind::Namespace {
-            let namespace = self.get(&ObjectKey::new(Kind::Namespace, "", &key.namespace));
+            let namespace = self.get(&ObjectRef::new(Kind::Namespace, "", &key.namespace));
             if namespace.ok_or(Failure::NoNamespace)?.is_deleted() {
                 return Err(Failure::NamespaceTerminating);
             }
@@ -184,7 +184,7 @@ impl ApiServer {
     }
 
     /// Changes an existing object for another client than the controller.
-    pub fn change(&mut self, key: &ObjectKey, change: impl FnOnce(&mut Value)) {
+    pub fn change(&mut self, key: &ObjectRef, change: impl FnOnce(&mut Value)) {
         if let Some(stored) = self.objects.get(key) {
             let mut object = Value::clone(&stored.value);
             change(&mut object);
@@ -193,13 +193,13 @@ impl ApiServer {
     }
 
     /// Marks an object as deleted. It disappears when it has no finalizers, and a namespace when it is empty.
-    pub fn delete(&mut self, key: &ObjectKey) {
+    pub fn delete(&mut self, key: &ObjectRef) {
         let set_timestamp = |object: &mut Value| {
             object["metadata"]["deletionTimestamp"] = json!("2026-01-02T00:00:00Z");
         };
         self.change(key, set_timestamp);
         if key.kind == Kind::Namespace {
-            let is_inside = |inside: &&ObjectKey| inside.namespace == key.name;
+            let is_inside = |inside: &&ObjectRef| inside.namespace == key.name;
             for inside in self.objects.keys().filter(is_inside).cloned().collect::<Vec<_>>() {
                 self.change(&inside, set_timestamp);
             }
@@ -207,7 +207,7 @@ impl ApiServer {
     }
 
     /// Applies an object with force, like the API server does for the field manager of the controller.
-    pub fn apply(&mut self, key: &ObjectKey, object: &Value) -> Result<Arc<StoredObject>, Failure> {
+    pub fn apply(&mut self, key: &ObjectRef, object: &Value) -> Result<Arc<StoredObject>, Failure> {
         let mut applied = object.clone();
         let metadata = applied["metadata"].as_object_mut().expect("the controller sends metadata");
         let (uid, revision) = (metadata.remove("uid"), metadata.remove("resourceVersion"));
@@ -241,7 +241,7 @@ impl ApiServer {
     }
 
     /// Stores an object if it differs. Returns `None` if it was removed.
-    pub fn write(&mut self, key: &ObjectKey, mut object: Value, applied: Option<Value>) -> Option<Arc<StoredObject>> {
+    pub fn write(&mut self, key: &ObjectRef, mut object: Value, applied: Option<Value>) -> Option<Arc<StoredObject>> {
         self.set_defaults(key, &mut object);
         let before = self.objects.get(key).cloned();
         let metadata = &object["metadata"];
@@ -277,7 +277,7 @@ impl ApiServer {
         self.changes.push(Change { key: key.clone(), before, after: after.clone() });
         if is_removed && !key.namespace.is_empty() {
             // Removes the namespace if it is being deleted and this was its last object.
-            let namespace = ObjectKey::new(Kind::Namespace, "", &key.namespace);
+            let namespace = ObjectRef::new(Kind::Namespace, "", &key.namespace);
             if self.get(&namespace).is_some_and(|namespace| namespace.is_deleted()) {
                 self.change(&namespace, |_| {});
             }
@@ -286,7 +286,7 @@ impl ApiServer {
     }
 
     /// Sets defaults and allocated fields that are missing.
-    fn set_defaults(&self, key: &ObjectKey, object: &mut Value) {
+    fn set_defaults(&self, key: &ObjectRef, object: &mut Value) {
         let revision = self.revision;
         let spec = &mut object["spec"];
         match key.kind {

@@ -3,7 +3,7 @@
 use super::api_server::StoredObject;
 use super::{Fault, MINUTE, MIRROR, Millis, PROGRESS_TIME, Rule, Simulation, Violation, WIDGET, violation};
 use crate::federated::FederatedObject;
-use crate::model::{Kind, MemberObject, ObjectKey};
+use crate::model::{Kind, MemberObject, ObjectRef};
 use crate::request::Target;
 use crate::template::Variant;
 
@@ -12,7 +12,7 @@ const MAX_LOCAL_CHANGES: u32 = 3;
 
 impl Simulation {
     /// Checks that a change by a user has reached all members that work.
-    pub(super) fn check_progress(&self, key: &ObjectKey, since: Millis) -> Result<(), Violation> {
+    pub(super) fn check_progress(&self, key: &ObjectRef, since: Millis) -> Result<(), Violation> {
         let Some(federated) = self.servers[0].get(key).and_then(|stored| stored.federated.as_ref()) else {
             return Ok(());
         };
@@ -54,7 +54,7 @@ impl Simulation {
     }
 
     /// Checks that a deletion is complete, although clusters may be dead.
-    pub(super) fn check_deletion(&self, key: &ObjectKey, uid: &str, since: Millis) -> Result<(), Violation> {
+    pub(super) fn check_deletion(&self, key: &ObjectRef, uid: &str, since: Millis) -> Result<(), Violation> {
         match self.servers[0].get(key) {
             Some(stored) if stored.uid() == uid && !self.has_leader_fault(since) => {
                 violation(Rule::DeletionCompletes, format!("{key}: its deletion is not complete"))
@@ -117,7 +117,7 @@ impl Simulation {
         let Target::Member(name) = &self.targets[server] else { return Ok(()) };
         let Ok(placement) = &federated.placement else { return Ok(()) };
         let key = &federated.key;
-        let namespace = ObjectKey::new(Kind::Namespace, "", &key.namespace);
+        let namespace = ObjectRef::new(Kind::Namespace, "", &key.namespace);
         let has_namespace = self.servers[server].get(&namespace).is_some_and(|namespace| !namespace.is_deleted());
         // Someone in the cluster has changed the object so often that the controller leaves it.
         let is_left =

@@ -9,11 +9,11 @@ use super::api_server::{ApiServer, StoredObject};
 use super::rules::NOTICE_TIME;
 use super::{DATABASE, Fault, Flight, Millis, Rule, Simulation, Violation, violation};
 use crate::federated::FederatedObject;
-use crate::model::{Kind, ObjectKey, Revision};
-use crate::request::{MemberRequest, Presence, Request};
+use crate::model::{Kind, ObjectRef, Revision};
+use crate::request::{ApiCall, MemberRequest, Presence};
 
 /// Contents of the volumes of each object in a member, as the revision at which each volume was first written.
-pub type Volumes = BTreeMap<ObjectKey, Vec<Revision>>;
+pub type Volumes = BTreeMap<ObjectRef, Vec<Revision>>;
 
 /// History of the stateful objects in the federation API, by UID.
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct StateHistory {
 
 impl ApiServer {
     /// Creates and deletes the volumes of an object as Kubernetes does. `object` is `None` after its deletion.
-    pub fn update_volumes(&mut self, key: &ObjectKey, object: Option<&Value>) {
+    pub fn update_volumes(&mut self, key: &ObjectRef, object: Option<&Value>) {
         let count = self.volumes.get(key).map_or(0, Vec::len);
         let count = match (key.kind, object) {
             (Kind::Namespace, None) => return self.volumes.retain(|inside, _| inside.namespace != key.name),
@@ -50,7 +50,7 @@ impl ApiServer {
         self.volumes.retain(|_, contents| !contents.is_empty());
     }
 
-    pub fn find_data(&self, key: &ObjectKey) -> Presence {
+    pub fn find_data(&self, key: &ObjectRef) -> Presence {
         let is_running = |stored: &Arc<StoredObject>| stored.value["spec"]["replicas"] != 0;
         match key.kind {
             Kind::Namespace => Presence {
@@ -70,7 +70,7 @@ impl ApiServer {
 
 impl Simulation {
     /// Records a change of the object `key` in an API server.
-    pub(super) fn record_for_data(&mut self, server: usize, key: &ObjectKey) {
+    pub(super) fn record_for_data(&mut self, server: usize, key: &ObjectRef) {
         if !key.kind.is_stateful(&[]) && key.kind != Kind::Namespace {
             return;
         }
@@ -102,7 +102,7 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let (key, member) = (&flight.key, &self.servers[flight.server]);
         // Another rule checks that a user has asked for the deletion.
-        let is_deletion = matches!(flight.request, Request::Member(MemberRequest::Delete { .. }));
+        let is_deletion = matches!(flight.request, ApiCall::Member(MemberRequest::Delete { .. }));
         for (owner, contents) in volumes.iter().filter(|(owner, _)| !is_deletion || *owner != key) {
             // A local user may create a volume just before the deletion of its namespace.
             let is_new = is_deletion

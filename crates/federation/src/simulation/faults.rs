@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{ACTIVE_TIME, MINUTE, Millis, Random, SECOND, Simulation, Step};
-use crate::model::{Kind, ObjectKey};
+use crate::model::{Kind, ObjectRef};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
@@ -47,7 +47,7 @@ pub struct Incident {
 
 /// Clusters and faults of a run.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct FederationPlan {
     pub seed: u64,
     /// Number of pods of each workload that a member can run, by member.
     pub capacities: Vec<u32>,
@@ -58,8 +58,8 @@ pub struct Plan {
     pub incidents: Vec<Incident>,
 }
 
-impl Plan {
-    pub fn random(seed: u64) -> Plan {
+impl FederationPlan {
+    pub fn random(seed: u64) -> FederationPlan {
         // Another sequence than that of the run itself.
         let mut random = Random(!seed);
         let clusters = random.between(2, 5) as usize;
@@ -85,7 +85,7 @@ impl Plan {
             incidents.push(Incident { from, until, fault });
         }
         let [mirror, without_widgets] = [(); 2].map(|()| random.percent(30).then(|| random.between(1, 3) as usize));
-        Plan { seed, capacities, mirror, without_widgets, incidents }
+        FederationPlan { seed, capacities, mirror, without_widgets, incidents }
     }
 
     /// Returns the number of pods of each workload that a member can run.
@@ -151,7 +151,7 @@ impl Simulation {
         self.published[0] = 0;
         if is_empty {
             for name in ["default", super::NAMESPACE] {
-                let created = self.servers[0].create(&ObjectKey::new(Kind::Namespace, "", name), json!({}));
+                let created = self.servers[0].create(&ObjectRef::new(Kind::Namespace, "", name), json!({}));
                 created.expect("the server is empty");
             }
         }
@@ -171,7 +171,7 @@ impl Simulation {
             let revision: String = revision.chars().rev().collect();
             self.rules.record_confirmation(self.now);
             self.trace(|_| format!("an operator confirms revision {revision}: {reason}"));
-            let own = ObjectKey::new(Kind::Namespace, "", super::NAMESPACE);
+            let own = ObjectRef::new(Kind::Namespace, "", super::NAMESPACE);
             self.servers[0].change(&own, |object| {
                 object["metadata"]["annotations"][crate::controller::CONFIRMATION_ANNOTATION] = json!(revision);
             });

@@ -11,9 +11,9 @@ use super::api_server::{Change, StoredObject};
 use super::{
     DATABASE, Fault, Flight, MINUTE, Millis, NAMESPACE, Rule, SECOND, Simulation, Step, Violation, WIDGET, violation,
 };
-use crate::controller::{CONFIRMATION_ANNOTATION, Controller, Event, Settings};
-use crate::model::{ClusterLabels, Kind, ObjectKey, Revision};
-use crate::request::{Failure, FailureReason, MemberRequest, Refusal, Request, Response, Target};
+use crate::controller::{CONFIRMATION_ANNOTATION, Controller, Observation, Settings};
+use crate::model::{ClusterLabels, Kind, ObjectRef, Revision};
+use crate::request::{ApiCall, Failure, FailureReason, MemberRequest, Refusal, Response, Target};
 
 /// Maximum number of requests that an instance sends to one API server at the same time.
 const MAX_IN_FLIGHT: usize = 4;
@@ -92,7 +92,7 @@ impl Simulation {
         instance.epoch += 1;
         instance.controller = Controller::new(settings());
         instance.controller.set_clusters(now, members.collect());
-        instance.controller.handle(now, Event::KindsDiscovered(all_kinds()));
+        instance.controller.handle(now, Observation::KindsDiscovered(all_kinds()));
         self.update_connections();
         (1..self.servers.len()).for_each(|cluster| self.probe_soon(cluster));
     }
@@ -195,15 +195,15 @@ impl Simulation {
         connection.seen.insert(kind, source.changes.len());
         let stored = source.objects.iter().filter(|(key, _)| key.kind == kind).map(|(_, stored)| stored);
         let event = match &self.targets[server] {
-            Target::Federation => Event::FederatedListed {
+            Target::Federation => Observation::FederatedListed {
                 kind,
                 revision: source.revision,
                 objects: stored.filter_map(|stored| stored.federated.clone()).collect(),
             },
             Target::Member(cluster) if kind == WIDGET && self.plan.without_widgets == Some(server) => {
-                Event::MemberRefused { cluster: cluster.clone(), kind, refusal: Refusal::UnknownKind }
+                Observation::MemberRefused { cluster: cluster.clone(), kind, refusal: Refusal::UnknownKind }
             }
-            Target::Member(cluster) => Event::MemberListed {
+            Target::Member(cluster) => Observation::MemberListed {
                 cluster: cluster.clone(),
                 kind,
                 objects: stored
@@ -264,7 +264,7 @@ impl Simulation {
 
     /// Returns the revision that an operator has confirmed after a restore, or 0.
     pub(super) fn confirmed_revision(&self) -> Revision {
-        let own = self.servers[0].get(&ObjectKey::new(Kind::Namespace, "", NAMESPACE));
+        let own = self.servers[0].get(&ObjectRef::new(Kind::Namespace, "", NAMESPACE));
         let annotation = own.map(|own| &own.value["metadata"]["annotations"][CONFIRMATION_ANNOTATION]);
         annotation.and_then(|text| text.as_str()?.parse().ok()).unwrap_or_default()
     }
@@ -277,9 +277,9 @@ impl Simulation {
                     .objects
                     .iter()
                     .filter(|(key, _)| key.kind == Kind::ConfigMap && *key.namespace == *NAMESPACE);
-                Event::RecordsListed(records.map(|(_, stored)| Value::clone(&stored.value)).collect())
+                Observation::RecordsListed(records.map(|(_, stored)| Value::clone(&stored.value)).collect())
             }
-            Kind::Namespace => Event::RestoreConfirmed(self.confirmed_revision()),
+            Kind::Namespace => Observation::RestoreConfirmed(self.confirmed_revision()),
             _ => return,
         };
         let now = self.timestamp();
@@ -303,8 +303,8 @@ impl Simulation {
         let now = self.timestamp();
         self.trace(|_| format!("instance {instance}: {cluster} is reachable: {is_reachable}, dead: {is_dead}"));
         let controller = &mut self.instances[instance].controller;
-        controller.handle(now, Event::MemberReachable { cluster: cluster.clone(), is_reachable });
-        controller.handle(now, Event::MemberDead { cluster, is_dead });
+        controller.handle(now, Observation::MemberReachable { cluster: cluster.clone(), is_reachable });
+        controller.handle(now, Observation::MemberDead { cluster, is_dead });
         self.send_requests(instance)
     }
 
@@ -373,7 +373,7 @@ impl Simulation {
             self.push(sent + REQUEST_TIMEOUT, Step::Answer(flight, unreachable()));
             return Ok(());
         }
-        let is_creation = matches!(request, Request::Member(MemberRequest::Create { .. }));
+        let is_creation = matches!(request, ApiCall::Member(MemberRequest::Create { .. }));
         let result = if is_creation && self.is_active(|fault| *fault == Fault::MemberFull { cluster: server }) {
             Err(Failure::Rejected { reason: FailureReason::QuotaExceeded, message: "exceeded quota".to_owned() })
         } else {
@@ -421,23 +421,23 @@ impl Simulation {
 }
 
 /// Returns the event of a watch. Watches of members select the label of the federation.
-fn watch_event(target: &Target, change: &Change) -> Option<Event> {
+fn watch_event(target: &Target, change: &Change) -> Option<Observation> {
     let Change { key, before, after } = change;
     let key = key.clone();
     match target {
         Target::Federation => match (after, before) {
-            (Some(after), _) => after.federated.clone().map(Box::new).map(Event::FederatedStored),
+            (Some(after), _) => after.federated.clone().map(Box::new).map(Observation::FederatedStored),
             (None, before) => {
                 let uid = before.as_ref()?.federated.as_ref()?.uid.clone();
-                Some(Event::FederatedRemoved { key, uid })
+                Some(Observation::FederatedRemoved { key, uid })
             }
         },
         Target::Member(cluster) => {
             let cluster = cluster.clone();
             let is_visible = |stored: &&Arc<StoredObject>| stored.is_marked();
             match (after.as_ref().filter(is_visible), before.as_ref().filter(is_visible)) {
-                (Some(after), _) => Some(Event::MemberStored { cluster, object: after.member.clone()? }),
-                (None, Some(before)) => Some(Event::MemberRemoved { cluster, key, uid: before.uid().into() }),
+                (Some(after), _) => Some(Observation::MemberStored { cluster, object: after.member.clone()? }),
+                (None, Some(before)) => Some(Observation::MemberRemoved { cluster, key, uid: before.uid().into() }),
                 (None, None) => None,
             }
         }
@@ -445,11 +445,11 @@ fn watch_event(target: &Target, change: &Change) -> Option<Event> {
 }
 
 /// Describes a request for the trace.
-fn summary(request: &Request) -> String {
+fn summary(request: &ApiCall) -> String {
     let (action, object) = match request {
-        Request::Member(MemberRequest::Create { object }) => ("create", object),
-        Request::Member(MemberRequest::Update { object }) => ("update", object),
-        Request::Member(MemberRequest::Adopt { object }) => ("adopt", object),
+        ApiCall::Member(MemberRequest::Create { object }) => ("create", object),
+        ApiCall::Member(MemberRequest::Update { object }) => ("update", object),
+        ApiCall::Member(MemberRequest::Adopt { object }) => ("adopt", object),
         other => return format!("{other:?}"),
     };
     format!("{action} {object}")

@@ -26,14 +26,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api_server::{ApiServer, Backup};
-use faults::{Fault, Plan};
+use faults::{Fault, FederationPlan};
 use instance::Instance;
 use jiff::{SignedDuration, Timestamp};
 use rules::{Rule, Rules, Violation, violation};
 
 use crate::kind::Resource;
-use crate::model::{ClusterName, Kind, ObjectKey};
-use crate::request::{Failure, Request, Response, Target};
+use crate::model::{ClusterName, Kind, ObjectRef};
+use crate::request::{ApiCall, Failure, Response, Target};
 
 /// Simulated time in milliseconds since the start.
 type Millis = u64;
@@ -91,12 +91,12 @@ enum Step {
     /// The controllers of a member process an object.
     Reconcile {
         server: usize,
-        key: ObjectKey,
+        key: ObjectRef,
     },
     /// Somebody in a member restores the value of a field.
     RestoreField {
         server: usize,
-        key: ObjectKey,
+        key: ObjectRef,
     },
     /// The namespace controller removes the finalizer `orphan`.
     RemoveOrphanFinalizers {
@@ -139,11 +139,11 @@ enum Step {
     },
     /// A change by a user must have reached the members that work.
     CheckProgress {
-        key: ObjectKey,
+        key: ObjectRef,
         since: Millis,
     },
     CheckDeletion {
-        key: ObjectKey,
+        key: ObjectRef,
         uid: Arc<str>,
         since: Millis,
     },
@@ -155,13 +155,13 @@ struct Flight {
     instance: usize,
     epoch: u64,
     server: usize,
-    key: ObjectKey,
-    request: Request,
+    key: ObjectRef,
+    request: ApiCall,
     sent: Millis,
 }
 
 struct Simulation {
-    plan: Plan,
+    plan: FederationPlan,
     random: Random,
     now: Millis,
     /// Steps by time and order.
@@ -183,9 +183,9 @@ struct Simulation {
     /// Number of times that the Leases were renewed.
     renewed: u64,
     /// Time of the last change by a user of the federation.
-    changed: BTreeMap<ObjectKey, Millis>,
+    changed: BTreeMap<ObjectRef, Millis>,
     /// Fields that somebody in a member restores after each change.
-    held: BTreeSet<(usize, ObjectKey)>,
+    held: BTreeSet<(usize, ObjectRef)>,
     rules: Rules,
     history: placement::History,
     data: data::DataHistory,
@@ -196,7 +196,7 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(plan: Plan, trace_length: usize) -> Simulation {
+    fn new(plan: FederationPlan, trace_length: usize) -> Simulation {
         let clusters = plan.capacities.len();
         let names = (1..=clusters).map(|n| ClusterName::from(format!("c{n}")));
         let mut simulation = Simulation {

@@ -8,8 +8,8 @@ use super::rules::NOTICE_TIME;
 use super::{Fault, MINUTE, Millis, Rule, SECOND, Simulation, Violation, WIDGET, violation};
 use crate::annotations::{OnClusterLoss, Placement};
 use crate::federated::FederatedObject;
-use crate::layout::{Assignment, Layout, LayoutCluster, width_key};
-use crate::model::{ClusterLabels, Kind, ObjectKey};
+use crate::layout::{Assignment, LayoutCluster, NamespaceLayout, width_key};
+use crate::model::{ClusterLabels, Kind, ObjectRef};
 use crate::report::placed_condition;
 use crate::request::Target;
 
@@ -17,11 +17,11 @@ use crate::request::Target;
 #[derive(Default)]
 pub struct History {
     /// Time of the last change of a federated object other than its status, including its removal.
-    changed: BTreeMap<ObjectKey, Millis>,
+    changed: BTreeMap<ObjectRef, Millis>,
     /// Time at which the federation API first showed the end of a Job, by UID.
     finished: BTreeMap<Arc<str>, Millis>,
     /// Time since which a copy has ready replicas, by server and object.
-    ready_since: BTreeMap<(usize, ObjectKey), Millis>,
+    ready_since: BTreeMap<(usize, ObjectRef), Millis>,
     /// UIDs of member objects whose pods were all ready when they got a broken image.
     broken: BTreeSet<String>,
 }
@@ -29,11 +29,11 @@ pub struct History {
 impl History {
     /// Reports whether the namespace and its objects are unchanged since `since`.
     pub fn is_unchanged(&self, namespace: &str, since: Millis) -> bool {
-        let is_inside = |key: &ObjectKey| *key.namespace == *namespace || *key == ObjectKey::namespace(namespace);
+        let is_inside = |key: &ObjectRef| *key.namespace == *namespace || *key == ObjectRef::namespace(namespace);
         self.changed.iter().all(|(key, at)| *at < since || !is_inside(key))
     }
 
-    fn is_older(&self, key: &ObjectKey, time: Millis) -> bool {
+    fn is_older(&self, key: &ObjectRef, time: Millis) -> bool {
         self.changed.get(key).is_none_or(|at| *at < time)
     }
 }
@@ -62,7 +62,7 @@ impl Simulation {
     }
 
     pub(super) fn namespace_placement(&self, name: &str) -> Option<&Placement> {
-        self.servers[0].get(&ObjectKey::namespace(name))?.federated.as_ref()?.placement.as_ref().ok()
+        self.servers[0].get(&ObjectRef::namespace(name))?.federated.as_ref()?.placement.as_ref().ok()
     }
 
     /// Returns the replicas that a member should have while all members work, or `None` if it needs no copy.
@@ -79,8 +79,8 @@ impl Simulation {
                 .then_some(0);
         }
         let objects: Vec<&FederatedObject> = self.objects_in(namespace).collect();
-        let layout = Layout::new(
-            self.servers[0].get(&ObjectKey::namespace(namespace))?.federated.as_ref()?,
+        let layout = NamespaceLayout::new(
+            self.servers[0].get(&ObjectRef::namespace(namespace))?.federated.as_ref()?,
             &objects,
             |_| true,
             &clusters,
@@ -110,7 +110,7 @@ impl Simulation {
     pub(super) fn check_placement(
         &mut self,
         server: usize,
-        key: &ObjectKey,
+        key: &ObjectRef,
         before: Option<&StoredObject>,
         after: &StoredObject,
     ) -> Result<(), Violation> {
@@ -134,7 +134,7 @@ impl Simulation {
             return violation(Rule::RunsOnce, format!("{key}: runs again"));
         }
         let namespace = self.namespace_placement(&key.namespace);
-        let Some(namespace) = namespace.filter(|_| self.history.is_older(&ObjectKey::namespace(&key.namespace), known))
+        let Some(namespace) = namespace.filter(|_| self.history.is_older(&ObjectRef::namespace(&key.namespace), known))
         else {
             return Ok(());
         };
@@ -174,7 +174,7 @@ impl Simulation {
     }
 
     /// Checks that the workload `key`, whose last pod in a member stops, leaves no caller behind that runs only there.
-    fn check_callers(&self, server: usize, key: &ObjectKey) -> Result<(), Violation> {
+    fn check_callers(&self, server: usize, key: &ObjectRef) -> Result<(), Violation> {
         let objects = || self.objects_in(&key.namespace);
         let is_leaving = |one: &&FederatedObject| {
             let mut targets = (1..self.servers.len()).filter(|other| self.planned_replicas(*other, one).is_some());
@@ -203,7 +203,7 @@ impl Simulation {
     }
 
     /// Returns an object that has existed since `known` and cannot be in the cluster at `position` of its namespace's order.
-    fn limiting_object<'a>(&'a self, namespace: &'a str, position: usize, known: Millis) -> Option<&'a ObjectKey> {
+    fn limiting_object<'a>(&'a self, namespace: &'a str, position: usize, known: Millis) -> Option<&'a ObjectRef> {
         let old = || self.objects_in(namespace).filter(|object| self.history.is_older(&object.key, known));
         let has_service = |object: &FederatedObject| {
             old().any(|one| one.key.kind == Kind::Service && one.pod_labels == object.pod_labels)
@@ -219,7 +219,7 @@ impl Simulation {
         let key = &source.key;
         let Some(since) = self.history.ready_since.get(&(server, key.clone())).copied() else { return Ok(()) };
         let is_namespace_changed =
-            self.changed.get(&ObjectKey::namespace(&key.namespace)).is_some_and(|at| *at >= since);
+            self.changed.get(&ObjectRef::namespace(&key.namespace)).is_some_and(|at| *at >= since);
         let has_other_cause = is_namespace_changed
             || !self.history.is_older(key, since)
             || self.is_disturbed(source)
@@ -234,7 +234,7 @@ impl Simulation {
     fn check_budget(
         &mut self,
         server: usize,
-        key: &ObjectKey,
+        key: &ObjectRef,
         before: &StoredObject,
         after: &StoredObject,
     ) -> Result<(), Violation> {
@@ -311,7 +311,7 @@ impl Simulation {
             let planned = |server| self.planned_replicas(server, one).unwrap_or_default() > 0;
             servers.clone().all(|server| planned(server) == runs(server, one))
         };
-        let namespace = self.servers[0].get(&ObjectKey::namespace(&key.namespace));
+        let namespace = self.servers[0].get(&ObjectRef::namespace(&key.namespace));
         let condition = namespace.and_then(|stored| placed_condition(&stored.value["status"]));
         if has_gap
             && is_complete

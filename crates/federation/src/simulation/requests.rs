@@ -5,22 +5,22 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::api_server::{ApiServer, StoredObject, set_replicas_owner};
-use crate::model::{FEDERATION_LABEL, IntoJson, Kind, ObjectKey, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION, is_final};
+use crate::model::{FEDERATION_LABEL, IntoJson, Kind, ObjectRef, RELEASED_ANNOTATION, SOURCE_UID_ANNOTATION, is_final};
 use crate::request::{
-    Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Request, Response,
+    ApiCall, Failure, FailureReason, FederationRequest, MemberRequest, NamespaceContent, Precondition, Response,
 };
 use crate::template::{release_patch, scale_patch};
 
 impl ApiServer {
     /// Executes a request. `capacity` is the number of pods of each workload that the cluster can run.
-    pub fn execute(&mut self, key: &ObjectKey, request: &Request, capacity: u32) -> Result<Response, Failure> {
+    pub fn execute(&mut self, key: &ObjectRef, request: &ApiCall, capacity: u32) -> Result<Response, Failure> {
         match request {
-            Request::Member(request) => self.execute_member(key, request, capacity),
-            Request::Federation(request) => self.execute_federation(key, request),
+            ApiCall::Member(request) => self.execute_member(key, request, capacity),
+            ApiCall::Federation(request) => self.execute_federation(key, request),
         }
     }
 
-    fn execute_member(&mut self, key: &ObjectKey, request: &MemberRequest, capacity: u32) -> Result<Response, Failure> {
+    fn execute_member(&mut self, key: &ObjectRef, request: &MemberRequest, capacity: u32) -> Result<Response, Failure> {
         match request {
             MemberRequest::Create { object } if self.get(key).is_some_and(|one| one.may_return()) => {
                 self.adopt(key, object)
@@ -61,7 +61,7 @@ impl ApiServer {
         }
     }
 
-    fn adopt(&mut self, key: &ObjectKey, object: &Value) -> Result<Response, Failure> {
+    fn adopt(&mut self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
         let stored = self.get(key).cloned().ok_or(Failure::Stale)?;
         if stored.is_deleted() {
             return Err(Failure::Exists);
@@ -98,13 +98,13 @@ impl ApiServer {
     }
 
     /// Returns the object, `None` if it is missing, or an error if it has another identity or version.
-    fn find(&self, key: &ObjectKey, precondition: &Precondition) -> Result<Option<Arc<StoredObject>>, Failure> {
+    fn find(&self, key: &ObjectRef, precondition: &Precondition) -> Result<Option<Arc<StoredObject>>, Failure> {
         let Some(stored) = self.get(key) else { return Ok(None) };
         let has_version = stored.value["metadata"]["resourceVersion"] == *precondition.revision.to_string();
         if stored.uid() == &*precondition.uid && has_version { Ok(Some(stored.clone())) } else { Err(Failure::Stale) }
     }
 
-    fn execute_federation(&mut self, key: &ObjectKey, request: &FederationRequest) -> Result<Response, Failure> {
+    fn execute_federation(&mut self, key: &ObjectRef, request: &FederationRequest) -> Result<Response, Failure> {
         match request {
             FederationRequest::SetMetadata { precondition, finalizers, annotations } => {
                 let stored = self.find(key, precondition)?.ok_or(Failure::Stale)?;
@@ -129,7 +129,7 @@ impl ApiServer {
             }
             FederationRequest::Store { object } => {
                 // The request concerns a federated object, and stores a record about it.
-                let key = &ObjectKey::of(Kind::ConfigMap, &object.into_json()).expect("records have a name");
+                let key = &ObjectRef::of(Kind::ConfigMap, &object.into_json()).expect("records have a name");
                 let Some(stored) = self.get(key).cloned() else {
                     return self.create(key, object.clone()).map(response);
                 };
@@ -150,7 +150,7 @@ impl ApiServer {
     }
 
     /// Does the work of the cluster's own controllers for an object: runs pods and provides load balancers.
-    pub fn reconcile(&mut self, key: &ObjectKey, capacity: u32) {
+    pub fn reconcile(&mut self, key: &ObjectRef, capacity: u32) {
         let number = self.number;
         let is_broken = self.get(key).is_some_and(|stored| stored.has_broken_image());
         self.change(key, |object| match key.kind {

@@ -10,8 +10,8 @@ use super::api_server::{ApiServer, StoredObject};
 use super::{Fault, Flight, MINUTE, Millis, NAMESPACE, SECOND, Simulation};
 use crate::annotations::{OnClusterLoss, OnDelete};
 use crate::federated::FederatedObject;
-use crate::model::{Kind, ObjectKey, Revision};
-use crate::request::{MemberRequest, Request};
+use crate::model::{Kind, ObjectRef, Revision};
+use crate::request::{ApiCall, MemberRequest};
 
 /// Time in which the controller may not know yet that replicas or foreign objects have changed.
 pub const NOTICE_TIME: Millis = 2 * MINUTE;
@@ -82,7 +82,7 @@ pub struct Rules {
     /// UIDs of member objects that were adopted.
     adopted: BTreeSet<String>,
     /// Number and last time of changes by somebody in a member, by server and object.
-    local_changes: BTreeMap<(usize, ObjectKey), (u32, Millis)>,
+    local_changes: BTreeMap<(usize, ObjectRef), (u32, Millis)>,
     /// Number of writes to a field that somebody restores, by instance, member object and template.
     reverts: BTreeMap<(u64, String, Arc<str>), u32>,
     /// True while the federation API has lost data and nobody has confirmed it.
@@ -93,7 +93,7 @@ pub struct Rules {
 
 #[derive(Debug)]
 struct Deletion {
-    key: ObjectKey,
+    key: ObjectRef,
     is_orphaned: bool,
     /// True if the federation API has lost the deletion in a restore.
     is_lost: bool,
@@ -127,19 +127,19 @@ impl Rules {
             .is_none()
     }
 
-    pub fn record_local_change(&mut self, server: usize, key: &ObjectKey, now: Millis) {
+    pub fn record_local_change(&mut self, server: usize, key: &ObjectRef, now: Millis) {
         let (count, last) = self.local_changes.entry((server, key.clone())).or_default();
         *count += 1;
         *last = now;
     }
 
     /// Returns the number of times that somebody in a member has changed the object.
-    pub fn local_changes(&self, server: usize, key: &ObjectKey) -> u32 {
+    pub fn local_changes(&self, server: usize, key: &ObjectRef) -> u32 {
         self.local_changes.get(&(server, key.clone())).map_or(0, |(count, _)| *count)
     }
 
     /// Reports whether somebody in a member has changed the object since `since`.
-    pub fn has_local_change(&self, server: usize, key: &ObjectKey, since: Millis) -> bool {
+    pub fn has_local_change(&self, server: usize, key: &ObjectRef, since: Millis) -> bool {
         self.local_changes.get(&(server, key.clone())).is_some_and(|(_, last)| *last >= since)
     }
 
@@ -181,7 +181,7 @@ impl Rules {
         versions.last().map(|(_, version)| version)
     }
 
-    fn check_deletion(&self, key: &ObjectKey, before: &StoredObject) -> Result<(), Violation> {
+    fn check_deletion(&self, key: &ObjectRef, before: &StoredObject) -> Result<(), Violation> {
         let mark = before.member.as_ref().and_then(|member| member.mark.as_ref());
         let Some(mark) = mark.filter(|_| before.is_marked()) else {
             return violation(Rule::ForeignIsKept, format!("{key}: deletes a foreign object"));
@@ -202,7 +202,7 @@ impl Rules {
     }
 
     /// Checks that the controller may write to an existing object.
-    fn check_owner(&mut self, key: &ObjectKey, before: &StoredObject, after: &StoredObject) -> Result<(), Violation> {
+    fn check_owner(&mut self, key: &ObjectRef, before: &StoredObject, after: &StoredObject) -> Result<(), Violation> {
         let mark = |stored: &StoredObject| stored.member.as_ref().and_then(|member| member.mark.clone());
         let (old, new) = (mark(before).filter(|_| before.is_marked()), mark(after));
         let Some(new) = new.filter(|_| after.is_marked()) else { return Ok(()) };
@@ -210,7 +210,7 @@ impl Rules {
         if is_own || before.may_return() {
             return Ok(());
         }
-        let namespace = ObjectKey::namespace(&key.namespace);
+        let namespace = ObjectRef::namespace(&key.namespace);
         let mut sources =
             self.source(after).into_iter().chain(self.versions.values().filter(|one| one.key == namespace));
         let may_adopt = sources.any(|source| source.placement.as_ref().is_ok_and(|p| p.adopt == Some(true)));
@@ -266,10 +266,10 @@ impl Simulation {
         &self,
         instance: usize,
         server: usize,
-        key: &ObjectKey,
-        request: &Request,
+        key: &ObjectRef,
+        request: &ApiCall,
     ) -> Result<(), Violation> {
-        let Request::Member(request) = request else { return Ok(()) };
+        let ApiCall::Member(request) = request else { return Ok(()) };
         let is_read = matches!(
             request,
             MemberRequest::CountUnschedulable { .. }
@@ -295,7 +295,7 @@ impl Simulation {
     }
 
     /// Reports whether a federated object exists for this member, and the leader has known it for a second.
-    fn has_successor(&self, server: usize, key: &ObjectKey) -> bool {
+    fn has_successor(&self, server: usize, key: &ObjectRef) -> bool {
         let successor = self.servers[0].get(key).and_then(|stored| stored.federated.as_ref());
         let Some(successor) = successor.filter(|one| !one.is_deleted && one.has_finalizer()) else { return false };
         let is_known = self.history.is_unchanged(&key.namespace, self.now.saturating_sub(SECOND))
@@ -316,7 +316,7 @@ impl Simulation {
         });
         let mut marks = objects.filter_map(|(_, stored)| stored.member.as_ref()?.mark.as_ref());
         let record = |server: &ApiServer| -> Revision {
-            let record = server.get(&ObjectKey::new(Kind::ConfigMap, NAMESPACE, "signpost-federation"));
+            let record = server.get(&ObjectRef::new(Kind::ConfigMap, NAMESPACE, "signpost-federation"));
             record.and_then(|stored| stored.value["data"]["revision"].as_str()?.parse().ok()).unwrap_or_default()
         };
         let own_record = record(&self.servers[0]).max(self.confirmed_revision());
@@ -326,12 +326,12 @@ impl Simulation {
     /// Checks that the deletion of a namespace deletes nothing else. The result matters if the namespace is deleted.
     pub(super) fn check_contained(&self, flight: &Flight) -> Result<(), Violation> {
         let Flight { server, key, request, .. } = flight;
-        if key.kind != Kind::Namespace || !matches!(request, Request::Member(MemberRequest::Delete { .. })) {
+        if key.kind != Kind::Namespace || !matches!(request, ApiCall::Member(MemberRequest::Delete { .. })) {
             return Ok(());
         }
         let server = &self.servers[*server];
         let is_recent =
-            |key: &ObjectKey| self.rules.has_local_change(server.number, key, self.now.saturating_sub(NOTICE_TIME));
+            |key: &ObjectRef| self.rules.has_local_change(server.number, key, self.now.saturating_sub(NOTICE_TIME));
         let inside = server.objects.iter().filter(|(inside, _)| inside.namespace == key.name && !is_recent(inside));
         for (inside, stored) in inside {
             if !stored.is_marked() {
@@ -353,7 +353,7 @@ impl Simulation {
         if *key.namespace == *NAMESPACE || *key.name == *NAMESPACE {
             return Ok(());
         }
-        let Request::Member(request) = request else { return Ok(()) };
+        let ApiCall::Member(request) = request else { return Ok(()) };
         let object = match request {
             MemberRequest::Delete { .. } => {
                 return before.map_or(Ok(()), |before| self.rules.check_deletion(key, before));
@@ -385,7 +385,7 @@ impl Simulation {
     fn check_loss(
         &self,
         server: usize,
-        key: &ObjectKey,
+        key: &ObjectRef,
         before: Option<&StoredObject>,
         after: &StoredObject,
     ) -> Result<(), Violation> {
@@ -409,7 +409,7 @@ impl Simulation {
 
     /// Reports whether the replicas of dead clusters may be created elsewhere.
     fn may_replace(&self, federated: &FederatedObject) -> bool {
-        let namespace = self.servers[0].get(&ObjectKey::namespace(&federated.key.namespace));
+        let namespace = self.servers[0].get(&ObjectRef::namespace(&federated.key.namespace));
         let mut objects = [federated].into_iter().chain(namespace.and_then(|stored| stored.federated.as_ref()));
         let is_wanted = match objects.find_map(|one| one.placement.as_ref().ok()?.on_cluster_loss) {
             Some(policy) => policy == OnClusterLoss::Replace,
@@ -425,7 +425,7 @@ impl Simulation {
     }
 
     /// Reports whether an autoscaler decides how many replicas a member needs.
-    fn has_autoscaler(&self, server: usize, key: &ObjectKey) -> bool {
+    fn has_autoscaler(&self, server: usize, key: &ObjectRef) -> bool {
         self.servers[server].get(key).and_then(|stored| stored.member.as_ref()).is_some_and(|one| one.is_autoscaled)
     }
 
@@ -433,7 +433,7 @@ impl Simulation {
     fn check_decrease(
         &self,
         server: usize,
-        key: &ObjectKey,
+        key: &ObjectRef,
         before: Option<&StoredObject>,
         after: &StoredObject,
     ) -> Result<(), Violation> {
@@ -468,7 +468,7 @@ impl Simulation {
 }
 
 /// Checks that an applied object contains no values that the federation API has allocated.
-fn check_allocated(key: &ObjectKey, object: &Value) -> Result<(), Violation> {
+fn check_allocated(key: &ObjectRef, object: &Value) -> Result<(), Violation> {
     let spec = &object["spec"];
     let ports = spec["ports"].as_array().into_iter().flatten();
     let has_port = ports.filter_map(|port| port["nodePort"].as_u64()).any(|port| port >= 30_000);

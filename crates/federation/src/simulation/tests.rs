@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::Simulation;
-use super::faults::Plan;
+use super::faults::FederationPlan;
 use super::rules::{Rule, Violation};
 use crate::defects::{Defect, with_defect};
 
@@ -15,12 +15,12 @@ const MAX_DEFECT_RUNS: u64 = 2_000;
 
 /// Runs the simulation with one seed.
 fn run(seed: u64) -> Result<(), Violation> {
-    Simulation::new(Plan::random(seed), 0).run()
+    Simulation::new(FederationPlan::random(seed), 0).run()
 }
 
 /// Repeats a run and describes its result, clusters, faults and last events.
 fn describe(seed: u64, trace_length: usize) -> String {
-    let mut simulation = Simulation::new(Plan::random(seed), trace_length);
+    let mut simulation = Simulation::new(FederationPlan::random(seed), trace_length);
     let result = simulation.run();
     let trace: Vec<String> = simulation.trace.into();
     format!("{}\nseed {seed}: {result:#?}\n{:?}", trace.join("\n"), simulation.plan)

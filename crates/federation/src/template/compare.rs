@@ -53,7 +53,8 @@ const MAX_SEARCHED_FIELDS: usize = 32;
 
 /// Returns the fields of `desired` that are missing or have another value in `actual`.
 pub fn differences(kind: Kind, desired: &Json<'_>, actual: &Json<'_>) -> Vec<Difference> {
-    let mut comparison = Comparison { has_keyed_lists: !matches!(kind, Kind::Other(_)), ..Comparison::default() };
+    let mut comparison =
+        FieldComparison { has_keyed_lists: !matches!(kind, Kind::Other(_)), ..FieldComparison::default() };
     comparison.enter("metadata", |comparison| {
         let (desired, actual) = (desired.get("metadata"), actual.get("metadata"));
         comparison.compare_section("labels", desired, actual);
@@ -67,13 +68,13 @@ pub fn differences(kind: Kind, desired: &Json<'_>, actual: &Json<'_>) -> Vec<Dif
 
 /// Reports whether `actual` has all fields of `desired`. It may have more, such as defaults of a newer API server.
 fn contains(actual: &Json<'_>, desired: &Json<'_>) -> bool {
-    let mut comparison = Comparison::default();
+    let mut comparison = FieldComparison::default();
     comparison.compare("", desired, actual);
     comparison.differences.is_empty()
 }
 
 #[derive(Default)]
-struct Comparison {
+struct FieldComparison {
     /// True if [`KEYED_LISTS`] applies to the kind. In any other kind, each list is compared as a whole.
     has_keyed_lists: bool,
     /// JSON pointer of the current field.
@@ -81,7 +82,7 @@ struct Comparison {
     differences: Vec<Difference>,
 }
 
-impl Comparison {
+impl FieldComparison {
     fn compare_section(&mut self, name: &str, desired: &Json<'_>, actual: &Json<'_>) {
         let [desired, actual] =
             [desired.as_object().and_then(|o| o.get(name)), actual.as_object().and_then(|o| o.get(name))]
@@ -131,7 +132,7 @@ impl Comparison {
     }
 
     /// Appends `name` (a field name or list index) to the current JSON pointer, runs `compare`, and removes it again.
-    fn enter(&mut self, name: &str, compare: impl FnOnce(&mut Comparison)) {
+    fn enter(&mut self, name: &str, compare: impl FnOnce(&mut FieldComparison)) {
         let length = self.path.len();
         self.path.push('/');
         if name.contains(['~', '/']) {

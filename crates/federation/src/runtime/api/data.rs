@@ -4,12 +4,12 @@ use kube::api::ListParams;
 use serde_json::Value;
 
 use super::{ApiServer, PAGE_SIZE, objects};
-use crate::model::{Kind, ObjectKey};
+use crate::model::{Kind, ObjectRef};
 use crate::request::Presence;
 
 impl ApiServer {
     /// Executes [`MemberRequest::FindData`](crate::request::MemberRequest::FindData).
-    pub(super) async fn find_data(&self, key: &ObjectKey, claims: &[String]) -> kube::Result<Presence> {
+    pub(super) async fn find_data(&self, key: &ObjectRef, claims: &[String]) -> kube::Result<Presence> {
         if key.kind == Kind::Namespace {
             let has = |kind| self.has_object(kind, &key.name, |_| true);
             let is_running = has(Kind::Pod).await? || has(Kind::CronJob).await?;
@@ -36,7 +36,7 @@ impl ApiServer {
 
     /// Reports whether the namespace has an object of `kind` that is not being deleted, and whose metadata match.
     async fn has_object(&self, kind: Kind, namespace: &str, matches: impl Fn(&Value) -> bool) -> kube::Result<bool> {
-        let collection = objects(&ObjectKey::new(kind, namespace, ""));
+        let collection = objects(&ObjectRef::new(kind, namespace, ""));
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
         loop {
             let page = self.list(collection.list_metadata(&parameters)).await?;

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{ApiServer, change_failure, copy_version, objects};
 use crate::kind::Resource;
-use crate::model::{FINALIZER, Kind, ObjectKey, SOURCE_UID_ANNOTATION};
+use crate::model::{FINALIZER, Kind, ObjectRef, SOURCE_UID_ANNOTATION};
 use crate::report::merge_patch;
 use crate::request::{Failure, Precondition};
 use crate::template::{LAST_APPLIED_ANNOTATION, REVISION_ANNOTATION, Template};
@@ -31,7 +31,7 @@ impl ApiServer {
     /// `revisionHistoryLimit`. `status` is the status that the workload is about to get. Does nothing for other kinds.
     pub(super) async fn update_history(
         &self,
-        key: &ObjectKey,
+        key: &ObjectRef,
         version: &Precondition,
         status: &Value,
     ) -> Result<(), Failure> {
@@ -48,9 +48,9 @@ impl ApiServer {
         }
     }
 
-    async fn write_history(&self, kind: Kind, key: &ObjectKey, workload: &Value, status: &Value) -> kube::Result<()> {
-        let key_of = |revision: &Value| ObjectKey::new(kind, &key.namespace, text(&revision["metadata"]["name"]));
-        let collection = objects(&ObjectKey::new(kind, &key.namespace, ""));
+    async fn write_history(&self, kind: Kind, key: &ObjectRef, workload: &Value, status: &Value) -> kube::Result<()> {
+        let key_of = |revision: &Value| ObjectRef::new(kind, &key.namespace, text(&revision["metadata"]["name"]));
+        let collection = objects(&ObjectRef::new(kind, &key.namespace, ""));
         let mut older = self.list(collection.list(&owned_by(text(&workload["metadata"]["uid"])))).await?.items;
         older.sort_by_key(number);
         let mut desired = revision(kind, key, workload);
@@ -86,9 +86,9 @@ impl ApiServer {
     }
 
     /// Deletes the history of the workload `key`, because the federation API runs no garbage collector.
-    pub(super) async fn delete_history(&self, key: &ObjectKey, uid: &str) -> kube::Result<()> {
+    pub(super) async fn delete_history(&self, key: &ObjectRef, uid: &str) -> kube::Result<()> {
         let Some(kind) = revision_kind(key.kind) else { return Ok(()) };
-        let collection = objects(&ObjectKey::new(kind, &key.namespace, ""));
+        let collection = objects(&ObjectRef::new(kind, &key.namespace, ""));
         self.send(collection.delete_collection(&DeleteParams::background(), &owned_by(uid))).await.map(drop)
     }
 }
@@ -103,7 +103,7 @@ fn revision_kind(workload: Kind) -> Option<Kind> {
 }
 
 /// Returns the object for the current pod template of `workload`, without its number.
-fn revision(kind: Kind, key: &ObjectKey, workload: &Value) -> Value {
+fn revision(kind: Kind, key: &ObjectRef, workload: &Value) -> Value {
     let (uid, spec) = (text(&workload["metadata"]["uid"]), &workload["spec"]);
     // A new workload with the same name must not meet the history of its predecessor.
     let hash = format!("{:.6}{uid:.4}", Template::new(key.kind, workload).pod_hash());
