@@ -65,7 +65,7 @@ enum Command {
     /// With --zone or --hosts and --context, it needs no file: it reads the clusters with your kubeconfig, listens on
     /// 127.0.0.1:8053, also returns private addresses, and lets every namespace use every host name.
     ///
-    /// SIGHUP reloads the configuration. SIGUSR2 starts a successor process that takes over all sockets.
+    /// SIGHUP reloads the configuration.
     #[command(mut_arg("config", |config| config.conflicts_with("Selection")))]
     Serve {
         #[command(flatten)]
@@ -74,9 +74,6 @@ enum Command {
         selection: Selection,
         #[command(flatten)]
         logging: LogArgs,
-        /// Take over the sockets of the parent process.
-        #[arg(long, hide = true)]
-        take_over: bool,
     },
     /// Publish the names at a DNS provider such as Route 53, until SIGTERM or SIGINT.
     ///
@@ -329,17 +326,17 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> Result<ExitCode, String> {
     let text = match command {
         Command::Init(arguments) => init::run(&arguments),
-        Command::Serve { config, selection, logging, take_over } => {
+        Command::Serve { config, selection, logging } => {
             let origin = if selection.is_empty() { ConfigOrigin::File(config.path()?) } else { selection.trial()? };
-            return run_logged(&logging, || daemon::serve(origin, take_over));
+            return run_logged(&logging, || daemon::serve(origin));
         }
         Command::Publish { config, dry_run: false, logging } => {
             let origin = ConfigOrigin::Publish(config.path()?);
-            return run_logged(&logging, || daemon::serve(origin, false));
+            return run_logged(&logging, || daemon::serve(origin));
         }
         Command::Publish { config, dry_run: true, logging } => {
             start_logging(logging.log_format, if logging.log == "info" { "warn" } else { &logging.log })?;
-            daemon::serve(ConfigOrigin::DryRun(config.path()?), false)
+            daemon::serve(ConfigOrigin::DryRun(config.path()?))
                 .map(|()| String::new())
                 .map_err(|error| error.to_string())
         }

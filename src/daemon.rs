@@ -1,10 +1,9 @@
-//! Life of the server process: start, reload, replacement by a successor and shutdown.
+//! Life of the server process: start, reload and shutdown.
 //!
 //! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
 //! its name.
 
 mod driver;
-mod handover;
 mod key_files;
 mod loaded_config;
 mod location_files;
@@ -18,13 +17,11 @@ mod signals;
 mod snapshot_writer;
 mod source_threads;
 mod sources;
-mod successor;
 mod tasks;
 mod vote_writer;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,37 +33,34 @@ pub use location_files::{LocationFileError, LocationFilesReport, location_lookup
 pub use offline::Offline;
 use registered_clusters::{restore_registrations, write_registration_metrics};
 use reload::{prepare_secrets, watch_secrets};
-use rustix::process::Signal;
 use sd_notify::NotifyState;
 use signals::Signals;
 use signpost_core::answer::Transport;
 use signpost_core::memory;
 use signpost_core::model::Label;
-use signpost_core::settings::{ClusterConfig, Config, Listener};
+use signpost_core::settings::{Config, Listener};
 use signpost_core::table::Publisher;
 use signpost_core::zonefile::ZoneFileError;
 use signpost_xdp::XdpService;
 use snapshot_writer::SnapshotTask;
 use sources::{Sources, prepare_sources};
-use successor::{Predecessor, Program, Progress, Successor};
 use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, configure_query_log, first_ended_task};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, block_in_place};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::acme::Acme;
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
-use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::{self, BindError, BoundListener, CertificateError, Certificates, Resources, Updates};
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
 use crate::report::reloads::ReloadLog;
-use crate::report::{InspectorClient, ReportSources, describe_view};
+use crate::report::{ReportSources, describe_view};
 use crate::source::places::DiscoveredPlaces;
 use crate::source::secrets::Registrations;
 
@@ -110,28 +104,21 @@ pub enum DaemonError {
     Runtime(std::io::Error),
     #[error("cannot receive signals: {0}")]
     Signals(std::io::Error),
-    #[error("cannot receive the sockets of the previous process from the standard input: {0}")]
-    TakeOver(std::io::Error),
-    #[error("cannot receive the state of the previous process: {0}; if this repeats, restart instead of upgrading")]
-    State(std::io::Error),
     #[error("{task} ended unexpectedly; the process stops so that its supervisor can restart it")]
     TaskEnded { task: String },
 }
 
-/// Runs the server until SIGTERM or SIGINT, or until a successor has taken over (SIGUSR2). With `take_over`,
-/// this process is the successor of another one.
-pub fn serve(origin: ConfigOrigin, take_over: bool) -> Result<(), DaemonError> {
+/// Runs the server until SIGTERM or SIGINT.
+pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
     memory::coalesce_freed_memory();
     crate::pacing::enable();
     open_files::raise_limit();
-    let program = Program::current().ok();
-    let predecessor = if take_over { Some(Predecessor::take_over().map_err(DaemonError::TakeOver)?) } else { None };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Runtime)?;
     let result = runtime.block_on(async {
         // Installed first, so that no SIGTERM during the start is lost.
         let mut signals = Signals::new().map_err(DaemonError::Signals)?;
         let mut daemon = tokio::select! {
-            daemon = Daemon::start(origin, program, predecessor) => daemon?,
+            daemon = Daemon::start(origin) => daemon?,
             () = signals.shutdown.recv() => return Ok(()),
         };
         let result = daemon.run(&mut signals).await;
@@ -154,7 +141,6 @@ struct Daemon {
     config: Arc<Config>,
     resources: Resources,
     driver_status: Arc<DriverStatus>,
-    inspector: InspectorClient,
     sources: Sources,
     driver_task: DriverTask,
     snapshot_task: SnapshotTask,
@@ -184,18 +170,6 @@ struct Daemon {
     listeners: HashMap<Listener, ActiveListener>,
     xdp: XdpService,
     admin: Option<AdminTask>,
-    /// Admin socket inherited in an upgrade. The old process keeps serving it until this process is ready.
-    pending_admin_socket: Option<std::net::TcpListener>,
-    /// Sockets inherited from the old process in an upgrade, for listeners that this process does not serve yet.
-    inherited: InheritedSockets,
-    predecessor: Option<Predecessor>,
-    /// Task that waits until the old process of an upgrade has sent its last answer. Cluster updates are paused until then.
-    predecessor_end: Option<JoinHandle<()>>,
-    /// Command line that starts the new process in an upgrade; `None` if it is unknown, which prevents upgrades.
-    program: Option<Program>,
-    successor: Option<Successor>,
-    /// Process ID of the successor that has taken over.
-    replaced_by: Option<u32>,
     /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
     sync_deadline: Option<Instant>,
 }
@@ -203,31 +177,19 @@ struct Daemon {
 /// Start of the server, up to the first answer.
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
-    async fn start(
-        origin: ConfigOrigin,
-        program: Option<Program>,
-        predecessor: Option<(Predecessor, InheritedSockets)>,
-    ) -> Result<Daemon, DaemonError> {
-        let (predecessor, mut inherited) =
-            predecessor.map(|(predecessor, sockets)| (Some(predecessor), sockets)).unwrap_or_default();
+    async fn start(origin: ConfigOrigin) -> Result<Daemon, DaemonError> {
         let started = Instant::now();
         let registrations = Arc::new(Registrations::new(started));
         let discovered = Arc::<DiscoveredPlaces>::default();
-        let offer = predecessor.as_ref().and_then(|predecessor| predecessor.state.as_ref()).map(|state| &state.offer);
         let reloads = Arc::new(ReloadLog::new(&origin));
         let loaded = LoadedConfig::load_with(&origin, |config| {
             restore_registrations(config, &registrations);
-            if let Some(offer) = offer {
-                offer.add_discovered(config, &discovered, &registrations);
-            }
         })?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
-        // Sources of inherited clusters start after the handover, so that the inherited state cannot overwrite their lists.
-        let is_read_now = |cluster: &ClusterConfig| offer.is_none_or(|offer| !offer.covers(cluster));
-        let prepared = prepare_sources(&config, is_read_now).await?;
+        let prepared = prepare_sources(&config, |_| true).await?;
         let secrets = prepare_secrets(&config, None).await?;
-        check_listeners(&config, &inherited)?;
+        check_listeners(&config)?;
         let metrics = Metrics::new();
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
@@ -250,9 +212,6 @@ impl Daemon {
         let location_watcher =
             LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
         let (mut driver, inspector) = Driver::new(started, publisher, seed);
-        if offer.is_some() {
-            driver.hold_reports();
-        }
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let status = driver_status.clone();
@@ -268,10 +227,9 @@ impl Daemon {
             reloads,
             cluster_secrets: registrations.status.clone(),
         };
-        let inherited_admin = config.admin.and_then(|address| inherited.remove(SocketRole::Admin, address).pop());
-        let admin = config.admin.filter(|_| inherited_admin.is_none()).map(bind_admin).transpose()?;
-        let mut snapshot_task = SnapshotTask::new(inspector.clone(), driver_status.dirty_clusters.clone());
-        driver.restore_snapshots(&config, is_read_now).await;
+        let admin = config.admin.map(bind_admin).transpose()?;
+        let mut snapshot_task = SnapshotTask::new(inspector, driver_status.dirty_clusters.clone());
+        driver.restore_snapshots(&config, |_| true).await;
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
         let mut sources = Sources::new(updates, discovered.clone());
         sources.start(prepared, &config, driver.handles());
@@ -288,7 +246,6 @@ impl Daemon {
             config,
             resources,
             driver_status,
-            inspector,
             sources,
             driver_task: DriverTask::start(driver, queue),
             snapshot_task,
@@ -310,13 +267,6 @@ impl Daemon {
             listeners: HashMap::new(),
             xdp,
             admin: None,
-            pending_admin_socket: inherited_admin.map(Into::into),
-            inherited,
-            predecessor,
-            predecessor_end: None,
-            program,
-            successor: None,
-            replaced_by: None,
         };
         if let Some(listener) = admin {
             daemon.serve_admin(listener)?;
@@ -326,11 +276,11 @@ impl Daemon {
 
     fn serve_admin(&mut self, listener: std::net::TcpListener) -> Result<(), DaemonError> {
         let failed = |source| DaemonError::TaskEnded { task: format!("the admin server ({source})") };
-        let (address, socket) = (listener.local_addr().map_err(failed)?, listener.try_clone().ok().map(OwnedFd::from));
+        let address = listener.local_addr().map_err(failed)?;
         let (stop, limits) = (CancellationToken::new(), AdminLimits::default());
         let end = admin::start(listener, self.admin_state.clone(), limits, stop.clone()).map_err(failed)?;
         info!(%address, "admin server listening");
-        self.admin = Some(AdminTask { stop, end, address, socket });
+        self.admin = Some(AdminTask { stop, end });
         Ok(())
     }
 
@@ -348,41 +298,20 @@ impl Daemon {
                 "clusters not synced in time, names not found in other clusters get SERVFAIL for up to 60 s"
             );
         }
-        self.take_over_state().await?;
         self.start_listeners()
     }
 
     /// Starts to answer queries: all clusters are synced or the wait for them is over.
     fn start_listeners(&mut self) -> Result<(), DaemonError> {
-        // Everything that can fail comes first: stopping a worker would also shut down its inherited socket
-        // for the predecessor.
-        let mut bound_listeners = Vec::with_capacity(self.config.listeners.len());
-        for listener in &self.config.listeners {
-            let bound = net::bind_or_adopt(listener, &self.config.limits, LISTENERS, &mut self.inherited);
-            bound_listeners.push((listener.clone(), bound.map_err(DaemonError::Bind)?));
-        }
-        self.xdp.inherit(self.inherited.remove_all(SocketRole::XdpLink));
-        // Closes the sockets of listeners that are not in the configuration.
-        self.inherited = InheritedSockets::default();
-        if let Some(listener) = self.pending_admin_socket.take() {
-            self.serve_admin(listener)?;
-        }
-        for (listener, bound) in bound_listeners {
+        for listener in self.config.listeners.clone() {
+            let bound = net::bind(&listener, &self.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
             self.serve(listener, bound);
         }
         self.xdp.configure(&self.config.listeners);
         self.sync_deadline = None;
         self.admin_state.readiness.set(Vec::new());
         info!(after_ms = self.started.elapsed().as_millis() as u64, "ready");
-        match self.predecessor.take() {
-            // The predecessor notifies the supervisor, which only accepts messages from the main process.
-            Some(predecessor) => {
-                if let Err(error) = predecessor.report_ready() {
-                    warn!(error = error.to_string(), "previous process has already ended");
-                }
-            }
-            None => notify_supervisor(&[NotifyState::Ready]),
-        }
+        notify_supervisor(&[NotifyState::Ready]);
         Ok(())
     }
 }
@@ -407,9 +336,8 @@ fn start_writer(
 }
 
 /// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
-fn check_listeners(config: &Config, inherited: &InheritedSockets) -> Result<(), DaemonError> {
-    let is_new = |new: &&Listener| !inherited.contains(SocketRole::for_connections(new.protocol()), new.address);
-    for listener in config.listeners.iter().filter(is_new) {
+fn check_listeners(config: &Config) -> Result<(), DaemonError> {
+    for listener in &config.listeners {
         drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
     }
     Ok(())
@@ -431,7 +359,7 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
 
 /// Main loop of the running server.
 impl Daemon {
-    /// Runs until a signal or a successor ends the process (`Ok`), or until a task ends by itself.
+    /// Runs until a signal ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
         let ended = |task: &str| DaemonError::TaskEnded { task: task.to_owned() };
         let mut checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
@@ -441,29 +369,9 @@ impl Daemon {
             let synced = status.synced.notified();
             self.start_if_synced().await?;
             let sync_deadline = self.sync_deadline;
-            // Changes of the configuration wait during an upgrade, because both processes must give the same answers.
-            let is_taking_over = self.predecessor_end.is_some();
-            let is_upgrading = is_taking_over || self.successor.is_some();
-            let successor = OptionFuture::from(self.successor.as_mut().map(Successor::progress));
             tokio::select! {
                 () = signals.shutdown.recv() => return Ok(()),
-                _ = signals.replace.recv(), if !is_taking_over => self.start_successor(),
-                Some(result) = successor => match result {
-                    Ok(Progress::NeedsState) => self.hand_over_state().await?,
-                    Ok(Progress::Ready) => {
-                        self.finish_upgrade(signals);
-                        return Ok(());
-                    }
-                    Err(reason) => {
-                        error!(reason, "the new process failed to start, this process continues");
-                        self.cancel_upgrade();
-                    }
-                },
-                Some(_) = OptionFuture::from(self.predecessor_end.as_mut()) => {
-                    self.predecessor_end = None;
-                    self.driver_task.resume();
-                }
-                _ = signals.hangup.recv(), if !is_upgrading => {
+                _ = signals.hangup.recv() => {
                     let prepared = tokio::select! {
                         prepared = self.prepare_reload() => prepared,
                         () = signals.shutdown.recv() => return Ok(()),
@@ -476,7 +384,7 @@ impl Daemon {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
                 () = self.registrations.changed.notified() => self.schedule_registrations(),
-                () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))), if !is_upgrading => {
+                () = wait_until(self.apply_discovered_at.map(|at| at.max(self.discovery_pause_end))) => {
                     self.apply_discovered_at = None;
                     let start = Instant::now();
                     self.apply_discovered().await?;
@@ -532,76 +440,18 @@ impl Daemon {
     }
 
     /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
-    /// In an upgrade, clusters that this process does not watch yet are omitted, because the old process supplies their
-    /// data.
     fn unsynced(&self) -> Vec<String> {
         let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
-        let clusters = self.driver_status.unsynced_clusters().into_iter().filter(|name| self.sources.is_running(name));
+        let clusters = self.driver_status.unsynced_clusters().into_iter();
         clusters.map(|name| name.to_string()).chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
     }
 }
 
-/// End of the server: replacement by a successor, lame-duck period and shutdown.
+/// End of the server: lame-duck period and shutdown.
 impl Daemon {
-    /// Begins an upgrade: starts a new process from the program now on disk, which takes over the sockets.
-    fn start_successor(&mut self) {
-        let started = match self.program.clone() {
-            _ if self.successor.is_some() => Err("another successor is still starting".to_owned()),
-            _ if self.config.is_publishing => {
-                Err("`signpost publish` has no sockets to pass on; restart it".to_owned())
-            }
-            _ if self.sync_deadline.is_some() => Err("this process does not answer queries yet".to_owned()),
-            _ if std::process::id() == 1 => {
-                Err("this process is PID 1, so its exit would stop the container".to_owned())
-            }
-            None => Err("the path of the program is unknown".to_owned()),
-            Some(program) => {
-                let offer = self.offer();
-                let links = block_in_place(|| self.xdp.links());
-                let listeners = self.listeners.values().filter_map(|listener| listener.running.sockets()).flatten();
-                let admin = self
-                    .admin
-                    .iter()
-                    .filter_map(|admin| Some((SocketRole::Admin, admin.address, admin.socket.as_ref()?.as_fd())));
-                let links = links.iter().map(|(address, link)| (SocketRole::XdpLink, *address, link.as_fd()));
-                let wait = self.config.limits.sync_wait;
-                Successor::start(&program, wait, offer, listeners.chain(admin).chain(links))
-                    .map_err(|error| error.to_string())
-            }
-        };
-        match started {
-            Ok(successor) => {
-                info!(pid = successor.id(), "successor started");
-                self.successor = Some(successor);
-            }
-            Err(reason) => error!(reason, "successor not started, continuing"),
-        }
-    }
-
-    /// Completes an upgrade once the new process answers queries, and forwards a pending reload request (SIGHUP) to it.
-    fn finish_upgrade(&mut self, signals: &mut Signals) {
-        let Some(successor) = &self.successor else { return };
-        if signals.hangup.recv().now_or_never().is_some() {
-            successor.signal(Signal::HUP);
-        }
-        self.replaced_by = successor.id();
-    }
-
-    /// Aborts an upgrade: terminates the new process, if there is one, and resumes applying cluster updates.
-    fn cancel_upgrade(&mut self) {
-        if let Some(successor) = self.successor.take() {
-            successor.signal(Signal::TERM);
-        }
-        self.driver_task.resume();
-    }
-
     /// Keeps answering queries for `limits.lameDuck` while `/readyz` fails, so that clients stop sending
     /// queries before the process ends. A second signal ends this period early.
     async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
-        if self.replaced_by.is_some() {
-            return;
-        }
-        self.cancel_upgrade();
         let period = self.config.limits.lame_duck;
         if self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
             return;
@@ -617,27 +467,14 @@ impl Daemon {
     /// Stops all tasks: first the listeners, which still answer the queries waiting in their sockets, and
     /// then everything that they need.
     async fn stop(mut self) {
-        match self.replaced_by {
-            // Readiness stays on: successor and predecessor share the admin address, and requests reach
-            // either of them.
-            Some(pid) => {
-                self.listeners.values().for_each(|listener| listener.running.hand_over());
-                notify_supervisor(&[NotifyState::MainPid(pid)]);
-                info!(pid, "the new process has taken over, stopping");
-            }
-            None => {
-                self.admin_state.readiness.stop();
-                notify_supervisor(&[NotifyState::Stopping]);
-                info!("stopping");
-            }
-        }
+        self.admin_state.readiness.stop();
+        notify_supervisor(&[NotifyState::Stopping]);
+        info!("stopping");
         self.stop_writer.cancel();
         stop_in_time(OptionFuture::from(self.writer.take()), "stopping without releasing the Lease").await;
         // XDP stops first, because the sockets get its queries.
         block_in_place(|| self.xdp.stop());
         futures::future::join_all(self.listeners.drain().map(|(_, listener)| listener.stop())).await;
-        // The successor may change its answers from now on.
-        self.successor = None;
         // The writer stops after the listeners, so that it logs all queries that they have queued for the
         // log.
         if let Some(writer) = self.query_log_writer.take() {
@@ -650,16 +487,11 @@ impl Daemon {
         let all: Vec<Label> = self.sources.names().cloned().collect();
         stop_in_time(self.sources.stop(&all), "stopping without waiting any longer for the tasks that read clusters")
             .await;
-        if self.replaced_by.is_some() {
-            // An unfinished snapshot is not needed, because the successor writes newer ones.
-            self.snapshot_task.abort().await;
-        } else {
-            stop_in_time(
-                self.snapshot_task.finish(),
-                "stopping before the last snapshots are written, because it takes too long",
-            )
-            .await;
-        }
+        stop_in_time(
+            self.snapshot_task.finish(),
+            "stopping before the last snapshots are written, because it takes too long",
+        )
+        .await;
         stop_in_time(self.driver_task.stop(), "driver not stopped in time").await;
         self.location_watcher.stop().await;
         self.acme_task.stop().await;

@@ -245,8 +245,8 @@ pub fn path(directory: &Path, cluster: &Label) -> PathBuf {
 }
 
 /// Snapshot that is being written. Readers do not see a file before [`SnapshotDraft::finish`]. Dropping it earlier deletes it.
-pub struct SnapshotDraft<W: Write = FileReplacement> {
-    out: BufWriter<W>,
+pub struct SnapshotDraft {
+    out: BufWriter<FileReplacement>,
     digest: Context,
     lines: u64,
 }
@@ -254,22 +254,10 @@ pub struct SnapshotDraft<W: Write = FileReplacement> {
 impl SnapshotDraft {
     pub fn begin(directory: &Path, header: &SnapshotHeader) -> io::Result<SnapshotDraft> {
         atomic_file::create_private_directory(directory)?;
-        // The process ID separates the drafts of simultaneous processes, for example during an upgrade.
+        // The process ID separates the drafts of simultaneous processes.
         let temporary = directory.join(format!(".{}.{}.draft", header.cluster, std::process::id()));
         let file = FileReplacement::begin(temporary, path(directory, &header.cluster), atomic_file::PRIVATE)?;
-        SnapshotDraft::new(file, header)
-    }
-
-    /// Replaces the cluster's snapshot with this one. It survives a power failure from now on.
-    pub fn finish(self) -> io::Result<()> {
-        self.end()?.finish()
-    }
-}
-
-impl<W: Write> SnapshotDraft<W> {
-    /// Starts a snapshot by writing `header` to `out`, which can be any stream instead of a file.
-    pub fn new(out: W, header: &SnapshotHeader) -> io::Result<SnapshotDraft<W>> {
-        let mut draft = SnapshotDraft { out: BufWriter::new(out), digest: Context::new(&SHA256), lines: 0 };
+        let mut draft = SnapshotDraft { out: BufWriter::new(file), digest: Context::new(&SHA256), lines: 0 };
         let mut first = Vec::new();
         push_line(&mut first, &SnapshotLine { header: Some(header.clone()), ..SnapshotLine::default() });
         draft.append(&first)?;
@@ -283,13 +271,13 @@ impl<W: Write> SnapshotDraft<W> {
         self.out.write_all(lines)
     }
 
-    /// Writes the last line and returns the stream.
-    pub fn end(mut self) -> io::Result<W> {
+    /// Replaces the cluster's snapshot with this one. It survives a power failure from now on.
+    pub fn finish(mut self) -> io::Result<()> {
         let mut last = Vec::new();
         let end = SnapshotTrailer { lines: self.lines, sha256: hex(&self.digest) };
         push_line(&mut last, &SnapshotLine { end: Some(end), ..SnapshotLine::default() });
         self.out.write_all(&last)?;
-        self.out.into_inner().map_err(IntoInnerError::into_error)
+        self.out.into_inner().map_err(IntoInnerError::into_error)?.finish()
     }
 }
 
@@ -314,8 +302,8 @@ pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
     first.header.filter(|header| header.cluster == *cluster)?.uid
 }
 
-/// Reads a snapshot from a stream. It stops after the snapshot's end marker, so other data can follow in the stream.
-pub fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
+/// Reads a snapshot from a stream.
+fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
     let mut bytes = Vec::new();
     let mut read_line = |bytes: &mut Vec<u8>| {
         bytes.clear();

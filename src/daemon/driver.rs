@@ -9,9 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
-use signpost_core::control::{
-    Action, Change, Control, ControlMemory, Environment, Event, NewSettings, PendingWork, RestoredCluster,
-};
+use signpost_core::control::{Action, Change, Control, Environment, Event, NewSettings, PendingWork, RestoredCluster};
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::metrics::Scrape;
@@ -60,8 +58,6 @@ pub struct Driver {
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
     requests: mpsc::Receiver<InspectorRequest>,
     status: Arc<DriverStatus>,
-    /// Writes of this instance's health votes that are postponed during an upgrade; `None`: they are performed at once.
-    held_reports: Option<Vec<Action>>,
 }
 
 /// State that the driver shares with the source (task that reads the objects) of one cluster.
@@ -100,7 +96,6 @@ impl Driver {
             lookups: FuturesUnordered::new(),
             requests,
             status: Arc::default(),
-            held_reports: None,
         };
         driver.publish_clusters();
         driver.publish_metrics();
@@ -178,30 +173,6 @@ impl Driver {
         // Scrapes get these values until the driver runs again.
         self.publish_metrics();
         (self, updates)
-    }
-
-    /// Serves only status and metrics requests until `resume` is cancelled, then continues with [`run`](Self::run). Cluster
-    /// updates and probe results wait in their queues.
-    pub async fn run_paused(
-        mut self,
-        updates: mpsc::Receiver<SourceMessage>,
-        resume: CancellationToken,
-        stop: CancellationToken,
-    ) -> (Driver, mpsc::Receiver<SourceMessage>) {
-        let mut scrape_pause_end = self.started;
-        loop {
-            tokio::select! {
-                biased;
-                () = resume.cancelled() => break,
-                () = stop.cancelled() => return (self, updates),
-                () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
-                Some(request) = self.requests.recv() => request(&self.inspector()),
-            }
-        }
-        // Evaluates restored probe results, so that the first vote report of a successor is not empty.
-        self.handle(Event::Timeout);
-        self.held_reports.take().into_iter().flatten().for_each(|action| self.perform(action));
-        self.run(updates, stop).await
     }
 
     fn publish_clusters(&self) {
@@ -331,35 +302,12 @@ impl Driver {
     }
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
-    pub fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
+    fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let ClusterSnapshot { header, objects, overdue, reached_endpoints } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
         let restored = RestoredCluster { written: header.written, objects, overdue, reached_endpoints };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
-    }
-
-    /// Restores only the directives (overrides such as drains) of a snapshot. This process lists the other objects itself.
-    pub fn restore_directives(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let (config, kind) = (self.control.config().cluster(cluster), ObjectKind::Directive);
-        if config.is_watched() && kind.is_read_from(config) {
-            let objects = snapshot.objects.into_iter().filter(|object| object.kind() == kind).collect();
-            self.handle(Event::WallClock(Timestamp::now()));
-            self.handle(Event::InheritedDirectives(cluster, objects));
-        }
-    }
-
-    /// Applies the remaining state of the replaced process, such as endpoint health, after its clusters were restored.
-    pub fn take_over(&mut self, memory: ControlMemory) {
-        self.handle(Event::HandedOver(Box::new(memory)));
-        // The predecessor does not write its last changes to disk.
-        self.status.dirty_clusters.add(self.control.config().clusters_with_ids().map(|(id, _)| id));
-    }
-
-    /// Postpones writing this instance's health votes until the end of [`run_paused`](Self::run_paused). Until then, the
-    /// process that this one replaces writes the same Kubernetes objects.
-    pub fn hold_reports(&mut self) {
-        self.held_reports = Some(Vec::new());
     }
 
     fn handle(&mut self, event: Event) {
@@ -369,11 +317,6 @@ impl Driver {
     }
 
     fn perform(&mut self, action: Action) {
-        if let Some(held) = &mut self.held_reports
-            && matches!(action, Action::StartReporter(..) | Action::WriteReport(_) | Action::StopReporter)
-        {
-            return held.push(action);
-        }
         match action {
             Action::Relist(cluster) => self.handles[cluster.index()].relist.notify_one(),
             Action::RelistReports(cluster) => self.source(cluster).reports().request(),

@@ -6,8 +6,6 @@ pub(super) struct Signals {
     pub shutdown: ShutdownSignals,
     /// SIGHUP, which reloads the configuration.
     pub hangup: Signal,
-    /// SIGUSR2, which starts a successor.
-    pub replace: Signal,
 }
 
 /// Signals that end the process: SIGTERM and SIGINT.
@@ -22,7 +20,7 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
         };
-        Ok(Signals { shutdown, hangup: signal(SignalKind::hangup())?, replace: signal(SignalKind::user_defined2())? })
+        Ok(Signals { shutdown, hangup: signal(SignalKind::hangup())? })
     }
 }
 

@@ -3,7 +3,7 @@
 //! The task fetches a snapshot in small parts, so that it never delays updates of the table for long.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -91,7 +91,7 @@ pub struct SnapshotStart {
 }
 
 /// Returns the first part of a cluster's snapshot, or `None` if the cluster is unknown or not synced.
-pub(super) fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotStart> {
+fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotStart> {
     let config = state.control.config();
     if !config.has_cluster(cluster) || !state.control.index().is_synced(cluster) {
         return None;
@@ -211,48 +211,34 @@ impl SnapshotWriter {
 
     async fn write(&self, cluster: ClusterId, start: SnapshotStart) -> io::Result<()> {
         let directory = self.directory.clone();
-        let begin = move |head: &SnapshotHeader| SnapshotDraft::begin(&directory, head);
-        let draft = write_objects(&self.inspector, cluster, start, begin).await?;
+        let inspector = &self.inspector;
+        let SnapshotStart { head, lines, services, host_kinds } = start;
+        let mut draft =
+            append(run_blocking(move || SnapshotDraft::begin(&directory, &head)).await?, Some(lines)).await?;
+        for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
+            let lines = inspector.inspect(move |state| snapshot_lines(state, cluster, &keys)).await;
+            draft = append(draft, lines).await?;
+        }
+        for kind in host_kinds {
+            let keys = inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
+            for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
+                let lines = inspector.inspect(move |state| snapshot_host_lines(state, cluster, kind, &keys)).await;
+                draft = append(draft, lines).await?;
+            }
+        }
         run_blocking(move || draft.finish()).await
     }
 }
 
-/// Writes a cluster's objects to a new snapshot and returns it for the caller to finish. `begin` opens the output. `start`
-/// has the first lines and lists the remaining objects, which are fetched through `inspector`.
-pub async fn write_objects<W: Write + Send + 'static>(
-    inspector: &InspectorClient,
-    cluster: ClusterId,
-    start: SnapshotStart,
-    begin: impl FnOnce(&SnapshotHeader) -> io::Result<SnapshotDraft<W>> + Send + 'static,
-) -> io::Result<SnapshotDraft<W>> {
-    let SnapshotStart { head, lines, services, host_kinds } = start;
-    let mut draft = append(run_blocking(move || begin(&head)).await?, Some(lines)).await?;
-    for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-        let lines = inspector.inspect(move |state| snapshot_lines(state, cluster, &keys)).await;
-        draft = append(draft, lines).await?;
-    }
-    for kind in host_kinds {
-        let keys = inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
-        for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
-            let lines = inspector.inspect(move |state| snapshot_host_lines(state, cluster, kind, &keys)).await;
-            draft = append(draft, lines).await?;
-        }
-    }
-    Ok(draft)
-}
-
 /// Appends encoded objects to an unfinished snapshot. Fails if `lines` is `None`: the task that supplies them has ended.
-async fn append<W: Write + Send + 'static>(
-    mut draft: SnapshotDraft<W>,
-    lines: Option<Vec<u8>>,
-) -> io::Result<SnapshotDraft<W>> {
+async fn append(mut draft: SnapshotDraft, lines: Option<Vec<u8>>) -> io::Result<SnapshotDraft> {
     // Without a reply, the driver has ended and this task is about to be stopped.
     let lines = lines.ok_or(io::ErrorKind::Interrupted)?;
     run_blocking(move || draft.append(&lines).map(|()| draft)).await
 }
 
-/// Runs access to a disk or to another process on a blocking thread, because both may be slow.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+/// Runs access to a disk on a blocking thread, because it may be slow.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
 }
 

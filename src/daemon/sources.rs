@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use super::source_threads::SourceThreads;
 use super::{ClusterHandle, DaemonError};
 use crate::source::dispatch::{PreparedSource, RetainedState};
-use crate::source::manifests::LastGoodObjects;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::{Feed, SourceMessage};
 
@@ -42,14 +41,6 @@ impl Sources {
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Label> {
         self.stops.keys()
-    }
-
-    pub(super) fn is_running(&self, cluster: &Label) -> bool {
-        self.stops.contains_key(cluster)
-    }
-
-    pub(super) fn last_good_objects(&mut self, cluster: &ClusterConfig) -> LastGoodObjects {
-        self.retained.last_good_objects(cluster)
     }
 
     pub(super) fn start(

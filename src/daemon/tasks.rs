@@ -1,8 +1,6 @@
 //! Permanent tasks of the server, and the detection of their end.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +18,9 @@ use crate::net::{RunningListener, TaskExit};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::source::SourceMessage;
 
-/// Maximum time for a listener to stop. After a handover, a TCP connection can take 5 s for its query, and a second for the
+/// Maximum time for a listener to stop. A TCP connection can take 5 s for its query, and a second for the
 /// answer.
-pub(super) const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(7);
+const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Running DNS listener, with the token that stops it.
 pub(super) struct ActiveListener {
@@ -43,9 +41,6 @@ impl ActiveListener {
 pub(super) struct AdminTask {
     pub stop: CancellationToken,
     pub end: ServerEnd,
-    pub address: SocketAddr,
-    /// Duplicate of the admin server's listening socket, to hand over to the process that replaces this one.
-    pub socket: Option<OwnedFd>,
 }
 
 /// Task that watches files or objects until it is stopped.
@@ -75,8 +70,6 @@ impl BackgroundTask {
 /// Task that applies cluster updates to the index of Kubernetes objects and to the table of DNS answers.
 pub(super) struct DriverTask {
     pub stop: CancellationToken,
-    /// Token whose cancellation lets a task that was started paused begin to change answers.
-    resume: CancellationToken,
     pub task: JoinHandle<(Driver, mpsc::Receiver<SourceMessage>)>,
 }
 
@@ -84,19 +77,7 @@ impl DriverTask {
     pub(super) fn start(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
         let stop = CancellationToken::new();
         let task = tokio::spawn(driver.run(queue, stop.clone()));
-        DriverTask { stop, resume: CancellationToken::new(), task }
-    }
-
-    /// Starts a task that changes no answer until [`resume`](Self::resume).
-    pub(super) fn start_paused(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
-        let (resume, stop) = (CancellationToken::new(), CancellationToken::new());
-        let task = tokio::spawn(driver.run_paused(queue, resume.clone(), stop.clone()));
-        DriverTask { stop, resume, task }
-    }
-
-    /// Lets a task that was started paused begin to change answers. Has no effect on other tasks.
-    pub(super) fn resume(&self) {
-        self.resume.cancel();
+        DriverTask { stop, task }
     }
 
     /// Stops the task. Returns its state, which contains all updates received so far, and the queue of

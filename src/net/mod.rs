@@ -6,7 +6,6 @@
 pub mod connections;
 pub mod datagram;
 mod encrypted;
-pub mod hand_over;
 pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod tcp;
@@ -16,7 +15,6 @@ mod xdp;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -37,7 +35,6 @@ pub use self::updates::Updates;
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::datagram::AnswerHandler;
-use crate::net::hand_over::{InheritedSockets, SocketRole};
 use crate::net::proxy_protocol::Proxies;
 use crate::net::tcp::{ResponderPool, StreamTiming};
 use crate::query_log::QueryLog;
@@ -87,10 +84,6 @@ pub struct BoundListener {
 pub struct RunningListener {
     address: SocketAddr,
     tasks: JoinSet<TaskExit>,
-    /// Sockets of the UDP workers.
-    udp: Vec<Arc<udp::Socket>>,
-    /// Socket that accepts connections, with its role.
-    acceptor: Option<(SocketRole, Socket)>,
     /// True if another process has the same sockets, so that they must not be shut down.
     handed_over: Arc<AtomicBool>,
 }
@@ -155,26 +148,6 @@ pub fn bind(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundList
             other => return other,
         }
     }
-}
-
-/// Opens a listener's sockets like [`bind`], or uses those that an earlier process handed over.
-pub fn bind_or_adopt(
-    listener: &Listener,
-    limits: &Limits,
-    key: &str,
-    inherited: &mut InheritedSockets,
-) -> Result<BoundListener, BindError> {
-    let address = listener.address;
-    let Some(acceptor) = inherited.remove(SocketRole::for_connections(listener.protocol()), address).pop() else {
-        return bind(listener, limits, key);
-    };
-    let mut udp = Vec::new();
-    if listener.protocol() == Protocol::Plain {
-        let failed = |source| BindError { address, transport: Transport::Udp, key: key.to_owned(), source };
-        let sockets = inherited.remove(SocketRole::Udp, address);
-        udp = udp::adopt(sockets, address, limits.udp_workers, limits.udp_receive_buffer).map_err(failed)?;
-    }
-    Ok(BoundListener::new(listener.clone(), limits, udp, acceptor.into()))
 }
 
 fn bind_once(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
@@ -258,7 +231,6 @@ impl BoundListener {
         if let Some((updates, socket)) = resources.updates.as_ref().zip(sockets.first()) {
             updates.add_socket(address, socket);
         }
-        let to_hand_over = acceptor.try_clone().ok().map(|socket| (SocketRole::for_connections(protocol), socket));
         let service = random_seed().map(|seed| tcp::TcpService {
             protocol,
             tls: listener.tls.clone(),
@@ -280,7 +252,7 @@ impl BoundListener {
             tcp::serve(tokio::net::TcpListener::from_std(acceptor.into())?, service?, stop).await;
             Ok(())
         }));
-        RunningListener { address, tasks, udp: sockets, acceptor: to_hand_over, handed_over }
+        RunningListener { address, tasks, handed_over }
     }
 }
 
@@ -350,13 +322,6 @@ impl RunningListener {
         self.address
     }
 
-    /// Returns the sockets for a successor process, or `None` if the one that accepts connections is missing.
-    pub fn sockets(&self) -> Option<impl Iterator<Item = (SocketRole, SocketAddr, BorrowedFd<'_>)>> {
-        let (role, acceptor) = self.acceptor.as_ref()?;
-        let udp = self.udp.iter().map(|socket| (SocketRole::Udp, self.address, socket.as_fd()));
-        Some(udp.chain([(*role, self.address, acceptor.as_fd())]))
-    }
-
     /// Marks the sockets as handed over to another process. They remain open when this listener stops, and
     /// accepted TCP connections get time for their first query, or for the rest of a query.
     pub fn hand_over(&self) {
@@ -374,8 +339,6 @@ impl RunningListener {
 
     /// Waits until all threads and tasks of a stopped listener have ended. Returns those that failed.
     pub async fn join(mut self) -> Vec<TaskExit> {
-        // Closes the listening socket, so that no new connections arrive.
-        self.acceptor = None;
         let mut failed = Vec::new();
         while let Some(ended) = self.next_exit().await {
             if ended.error.is_some() {

@@ -77,7 +77,7 @@ pub struct RetainedState {
 
 impl RetainedState {
     /// Returns the last valid objects of a cluster's manifests. There are none for other sources.
-    pub fn last_good_objects(&mut self, cluster: &ClusterConfig) -> manifests::LastGoodObjects {
+    fn last_good_objects(&mut self, cluster: &ClusterConfig) -> manifests::LastGoodObjects {
         self.last_good_objects.entry((cluster.name.clone(), cluster.source.clone())).or_default().clone()
     }
 

@@ -28,7 +28,6 @@ mod signals;
 mod snapshots;
 mod startup;
 mod status_page;
-mod successor;
 mod system_calls;
 mod transports;
 mod views;

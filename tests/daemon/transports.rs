@@ -1,4 +1,4 @@
-//! DNS over TLS, HTTPS and QUIC: client certificates, rotation, limits, reload and upgrade.
+//! DNS over TLS, HTTPS and QUIC: client certificates, rotation, limits and reload.
 
 mod client;
 mod programs;
@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
-use rustix::process::{Pid, Signal, kill_process};
 use signpost_testkit::{check_equal, free_port, loopback, wait_for};
 
 use self::client::Client;
@@ -320,37 +319,6 @@ fn a_connection_carries_many_queries_and_dynamic_updates() {
     }
     let result = server.connect("quic", "first", None).unwrap().exchange(&encode_query(1, SERVICE, RecordType::A));
     assert!(result.is_err(), "QUIC needs the message ID 0");
-}
-
-/// Process that is not a child of the test. Dropping this value ends it.
-struct Successor(Pid);
-
-impl Drop for Successor {
-    fn drop(&mut self) {
-        let _ = kill_process(self.0, Signal::TERM);
-    }
-}
-
-#[test]
-fn a_successor_takes_over_all_transports() {
-    let server = Server::start(BY_CERTIFICATE, "");
-    let query = |transport| query_once(server.connect(transport, "first", Some("first/cluster-2")));
-    server.signpost.process.signal(Signal::USR2);
-    let _successor = wait_for("the successor", DEADLINE, || {
-        let log = server.signpost.log();
-        let pid = log.iter().find_map(|line| line.split_once("successor started pid=")?.1.parse().ok());
-        pid.and_then(Pid::from_raw).map(Successor).ok_or(log.join("\n"))
-    });
-    let status = wait_for("the end of the old process", DEADLINE, || {
-        for transport in ["tls", "https"] {
-            assert_eq!(query(transport).as_deref(), Ok(OWN_ADDRESSES[1]), "{transport}");
-        }
-        server.signpost.process.exit_status().ok_or("it is running".to_owned())
-    });
-    assert!(status.success());
-    for transport in TRANSPORTS {
-        assert_eq!(query(transport).as_deref(), Ok(OWN_ADDRESSES[1]), "{transport}");
-    }
 }
 
 #[test]

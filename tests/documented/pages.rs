@@ -105,10 +105,6 @@ const SETUP: &[Step] = &[
     }),
     Step::example("my-federation.my-domain.com:53 {", use_coredns),
     Step::example("my-federation.my-domain.com.      NS  ns1.my-federation.my-domain.com.", use_delegation),
-    Step::command("kill -USR2 \"$(pidof -s signpost)\"").prepare(Walkthrough::remember_process).check_output(|w, _| {
-        w.check_successor()?;
-        w.check_answer("192.0.2.1:53", CART, &INGRESS[..1])
-    }),
 ];
 
 const CERTIFICATES: &[Step] = &[Step::example("acme:", |w, example| {
@@ -148,14 +144,6 @@ const DEPLOYMENT: &[Step] = &[
     Step::command("systemctl reload signpost").check_output(|w, _| {
         w.wait_for_output("journalctl --unit signpost --no-pager", "configuration reloaded").map(drop)
     }),
-    Step::command("systemctl kill --kill-whom=main -s USR2 signpost")
-        .prepare(Walkthrough::remember_process)
-        .check_output(|w, _| {
-            w.check_successor()?;
-            let check = "test $(pidof signpost) = $(systemctl show signpost --property MainPID --value) && \
-                         systemctl is-active signpost";
-            w.wait_for_output(check, "active").map(drop)
-        }),
 ];
 
 const CLUSTER_DNS: &[Step] = &[

@@ -33,8 +33,6 @@ pub struct Walkthrough {
     pub neighbour: Option<NetworkNamespace>,
     /// Programs that accept the connections of probes.
     pub load_balancers: Vec<Process>,
-    /// Process ID of the server before the current upgrade.
-    replaced_process: String,
     environment: Environment,
 }
 
@@ -49,14 +47,8 @@ enum RunningServer {
 pub fn run(items: &[Item]) -> Vec<String> {
     let start = Instant::now();
     let environment = Environment::start();
-    let mut walkthrough = Walkthrough {
-        running: None,
-        resolver: None,
-        neighbour: None,
-        load_balancers: Vec::new(),
-        replaced_process: String::new(),
-        environment,
-    };
+    let mut walkthrough =
+        Walkthrough { running: None, resolver: None, neighbour: None, load_balancers: Vec::new(), environment };
     println!("{:5.1} s  start of the machine and the clusters", start.elapsed().as_secs_f32());
     let mut failures = unused_steps(items);
     for item in items {
@@ -203,22 +195,6 @@ impl Walkthrough {
     pub fn check_answer_of(&self, dig: &Dig<'_>, name: &str, expected: &[&str]) -> Outcome {
         try_wait_for(DEADLINE, || check_equal(dig.address_set(name, "A")?, sorted_addresses(expected)))
             .map_err(|error| format!("{name}: {error}"))
-    }
-
-    /// Remembers the server's process before an upgrade, for [`Walkthrough::check_successor`].
-    pub fn remember_process(&mut self) -> Outcome {
-        self.replaced_process = self.machine().run("pidof signpost")?;
-        Ok(())
-    }
-
-    /// Waits until one new process has replaced the remembered one.
-    pub fn check_successor(&self) -> Outcome {
-        try_wait_for(DEADLINE, || {
-            let processes = self.machine().run("pidof signpost")?;
-            let is_single = processes.split_whitespace().count() == 1;
-            let description = || format!("before: {}, now: {processes}", self.replaced_process);
-            if is_single && processes != self.replaced_process { Ok(()) } else { Err(description()) }
-        })
     }
 }
 

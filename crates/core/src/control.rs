@@ -15,7 +15,6 @@ mod clusters;
 mod compilation;
 mod directives;
 mod event;
-mod handover;
 mod health_monitor;
 mod load_reports;
 mod metrics;
@@ -39,7 +38,7 @@ pub use self::balancer_names::{
     ResolvedAddresses,
 };
 pub use self::clusters::TrackedCluster;
-use self::clusters::is_in_snapshots;
+use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
 use self::directives::{DirectiveChanges, DirectiveEffect};
@@ -47,8 +46,6 @@ pub use self::directives::{DirectiveTracker, TrackedDirective};
 pub use self::event::{
     Action, Change, ChangeKind, Event, NewSettings, ProbeUpdate, ProberCommand, RestoredCluster, VoteUpdate,
 };
-use self::handover::ClusterMemory;
-pub use self::handover::ControlMemory;
 pub use self::health_monitor::HealthMonitor;
 use self::load_reports::LoadReportChanges;
 pub use self::metrics::write_metrics;
@@ -141,8 +138,6 @@ impl Control {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
             Event::Contact(cluster, last) => self.check_responsiveness(cluster, last),
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
-            Event::HandedOver(memory) => self.take_over(*memory),
-            Event::InheritedDirectives(cluster, directives) => self.inherit_directives(cluster, directives),
             Event::ProbeResults(updates) => self.update_health(|health| {
                 let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
                 BTreeSet::from_iter(changed).into_iter().collect()
@@ -579,7 +574,7 @@ impl Control {
     /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise.
     fn check_responsiveness(&mut self, cluster: ClusterId, last_contact: Option<Moment>) {
         // An unsynced cluster has no state to distrust.
-        let is_unresponsive = self.now >= self.cluster(cluster).unresponsive_from(last_contact)
+        let is_unresponsive = self.now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
             && self.index.is_synced(cluster)
             && self.config().cluster(cluster).is_watched();
         if std::mem::replace(&mut self.clusters[cluster.index()].is_unresponsive, is_unresponsive) == is_unresponsive {
@@ -865,86 +860,6 @@ impl Control {
         let is_synced =
             |id: ClusterId| self.clusters[id.index()].is_synced || self.clusters[id.index()].is_late_registration;
         self.actions.push(Action::Release(self.publisher.replace(config, zones, fill, is_synced)));
-    }
-}
-
-/// Handover to a successor process.
-impl Control {
-    /// Returns the state that the next process receives as [`Event::HandedOver`]. `last_contact` returns the time of a
-    /// cluster's last watch event or bookmark, as in [`Event::Contact`].
-    pub fn memory(&self, last_contact: impl Fn(ClusterId) -> Option<Moment>, now: Moment) -> ControlMemory {
-        let cluster_memory = |id: ClusterId| {
-            let state = self.cluster(id);
-            let limit_end = self.unsynced.limit_end(self.cluster_name(id)).filter(|_| !state.is_late_registration);
-            ClusterMemory {
-                snapshot_time: state.snapshot_time(),
-                unresponsive_in: state.unresponsive_from(last_contact(id)) - now,
-                absent_in: limit_end.unwrap_or(now) - now,
-                grace: self.index.grace_memory(id, now),
-                loads: Vec::new(),
-                load_reports: self.overrides.load_reports.received(id),
-            }
-        };
-        let mut clusters: Vec<_> = self.config().clusters_with_ids().map(|(id, _)| cluster_memory(id)).collect();
-        self.overrides.loads.memory(now).for_each(|(id, load)| clusters[id.index()].loads.push(load));
-        ControlMemory {
-            clusters: self.config().cluster_names().into_iter().zip(clusters).collect(),
-            hostnames: self.overrides.hostnames.memory(),
-            health: self.health_memory(now),
-            latency: self.latency.memory(now),
-        }
-    }
-
-    fn take_over(&mut self, memory: ControlMemory) {
-        let ControlMemory { clusters, hostnames, health, latency } = memory;
-        for (name, report) in latency {
-            if let Some((cluster, _)) = self.publisher.config().find_cluster(&name) {
-                self.latency.apply_report(cluster, &report, self.now);
-            }
-        }
-        apply_latency(&self.latency, &self.publisher);
-        for (name, memory) in clusters {
-            if let Some(cluster) = self.config().find_cluster(&name).map(|(id, _)| id) {
-                self.take_over_cluster(cluster, memory);
-            }
-        }
-        let services = self.overrides.hostnames.restore(hostnames);
-        self.queue_services(services, None);
-        self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
-        // The verdicts need the probes of all addresses, including the resolved ones.
-        self.compile_all();
-        self.restore_health(health, self.now);
-        self.compile_all();
-    }
-
-    /// Applies the directives (operator instructions such as drains) that the previous process knew. It then requests a new
-    /// list from the cluster, to find the directives that were deleted in the meantime.
-    fn inherit_directives(&mut self, cluster: ClusterId, directives: Vec<Object>) {
-        if directives.is_empty() {
-            return;
-        }
-        directives.into_iter().for_each(|directive| self.apply_directive(cluster, Update::Apply(directive)));
-        self.actions.push(Action::Relist(cluster));
-    }
-
-    fn take_over_cluster(&mut self, cluster: ClusterId, memory: ClusterMemory) {
-        let ClusterMemory { snapshot_time, unresponsive_in, absent_in, grace, loads, load_reports } = memory;
-        let (now, state) = (self.now, &mut self.clusters[cluster.index()]);
-        match snapshot_time {
-            Some(written) => state.snapshot_written = written,
-            // The objects have arrived in the form of a snapshot, but they are current.
-            None => state.restored_kinds.clear(),
-        }
-        state.contact_deadline = Some(now + unresponsive_in);
-        state.apply_to(cluster, &mut self.publisher);
-        self.check_responsiveness(cluster, None);
-        self.unsynced.set_limit_end(&self.publisher.config().cluster(cluster).name, now + absent_in);
-        let services = self.index.restore_grace(cluster, grace, now);
-        self.queue_services(services, None);
-        self.check_held_readiness(cluster);
-        self.overrides.load_reports.restore(cluster, load_reports);
-        let subjects = loads.into_iter().map(|load| self.overrides.loads.restore(cluster, load, now)).collect();
-        self.apply_shedding_changes(subjects);
     }
 }
 

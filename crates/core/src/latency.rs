@@ -15,7 +15,7 @@ pub use self::clusters::ClusterTimes;
 use self::estimate::{Measurement, Seconds, Window, seconds};
 use crate::metrics::Scrape;
 use crate::model::latency::{LatencyReport, RoundTrip};
-use crate::model::{ClusterId, Label, Moment};
+use crate::model::{ClusterId, Moment};
 use crate::settings::Config;
 
 /// Time between two reports, and between two searches for expired times.
@@ -123,12 +123,6 @@ impl LatencyTracker {
         let name = |id| self.config.cluster(id).name.clone();
         let times = self.between.row(from).map(|(to, known)| (name(to), (known.time, known.reported_age(now))));
         LatencyReport { clusters: times.collect() }
-    }
-
-    /// Returns all times by cluster, for a successor process.
-    pub fn memory(&self, now: Moment) -> BTreeMap<Label, LatencyReport> {
-        let all = self.config.clusters_with_ids();
-        all.map(|(id, cluster)| (cluster.name.clone(), self.report(id, seconds(now)))).collect()
     }
 
     /// Returns the times between the clusters if they have changed since the last call.

@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
-use serde::{Deserialize, Serialize};
 
 use crate::model::{ClusterId, FederatedKey, Load, Moment};
 use crate::pacing::yield_if_due;
@@ -86,21 +85,6 @@ pub enum LoadSubject {
     Cluster(ClusterId),
     /// Load of one service's backend in a cluster.
     Service(ClusterId, FederatedKey),
-}
-
-impl LoadSubject {
-    /// Returns the subject for the load of `service` in `cluster`, or for that of the whole cluster if `service` is `None`.
-    pub fn new(cluster: ClusterId, service: Option<FederatedKey>) -> LoadSubject {
-        service.map_or(LoadSubject::Cluster(cluster), |key| LoadSubject::Service(cluster, key))
-    }
-
-    /// Returns the cluster and the service; the service is `None` for the load of a whole cluster.
-    pub fn into_parts(self) -> (ClusterId, Option<FederatedKey>) {
-        match self {
-            LoadSubject::Cluster(cluster) => (cluster, None),
-            LoadSubject::Service(cluster, key) => (cluster, Some(key)),
-        }
-    }
 }
 
 /// Place in which a cluster reports a load (the used part of its capacity).
@@ -177,19 +161,6 @@ struct LoadState {
     fixed_until: Moment,
     /// Time under which this state is listed in [`LoadTracker::due`] for its next update.
     due: Option<Moment>,
-}
-
-/// Reported load and shedding state of one cluster or backend, saved for a restart. Times are stored as remaining times.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct LoadMemory {
-    /// Service with this load; `None`: the whole cluster.
-    service: Option<FederatedKey>,
-    annotation: Option<Load>,
-    object: Option<(Load, Duration)>,
-    fraction: u16,
-    at_capacity: bool,
-    fixed_for: Duration,
 }
 
 /// Reported loads and their effect on answers, for whole clusters and for single services. A service's states are stored
@@ -293,30 +264,6 @@ impl LoadTracker {
             *loads.states.entry(&subject) = state;
         }
         loads
-    }
-
-    /// Returns the reported loads and shedding states of all clusters and backends, to be saved for a restart.
-    pub fn memory(&self, now: Moment) -> impl Iterator<Item = (ClusterId, LoadMemory)> {
-        self.states.subjects().filter_map(move |subject| {
-            let &LoadState { annotation, object, fraction, at_capacity, fixed_until, due: _ } =
-                self.states.get(&subject)?;
-            let (cluster, service) = subject.into_parts();
-            let (object, fixed_for) = (object.map(|(load, until)| (load, until - now)), fixed_until - now);
-            Some((cluster, LoadMemory { service, annotation, object, fraction, at_capacity, fixed_for }))
-        })
-    }
-
-    /// Restores a load and shedding state that was saved before a restart. Returns the cluster or backend that has it.
-    pub fn restore(&mut self, cluster: ClusterId, memory: LoadMemory, now: Moment) -> LoadSubject {
-        let LoadMemory { service, annotation, object, fraction, at_capacity, fixed_for } = memory;
-        let subject = LoadSubject::new(cluster, service);
-        let state = self.states.entry(&subject);
-        self.counts.remove(state.shedding());
-        let (object, fixed_until) = (object.map(|(load, remaining)| (load, now + remaining)), now + fixed_for);
-        *state = LoadState { annotation, object, fraction, at_capacity, fixed_until, due: state.due };
-        self.counts.add(state.shedding());
-        self.advance(&subject, now);
-        subject
     }
 
     /// Reports whether the service is free of load data: no cluster reports a load for it or still diverts its clients.

@@ -181,18 +181,6 @@ impl Link {
     }
 }
 
-impl AsFd for Link {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
-impl From<OwnedFd> for Link {
-    fn from(link: OwnedFd) -> Link {
-        Link(link)
-    }
-}
-
 fn number(fd: &OwnedFd) -> u32 {
     fd.as_raw_fd() as u32
 }

@@ -23,7 +23,6 @@ mod worker;
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, mpsc};
 use std::thread;
 
@@ -63,17 +62,6 @@ impl XdpService {
         if !addresses.is_empty() {
             self.call(move |supervisor| supervisor.suspend(&addresses));
         }
-    }
-
-    /// Returns the links that attach the programs, for a successor process. Many drivers reset the interface when the
-    /// first program is attached or the last one is detached; sharing the link avoids both. Blocks.
-    pub fn links(&self) -> Vec<(SocketAddr, OwnedFd)> {
-        self.call(|supervisor| supervisor.links()).unwrap_or_default()
-    }
-
-    /// Takes over the BPF links of the previous process, so that the next [`configure`](Self::configure) reuses them.
-    pub fn inherit(&self, links: Vec<OwnedFd>) {
-        self.send(move |supervisor| supervisor.inherit(links));
     }
 
     /// Leaves new queries to the ordinary UDP sockets, answers the received ones, and detaches the programs. Blocks.

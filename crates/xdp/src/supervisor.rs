@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -12,7 +11,6 @@ use tracing::{info, warn};
 
 use super::attachment::Attachment;
 use super::bpf::Link;
-use super::interface::Interface;
 use crate::metrics::{XdpCounter, XdpMetrics};
 use crate::{Server, XdpError};
 
@@ -24,7 +22,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Time for which XDP must run without an error before the retry delay is reset and a repeated error is logged again.
 const PROBATION: Duration = Duration::from_secs(2);
 /// Retry delay up to which a busy receive queue is retried silently; the delay exceeds it after about 1.5 s. Busy queues
-/// are normal after an upgrade, because the kernel frees them shortly after the previous process stops.
+/// are normal after a restart, because the kernel frees them shortly after the previous process stops.
 const MAX_DELAY_FOR_RELEASE: Duration = Duration::from_millis(800);
 
 /// Function that [`XdpService`](super::XdpService) runs on the thread of the supervisor.
@@ -34,7 +32,6 @@ pub(super) type Request = Box<dyn FnOnce(&mut Supervisor) + Send>;
 pub(super) struct Supervisor {
     server: Arc<dyn Server>,
     interfaces: BTreeMap<String, Supervised>,
-    inherited: Vec<Link>,
 }
 
 /// Interface on which XDP should run.
@@ -56,7 +53,7 @@ struct Supervised {
 
 impl Supervisor {
     pub fn new(server: Arc<dyn Server>) -> Supervisor {
-        Supervisor { server, interfaces: BTreeMap::new(), inherited: Vec::new() }
+        Supervisor { server, interfaces: BTreeMap::new() }
     }
 
     /// Runs until the sender of the requests is dropped.
@@ -88,16 +85,12 @@ impl Supervisor {
         self.interfaces.retain(|name, _| wanted.contains_key(name.as_str()));
         for (name, listeners) in wanted {
             let interface = self.interfaces.entry(name.to_owned()).or_insert_with(|| {
-                let index = Interface::find(name).ok().map(|interface| interface.index);
                 let metrics = Arc::new(XdpMetrics::new(name));
                 self.server.export(&metrics);
                 Supervised {
                     listeners: Vec::new(),
                     attachment: None,
-                    link: self
-                        .inherited
-                        .extract_if(.., |link| index.is_some() && link.interface().ok() == index)
-                        .next(),
+                    link: None,
                     metrics,
                     due: None,
                     retry_delay: MIN_RETRY_DELAY,
@@ -110,7 +103,6 @@ impl Supervisor {
                 (interface.due, interface.retry_delay) = (Some(Instant::now()), MIN_RETRY_DELAY);
             }
         }
-        self.inherited.clear();
     }
 
     pub fn suspend(&mut self, addresses: &[SocketAddr]) {
@@ -119,17 +111,6 @@ impl Supervisor {
                 (interface.attachment, interface.due) = (None, None);
             }
         }
-    }
-
-    pub fn links(&self) -> Vec<(SocketAddr, OwnedFd)> {
-        let link = |interface: &Supervised| {
-            Some((interface.listeners[0].address, interface.link.as_ref()?.as_fd().try_clone_to_owned().ok()?))
-        };
-        self.interfaces.values().filter_map(link).collect()
-    }
-
-    pub fn inherit(&mut self, links: Vec<OwnedFd>) {
-        self.inherited = links.into_iter().map(Link::from).collect();
     }
 }
 

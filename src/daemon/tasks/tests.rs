@@ -10,8 +10,7 @@ const OBSERVATION_TIME: Duration = Duration::from_millis(300);
 async fn ended_task(query_log_writer: &QueryLogWriter, wait: Duration) -> Option<String> {
     let (updates, _queue) = mpsc::channel(1);
     let mut sources = Sources::new(updates, Arc::default());
-    let (stop, resume) = Default::default();
-    let mut driver_task = DriverTask { stop, resume, task: tokio::spawn(std::future::pending()) };
+    let mut driver_task = DriverTask { stop: CancellationToken::new(), task: tokio::spawn(std::future::pending()) };
     let (mut listeners, mut admin) = (HashMap::new(), None);
     let ended = first_ended_task(
         &mut sources,

@@ -40,27 +40,6 @@ pub struct LastGoodObjects(Arc<Mutex<ObjectsByFile>>);
 
 type ObjectsByFile = BTreeMap<OsString, BTreeSet<(ObjectKind, ObjectKey)>>;
 
-impl LastGoodObjects {
-    /// Returns file name, kind and key of each last valid object, to hand them to the process that replaces this one.
-    pub fn to_list(&self) -> Vec<(String, String, ObjectKey)> {
-        let mut list = Vec::new();
-        for (file, objects) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            let file = file.to_string_lossy();
-            list.extend(objects.iter().map(|(kind, key)| (file.to_string(), kind.label().to_owned(), key.clone())));
-        }
-        list
-    }
-
-    /// Adds the [list](Self::to_list) of an earlier process. Kinds that are unknown to this version are omitted.
-    pub fn restore(&self, list: Vec<(String, String, ObjectKey)>) {
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (file, label, key) in list {
-            let kind = ObjectKind::ALL.into_iter().find(|kind| kind.label() == label);
-            files.entry(file.into()).or_default().extend(kind.map(|kind| (kind, key)));
-        }
-    }
-}
-
 /// Runs the source of `directory` until `feed.stop` is cancelled. Only one source at a time may use
 /// `last_good`.
 pub async fn run(directory: PathBuf, feed: Feed, last_good: LastGoodObjects) {

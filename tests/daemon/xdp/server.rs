@@ -1,12 +1,11 @@
 //! Signpost behind a veth pair, with one port for each way to answer a query.
 
-use std::cell::Cell;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use hickory_proto::op::Message;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use signpost_core::test_support::test_query::{TestQuery, type_number};
 use signpost_testkit::frames::FrameClient;
 use signpost_testkit::process::{Process, ProcessOptions};
@@ -164,8 +163,6 @@ pub struct XdpServer<'a> {
     pub pair: &'a VethPair,
     pub files: Files,
     pub process: Process,
-    /// ID of the process that answers. It changes with each handover.
-    pid: Cell<u32>,
 }
 
 impl<'a> XdpServer<'a> {
@@ -188,7 +185,7 @@ impl<'a> XdpServer<'a> {
             directory: files.directory.path(),
             namespace: Some(&pair.server),
         });
-        let server = XdpServer { pair, files, pid: Cell::new(process.id()), process };
+        let server = XdpServer { pair, files, process };
         let config = fs::read_to_string(server.files.path("signpost.yaml")).expect("the configuration exists");
         if config.contains(&loopback(ADMIN).to_string()) {
             wait_for("readiness", DEADLINE, || {
@@ -238,36 +235,15 @@ impl<'a> XdpServer<'a> {
         fs::read_to_string(self.process.log_file()).expect("the log is readable")
     }
 
-    pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(self.pid.get().cast_signed()).expect("a process ID is positive");
-        kill_process(pid, signal).expect("the process runs");
-    }
-
     /// Sends a signal and waits until the log has one more line with `message`.
     fn signal_and_wait(&self, signal: Signal, message: &str) {
         let before = self.log().matches(message).count();
-        self.signal(signal);
+        self.process.signal(signal);
         wait_for(message, DEADLINE, || check_equal(self.log().matches(message).count(), before + 1));
     }
 
     pub fn reload(&self) {
         self.signal_and_wait(Signal::HUP, "configuration reloaded");
-    }
-
-    /// Lets a successor take over, and waits for the end of the previous process.
-    pub fn hand_over(&self) {
-        self.signal_and_wait(Signal::USR2, "the new process has taken over, stopping");
-        let log = self.log();
-        let (_, rest) = log.rsplit_once("successor started pid=").expect("the log names the successor");
-        let successor = rest.split_whitespace().next().and_then(|pid| pid.parse().ok()).expect("a process ID");
-        let previous = self.pid.replace(successor);
-        wait_for("the end of the previous process", DEADLINE, || {
-            // An ended process is a zombie until its parent waits for it.
-            match fs::read_to_string(format!("/proc/{previous}/stat")) {
-                Ok(status) if !status.contains(") Z ") => Err(status),
-                _ => Ok(()),
-            }
-        });
     }
 }
 

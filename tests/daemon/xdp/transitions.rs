@@ -1,4 +1,4 @@
-//! Reloads, handovers, failed attempts to attach and the death of the process, all under load.
+//! Reloads, failed attempts to attach and the death of the process, all under load.
 
 use signpost_testkit::frames::FrameClient;
 use signpost_testkit::veth::{SERVER, VethPair};
@@ -57,22 +57,6 @@ fn reloads_lose_no_query() {
         wait_for_workers(&server);
     }
     load.assert_no_loss();
-}
-
-#[test]
-#[ignore = "needs root and BPF: run `make test`"]
-fn handovers_lose_no_query() {
-    let pair = VethPair::new(QUEUES);
-    let server = XdpServer::start(&pair, Files::new());
-    let load = Load::start(&pair);
-    for _ in 0..5 {
-        server.hand_over();
-        assert!(pair.xdp_program().is_some(), "the program stays attached, so that the driver is not reset");
-        wait_for_workers(&server);
-    }
-    load.assert_no_loss();
-    let log = server.log();
-    assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
 }
 
 /// All ports lose queries while no process runs. The ports with XDP answer again as soon as the one without it.

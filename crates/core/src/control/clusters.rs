@@ -34,9 +34,6 @@ pub struct TrackedCluster {
     /// Kinds whose objects were restored from the snapshot on disk and have not been listed from the cluster yet.
     pub(super) restored_kinds: Vec<ObjectKind>,
     pub(super) snapshot_written: Timestamp,
-    /// Time at which the cluster counts as unresponsive if this process has not heard from it yet. `None`:
-    /// [`UNRESPONSIVE_AFTER`] after the process started.
-    pub(super) contact_deadline: Option<Moment>,
     /// Time of the last list request for each kind whose mass deletion awaits confirmation by a new list.
     pub(super) last_relists: BTreeMap<ObjectKind, Moment>,
 }
@@ -45,12 +42,6 @@ impl TrackedCluster {
     /// Returns when the cluster's snapshot on disk was written; `None` once no served object comes from it.
     pub fn snapshot_time(&self) -> Option<Timestamp> {
         (!self.restored_kinds.is_empty()).then_some(self.snapshot_written)
-    }
-
-    /// Returns the time at which the cluster will count as unresponsive if nothing arrives after `last_contact`.
-    pub(super) fn unresponsive_from(&self, last_contact: Option<Moment>) -> Moment {
-        let deadline = last_contact.map(|at| at + UNRESPONSIVE_AFTER).or(self.contact_deadline);
-        deadline.unwrap_or(Moment(UNRESPONSIVE_AFTER))
     }
 
     /// Writes the flags that affect the cluster's position in answers, such as "unresponsive", to the record table.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{ControlMemory, Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
+use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
 use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, Update};
 use crate::model::latency::LatencyReport;
@@ -28,12 +28,6 @@ pub enum Event {
     Contact(ClusterId, Option<Moment>),
     /// Objects of a cluster that an earlier process has saved. Their services are written to the record table at once.
     Restored(ClusterId, RestoredCluster),
-    /// State of the process that this one replaces. Send it after the [`Event::Restored`] of all clusters of that process.
-    /// The record table is updated at once.
-    HandedOver(Box<ControlMemory>),
-    /// Directives (overrides such as drains) from the previous process, for a cluster whose other objects are not taken
-    /// over.
-    InheritedDirectives(ClusterId, Vec<Object>),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
     ProbeResults(Vec<ProbeUpdate>),
     /// Shortest time of the probes' TCP handshakes with some addresses of each cluster, during the last few seconds.

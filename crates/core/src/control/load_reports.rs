@@ -7,11 +7,10 @@
 use std::collections::{HashMap, HashSet};
 
 use foldhash::quality::FixedState;
-use serde::{Deserialize, Serialize};
 
 use crate::index::{Object, ObjectKey, ObjectKind, Update};
 use crate::load::{LoadSource, LoadSubject, LoadTracker};
-use crate::model::{ClusterId, FederatedKey, LoadReport, Moment};
+use crate::model::{ClusterId, LoadReport, Moment};
 use crate::pacing::yield_if_due;
 
 /// Current load reports (ServiceLoad and ClusterLoad objects) of each cluster, by object key. Only ServiceLoads have a
@@ -24,16 +23,6 @@ pub struct LoadReports(HashMap<ClusterId, HashMap<ObjectKey, StoredReport, Fixed
 #[derive(Debug)]
 struct StoredReport {
     subject: LoadSubject,
-    stamp: u64,
-}
-
-/// Record of an applied load report, which is handed to the new process in an upgrade. That process reads the report again,
-/// and would otherwise take it for a new one and extend its validity.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ReceivedReport {
-    key: ObjectKey,
-    /// Service that the report describes; `None`: the whole cluster.
-    service: Option<FederatedKey>,
     stamp: u64,
 }
 
@@ -122,23 +111,6 @@ impl LoadReports {
             }
         }
         LoadReportChanges { changed_subjects: changed, exceeded_limit }
-    }
-
-    /// Returns the current load reports of a cluster, to be handed over to the next server process.
-    pub fn received(&self, cluster: ClusterId) -> Vec<ReceivedReport> {
-        let received = |(key, stored): (&ObjectKey, &StoredReport)| {
-            let (_, service) = stored.subject.clone().into_parts();
-            ReceivedReport { key: key.clone(), service, stamp: stored.stamp }
-        };
-        self.0.get(&cluster).into_iter().flatten().map(received).collect()
-    }
-
-    /// Adds the reports that an earlier process has received from a cluster.
-    pub fn restore(&mut self, cluster: ClusterId, reports: Vec<ReceivedReport>) {
-        let stored = |ReceivedReport { key, service, stamp }| {
-            (key, StoredReport { subject: LoadSubject::new(cluster, service), stamp })
-        };
-        self.0.entry(cluster).or_default().extend(reports.into_iter().map(stored));
     }
 
     /// Converts the state to the cluster IDs of a new configuration. `new_id` returns `None` for a removed cluster.

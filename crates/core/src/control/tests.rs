@@ -1,7 +1,6 @@
 //! Tests of metrics, of actions, and of answers while long lists are compiled.
 
 mod actions;
-mod handover;
 mod latency;
 
 use std::net::Ipv4Addr;

@@ -76,16 +76,6 @@ impl UnsyncedSources {
         }
     }
 
-    /// Returns the deadline for a cluster's first sync. It has no meaning once the cluster is synced.
-    pub fn limit_end(&self, cluster: &Label) -> Option<Moment> {
-        self.0.get(&UnsyncedSource::Cluster(cluster.clone())).map(|limit| limit.ends)
-    }
-
-    /// Sets the deadline for a cluster's first sync.
-    pub fn set_limit_end(&mut self, cluster: &Label, ends: Moment) {
-        self.0.entry(UnsyncedSource::Cluster(cluster.clone())).and_modify(|limit| limit.ends = ends);
-    }
-
     /// Stops waiting for clusters that missed the deadline for their first sync. Adds a notification for each to `actions`.
     pub fn check(&mut self, now: Moment, index: &Index, publisher: &mut Publisher, actions: &mut Vec<Action>) {
         if self.next_deadline().is_none_or(|deadline| now < deadline) {

@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use bumpalo::Bump;
 use foldhash::quality::FixedState;
-use serde::{Deserialize, Serialize};
 
 use super::backend::build_backend;
-use super::grace::{GracePeriods, RemainingTimes, SLICE_GRACE};
-use super::hosts::{Address, GatewayService, HostObjects, StoredKey};
+use super::grace::{GracePeriods, SLICE_GRACE};
+use super::hosts::{Address, GatewayService, HostObjects};
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
 use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
 use super::packed::{EntryKey, EntryTable, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
-use super::readiness_losses::{HoldChanges, ReadinessLosses, ReadinessMemory};
+use super::readiness_losses::{HoldChanges, ReadinessLosses};
 use super::stored::{
     PackedList, PortState, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena,
 };
@@ -816,45 +815,6 @@ impl ClusterObjects {
             self.slice_waits.remove(key);
         }
     }
-
-    /// Returns the running grace periods with their remaining times, so that the next process can continue them.
-    pub fn grace_memory(&self, now: Moment) -> GraceMemory {
-        GraceMemory {
-            slice_waits: self.slice_waits.remaining_times(now),
-            lost_addresses: self.lost_addresses.remaining_times(now),
-            hosts: self.hosts.grace_periods(now),
-            readiness: self.readiness_losses.memory(now),
-        }
-    }
-
-    /// Continues the grace periods of the process whose objects were restored. Returns the services that change.
-    pub fn restore_grace(&mut self, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
-        let GraceMemory { slice_waits, lost_addresses, hosts, readiness } = memory;
-        for (key, remaining) in slice_waits {
-            if self.slice_waits.contains_key(&key) {
-                self.slice_waits.insert(key, now + remaining);
-            }
-        }
-        for (key, remaining) in lost_addresses {
-            if self.has_service(&key) {
-                self.lost_addresses.insert(key, now + remaining);
-            }
-        }
-        hosts.into_iter().for_each(|(key, remaining)| self.hosts.restore_grace_period(key, now + remaining));
-        let held = self.readiness_losses.restore(readiness, now);
-        self.with_changed_hosts(held, &[])
-    }
-}
-
-/// Remaining times for which a cluster's services keep their earlier readiness or addresses, saved for the next process.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct GraceMemory {
-    slice_waits: RemainingTimes<ServiceKey>,
-    lost_addresses: RemainingTimes<ServiceKey>,
-    /// Remaining times for which Gateways and Ingresses keep addresses that have disappeared from their status.
-    hosts: RemainingTimes<StoredKey>,
-    readiness: ReadinessMemory,
 }
 
 /// Service and EndpointSlices that a cluster has for one service key.

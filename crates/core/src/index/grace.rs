@@ -22,9 +22,6 @@ pub(super) struct GracePeriods<K> {
     by_end: BTreeSet<(Moment, K)>,
 }
 
-/// Keys of the running grace periods, each with its remaining time. Another process can resume them with its own clock.
-pub(super) type RemainingTimes<K> = Vec<(K, Duration)>;
-
 impl<K> Default for GracePeriods<K> {
     fn default() -> Self {
         GracePeriods { ends: BTreeMap::new(), by_end: BTreeSet::new() }
@@ -51,10 +48,6 @@ impl<K: Ord + Clone> GracePeriods<K> {
     /// Returns the earliest end of a period.
     pub fn next_end(&self) -> Option<Moment> {
         self.by_end.first().map(|(end, _)| *end)
-    }
-
-    pub fn remaining_times(&self, now: Moment) -> RemainingTimes<K> {
-        self.ends.iter().map(|(key, end)| (key.clone(), *end - now)).collect()
     }
 
     /// Starts the period of a key, or moves its end.

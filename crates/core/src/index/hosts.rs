@@ -18,7 +18,6 @@ mod store;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use foldhash::quality::FixedState;
-use serde::{Deserialize, Serialize};
 
 use self::listeners::{Gateways, claimed_names};
 pub(super) use self::owners::HostRules;
@@ -26,7 +25,7 @@ pub(super) use self::paths::GatewayService;
 pub use self::sources::AnnotationSources;
 pub(super) use self::store::Address;
 use self::store::{Reference, RouteId, RouteStore};
-use super::grace::{GracePeriods, RemainingTimes};
+use super::grace::GracePeriods;
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::object::{Object, ObjectKey};
@@ -69,8 +68,7 @@ fn keys_at<K: Ord>(index: &ByAddress<K>, hash: u32) -> impl Iterator<Item = &K> 
     index.range((hash, None)..).map_while(move |(other, key)| key.as_ref().filter(|_| *other == hash))
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StoredKey {
     Route(RouteKey),
     Gateway(GatewayKey),
@@ -215,22 +213,6 @@ impl HostObjects {
                 StoredKey::Namespace(_) => {}
             }
         }
-    }
-
-    /// Returns the Gateways and Ingresses whose status lost its addresses, and how much longer the old ones are kept.
-    pub fn grace_periods(&self, now: Moment) -> RemainingTimes<StoredKey> {
-        self.lost_addresses.remaining_times(now)
-    }
-
-    /// Keeps the last addresses of a Gateway or Ingress until `end`, continuing a grace period of the previous process.
-    pub fn restore_grace_period(&mut self, key: StoredKey, end: Moment) {
-        // Storing the object again marks its host names as changed.
-        match &key {
-            StoredKey::Route(key) => self.set_route(key, self.routes.get(key)),
-            StoredKey::Gateway(key) => self.set_gateway(key, self.gateways.by_key.get(key).cloned()),
-            StoredKey::Namespace(_) => return,
-        }
-        self.lost_addresses.insert(key, end);
     }
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.

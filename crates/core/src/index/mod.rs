@@ -33,7 +33,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{ClusterPolicy, GraceMemory, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
+pub use cluster::{ClusterPolicy, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
 pub use hosts::AnnotationSources;
 pub use losses::LossGuard;
 pub use services::AllServices;
@@ -299,17 +299,6 @@ impl Index {
         let changes = lists.into_iter().map(apply).collect();
         self.clusters[cluster.index()].end_slice_waits(slices_overdue);
         changes
-    }
-
-    /// Returns the remaining times of a cluster's grace periods, so that they can continue after a restart.
-    pub fn grace_memory(&self, cluster: ClusterId, now: Moment) -> GraceMemory {
-        self.clusters[cluster.index()].grace_memory(now)
-    }
-
-    /// Resumes the grace periods that [`grace_memory`](Index::grace_memory) saved before a restart. Call it after
-    /// [`restore`](Index::restore). Returns the services that change.
-    pub fn restore_grace(&mut self, cluster: ClusterId, memory: GraceMemory, now: Moment) -> Vec<FederatedKey> {
-        self.clusters[cluster.index()].restore_grace(memory, now)
     }
 
     /// Returns the number of stored Services and EndpointSlices of a cluster, whether it is synced or not.

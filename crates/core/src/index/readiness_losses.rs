@@ -16,9 +16,7 @@
 use std::mem;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::grace::{GracePeriods, RemainingTimes};
+use super::grace::GracePeriods;
 use super::stored::EndpointState;
 use crate::model::{Moment, ServiceKey};
 
@@ -51,15 +49,6 @@ pub(super) struct ReadinessLosses {
 /// Set of services that became unready. Each is stored with a deadline: the time it became unready plus [`MAX_HOLD`]. A
 /// deadline is used because a [`Moment`] cannot express a time before the start of this process.
 type LostServices = GracePeriods<ServiceKey>;
-
-/// Services that became unready, saved for a restart. Each has the remaining time for which it may still count as ready.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct ReadinessMemory {
-    recent: RemainingTimes<ServiceKey>,
-    earlier: RemainingTimes<ServiceKey>,
-    held: RemainingTimes<ServiceKey>,
-}
 
 /// Unready services that start (`held`) or stop (`released`) counting as ready because of a mass loss of readiness.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -134,21 +123,6 @@ impl ReadinessLosses {
     /// Returns the next time at which an unready service stops counting as ready, because `MAX_HOLD` has passed.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.held.next_end()
-    }
-
-    pub fn memory(&self, now: Moment) -> ReadinessMemory {
-        let [recent, earlier, held] = [&self.recent, &self.earlier, &self.held].map(|lost| lost.remaining_times(now));
-        ReadinessMemory { recent, earlier, held }
-    }
-
-    /// Restores the recent readiness losses that the previous process saved. Returns the services that stay in answers for a
-    /// grace period, because most services became unready at once.
-    pub fn restore(&mut self, memory: ReadinessMemory, now: Moment) -> Vec<ServiceKey> {
-        let ReadinessMemory { recent, earlier, held } = memory;
-        for (lost, list) in [(&mut self.recent, recent), (&mut self.earlier, earlier), (&mut self.held, held)] {
-            list.into_iter().for_each(|(key, remaining)| lost.insert(key, now + remaining));
-        }
-        self.held.keys().cloned().collect()
     }
 }
 

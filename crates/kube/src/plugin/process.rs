@@ -57,7 +57,7 @@ impl PluginGroups {
 }
 
 /// Keeps a plugin from inheriting the capabilities for XDP that systemd grants to this process.
-#[allow(unsafe_code, reason = "only the child process may lose them, because a successor needs them")]
+#[allow(unsafe_code, reason = "`Command` has no safe way to change the capabilities of the child")]
 fn clear_ambient_capabilities(command: &mut Command) {
     // The hook makes the start of a process much slower. Ambient capabilities are always inheritable, too.
     let for_xdp = CapabilitySet::NET_RAW | CapabilitySet::NET_ADMIN | CapabilitySet::BPF;

@@ -189,13 +189,10 @@ fn locations_client_subnets_and_the_latency_file_keep_their_order() {
 }
 
 #[test]
-fn times_survive_a_reload_an_upgrade_and_the_restart_of_a_replica() {
+fn times_survive_a_reload_and_the_restart_of_a_replica() {
     let config = measuring::config(&[None; 3]);
     let mut all = MeasuringFederation::new(&config, 2);
     all.run_probes(5, [Some(80.0), Some(40.0), Some(60.0)]);
-    let (memory, now) = (all.instances[0].control.memory(|_| None, all.now), all.now);
-    all.instances[0] = MeasuringInstance::new(&config, 0);
-    all.instances[0].handle(now, Event::HandedOver(Box::new(memory)));
     assert_eq!(all.inside(0), "[[2], [1]]");
     all.instances[1] = MeasuringInstance::new(&config, 1);
     (0..3).for_each(|_| all.step(|_| true));

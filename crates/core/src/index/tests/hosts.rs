@@ -127,16 +127,6 @@ fn a_gateway_keeps_lost_addresses_for_five_minutes_but_is_not_ready() {
 }
 
 #[test]
-fn the_next_process_continues_the_grace_period_of_a_gateway() {
-    let mut previous = serving_index();
-    previous.apply(C0, Update::Apply(gateway(GatewayKind::Gateway, None, None)), moment(1000));
-    let mut index = serving_index();
-    let changed = index.restore_grace(C0, previous.grace_memory(C0, moment(1100)), moment(1));
-    assert_eq!((changed, shop(&index)), (vec![host("shop").into()], vec![(false, 1)]));
-    assert_eq!(index.next_deadline(), Some(moment(201)));
-}
-
-#[test]
 fn a_name_keeps_its_owner_until_the_route_is_deleted() {
     let mut index = serving_index();
     for object in [
