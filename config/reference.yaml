@@ -342,7 +342,7 @@ limits:
   # Default: 30s.
   syncWait: 30s
   # Lame-duck period: time between SIGTERM and the last answer. /readyz returns 503 meanwhile, so that clients
-  # switch to other instances. 0s to 5m. Default: 0s.
+  # switch to other instances. Skipped if systemd holds the sockets of all listeners. 0s to 5m. Default: 0s.
   lameDuck: 0s
   # Objects of one kind in one cluster. 1 to 10000000. Default: 200000. Further objects are ignored.
   objectsPerCluster: 200000

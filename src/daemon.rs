@@ -55,7 +55,10 @@ use crate::admin::{self, AdminLimits, AdminState, Readiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
-use crate::net::{self, BindError, BoundListener, CertificateError, Certificates, Resources, Updates};
+use crate::net::{
+    self, ActivatedSockets, ActivationError, BindError, BoundListener, CertificateError, Certificates, Resources,
+    Updates,
+};
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
@@ -93,6 +96,8 @@ pub enum DaemonError {
     #[error("{0}")]
     Bind(BindError),
     #[error("{0}")]
+    Activation(ActivationError),
+    #[error("{0}")]
     Publish(String),
     #[error("cannot get random numbers from the operating system: {0}")]
     Random(getrandom::Error),
@@ -110,6 +115,7 @@ pub enum DaemonError {
 
 /// Runs the server until SIGTERM or SIGINT.
 pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
+    let activated = ActivatedSockets::from_environment().map_err(DaemonError::Activation)?;
     memory::coalesce_freed_memory();
     crate::pacing::enable();
     open_files::raise_limit();
@@ -118,7 +124,7 @@ pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
         // Installed first, so that no SIGTERM during the start is lost.
         let mut signals = Signals::new().map_err(DaemonError::Signals)?;
         let mut daemon = tokio::select! {
-            daemon = Daemon::start(origin) => daemon?,
+            daemon = Daemon::start(origin, activated) => daemon?,
             () = signals.shutdown.recv() => return Ok(()),
         };
         let result = daemon.run(&mut signals).await;
@@ -168,6 +174,7 @@ struct Daemon {
     certificates: Certificates,
     /// Sockets and tasks of each listener. The key omits the XDP settings ([`Listener::without_xdp`]).
     listeners: HashMap<Listener, ActiveListener>,
+    activated: ActivatedSockets,
     xdp: XdpService,
     admin: Option<AdminTask>,
     /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
@@ -177,7 +184,7 @@ struct Daemon {
 /// Start of the server, up to the first answer.
 impl Daemon {
     #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
-    async fn start(origin: ConfigOrigin) -> Result<Daemon, DaemonError> {
+    async fn start(origin: ConfigOrigin, activated: ActivatedSockets) -> Result<Daemon, DaemonError> {
         let started = Instant::now();
         let registrations = Arc::new(Registrations::new(started));
         let discovered = Arc::<DiscoveredPlaces>::default();
@@ -189,7 +196,7 @@ impl Daemon {
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
         let prepared = prepare_sources(&config, |_| true).await?;
         let secrets = prepare_secrets(&config, None).await?;
-        check_listeners(&config)?;
+        check_listeners(&config, &activated)?;
         let metrics = Metrics::new();
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
@@ -265,6 +272,7 @@ impl Daemon {
             connections,
             certificates,
             listeners: HashMap::new(),
+            activated,
             xdp,
             admin: None,
         };
@@ -304,7 +312,8 @@ impl Daemon {
     /// Starts to answer queries: all clusters are synced or the wait for them is over.
     fn start_listeners(&mut self) -> Result<(), DaemonError> {
         for listener in self.config.listeners.clone() {
-            let bound = net::bind(&listener, &self.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+            let bound =
+                net::bind(&listener, &self.config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
             self.serve(listener, bound);
         }
         self.xdp.configure(&self.config.listeners);
@@ -336,9 +345,10 @@ fn start_writer(
 }
 
 /// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
-fn check_listeners(config: &Config) -> Result<(), DaemonError> {
+fn check_listeners(config: &Config, activated: &ActivatedSockets) -> Result<(), DaemonError> {
+    activated.check(&config.listeners).map_err(DaemonError::Activation)?;
     for listener in &config.listeners {
-        drop(net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?);
+        drop(net::bind(listener, &config.limits, LISTENERS, activated).map_err(DaemonError::Bind)?);
     }
     Ok(())
 }
@@ -432,7 +442,9 @@ impl Daemon {
 
     fn serve(&mut self, listener: Listener, bound: BoundListener) {
         let transport = listener.tls.as_ref().map(|tls| tls.protocol.label());
-        info!(address = %bound.address(), view = %describe_view(listener.policy.view, &self.config), transport, "serving");
+        let (view, socket) =
+            (describe_view(listener.policy.view, &self.config), self.activated.covers(&listener).then_some("systemd"));
+        info!(address = %bound.address(), %view, transport, socket, "serving");
         let bound = bound.with_certificates(self.certificates.clone());
         let stop = CancellationToken::new();
         let running = bound.serve(&self.resources, self.connections.clone(), stop.clone());
@@ -453,7 +465,9 @@ impl Daemon {
     /// queries before the process ends. A second signal ends this period early.
     async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
         let period = self.config.limits.lame_duck;
-        if self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
+        // Clients need not leave sockets that stay open.
+        let stay_open = self.config.listeners.iter().all(|listener| self.activated.covers(listener));
+        if stay_open || self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
             return;
         }
         self.admin_state.readiness.stop();

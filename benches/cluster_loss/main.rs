@@ -285,7 +285,7 @@ impl TestDaemon {
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
         runtime.spawn(driver.run(queue, stop.clone()));
         let server = runtime.block_on(async {
-            let bound = net::bind(&listener, &config.limits, "listeners")?;
+            let bound = net::bind(&listener, &config.limits, "listeners", &Default::default())?;
             let address = bound.address();
             let resources =
                 net::Resources { reader: reader.clone(), metrics: Metrics::new(), query_log: None, updates: None };

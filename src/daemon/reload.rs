@@ -111,6 +111,7 @@ impl Daemon {
         self.admin_state.reloads.begin();
         let complete = |config: &mut Config| add_discovered(config, &self.discovered, &self.registrations);
         let mut loaded = LoadedConfig::load_with(&self.origin, complete)?;
+        self.activated.check(&loaded.config.listeners).map_err(DaemonError::Activation)?;
         // The previous content of an unusable file is better than none.
         if let Some(error) = loaded.location_files.take_unusable_file() {
             return Err(DaemonError::LocationFile(error));
@@ -126,7 +127,8 @@ impl Daemon {
         };
         let mut bound = Vec::new();
         for listener in loaded.config.listeners.iter().filter(|listener| !is_in_use(listener)) {
-            let socket = net::bind(listener, &loaded.config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+            let socket =
+                net::bind(listener, &loaded.config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
             bound.push((listener.clone(), socket));
         }
         Ok(PreparedReload { loaded, sources, secrets, bound })
@@ -241,7 +243,8 @@ impl Daemon {
         let config = self.config.clone();
         for listener in &config.listeners {
             if !self.listeners.contains_key(&listener.without_xdp()) {
-                let socket = net::bind(listener, &config.limits, LISTENERS).map_err(DaemonError::Bind)?;
+                let socket =
+                    net::bind(listener, &config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
                 self.serve(listener.clone(), socket);
             }
         }

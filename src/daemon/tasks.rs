@@ -18,9 +18,8 @@ use crate::net::{RunningListener, TaskExit};
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::source::SourceMessage;
 
-/// Maximum time for a listener to stop. A TCP connection can take 5 s for its query, and a second for the
-/// answer.
-const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(7);
+/// Maximum time for a listener to stop.
+const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Running DNS listener, with the token that stops it.
 pub(super) struct ActiveListener {

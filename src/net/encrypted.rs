@@ -136,9 +136,9 @@ impl Session {
             let (evicted, timeout_changed) = permit.signals();
             let stopped = async {
                 self.stop.cancelled().await;
-                // Clients do not repeat the first query of a connection, so it must survive an upgrade.
-                if last_answer.is_none() && self.service.is_handed_over() {
-                    sleep_until(deadline).await;
+                // Clients do not repeat the first query of a connection, so it must survive a restart.
+                if last_answer.is_none() && self.service.is_activated {
+                    tokio::time::sleep(timing.stop).await;
                 }
             };
             tokio::select! {

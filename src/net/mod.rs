@@ -3,6 +3,7 @@
 //! [`bind`] opens a listener's sockets, [`BoundListener::serve`] starts its threads and tasks, and
 //! [`RunningListener`] waits for their end. The crate `signpost_xdp` can take the UDP queries before they reach the sockets.
 
+mod activation;
 pub mod connections;
 pub mod datagram;
 mod encrypted;
@@ -16,7 +17,6 @@ mod xdp;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::activation::{ActivatedSockets, ActivationError};
 pub use self::encrypted::{CertificateError, Certificates};
 pub use self::updates::Updates;
 use crate::metrics::{LabelSet, Metrics};
@@ -76,6 +77,8 @@ pub struct BoundListener {
     udp: Vec<udp::Socket>,
     /// Socket that accepts connections: a listening TCP socket, or the UDP socket of QUIC.
     acceptor: Socket,
+    /// True if the sockets belong to systemd, and stay open after the listener has stopped.
+    is_activated: bool,
     timing: StreamTiming,
     certificates: Certificates,
 }
@@ -84,8 +87,6 @@ pub struct BoundListener {
 pub struct RunningListener {
     address: SocketAddr,
     tasks: JoinSet<TaskExit>,
-    /// True if another process has the same sockets, so that they must not be shut down.
-    handed_over: Arc<AtomicBool>,
 }
 
 /// Report that a listener's thread or task has ended, with its error if it failed.
@@ -138,33 +139,56 @@ impl BindError {
     }
 }
 
-/// Opens the sockets of a listener. `key` is its path in the configuration, for error messages.
-pub fn bind(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
+/// Opens the sockets of a listener, unless they are among the `activated` ones. `key` is its path in the configuration,
+/// for error messages.
+pub fn bind(
+    listener: &Listener,
+    limits: &Limits,
+    key: &str,
+    activated: &ActivatedSockets,
+) -> Result<BoundListener, BindError> {
     let mut attempts = if listener.address.port() == 0 { MAX_PORT_ATTEMPTS } else { 1 };
     loop {
         attempts -= 1;
-        match bind_once(listener, limits, key) {
+        match bind_once(listener, limits, key, activated) {
             Err(error) if attempts > 0 && error.source.kind() == io::ErrorKind::AddrInUse => {}
             other => return other,
         }
     }
 }
 
-fn bind_once(listener: &Listener, limits: &Limits, key: &str) -> Result<BoundListener, BindError> {
+fn bind_once(
+    listener: &Listener,
+    limits: &Limits,
+    key: &str,
+    activated: &ActivatedSockets,
+) -> Result<BoundListener, BindError> {
     let failed = |address, transport| move |source| BindError { address, transport, key: key.to_owned(), source };
-    let (address, udp) = match listener.protocol() {
-        Protocol::Plain => udp::bind(listener.address, limits.udp_workers, limits.udp_receive_buffer)
-            .map_err(failed(listener.address, Transport::Udp))?,
-        Protocol::Tls | Protocol::Https | Protocol::Quic => (listener.address, Vec::new()),
+    let [datagram, stream] = [Type::DGRAM, Type::STREAM].map(|kind| activated.get(kind, listener.address));
+    let (address, workers, buffer) = (listener.address, limits.udp_workers, limits.udp_receive_buffer);
+    let udp = match (listener.protocol(), datagram) {
+        (Protocol::Plain, Some(socket)) => udp::share(socket, address, workers, buffer).map(|udp| (address, udp)),
+        (Protocol::Plain, None) => udp::bind(address, workers, buffer),
+        (Protocol::Tls | Protocol::Https | Protocol::Quic, _) => Ok((address, Vec::new())),
     };
+    let (address, udp) = udp.map_err(failed(address, Transport::Udp))?;
     let acceptor = match listener.protocol() {
         Protocol::Plain | Protocol::Tls | Protocol::Https => {
-            bind_tcp(address).map_err(failed(address, Transport::Tcp))?
+            stream.map_or_else(|| bind_tcp(address), Socket::try_clone).map_err(failed(address, Transport::Tcp))?
         }
-        Protocol::Quic => bind_quic(address).map_err(failed(address, Transport::Udp))?,
+        Protocol::Quic => {
+            datagram.map_or_else(|| bind_quic(address), Socket::try_clone).map_err(failed(address, Transport::Udp))?
+        }
     };
     let address = acceptor.local_addr().ok().and_then(|bound| bound.as_socket()).unwrap_or(address);
-    Ok(BoundListener::new(Listener { address, ..listener.clone() }, limits, udp, acceptor))
+    Ok(BoundListener {
+        listener: Listener { address, ..listener.clone() },
+        udp,
+        acceptor,
+        is_activated: activated.covers(listener),
+        timing: StreamTiming::new(listener.policy.view, limits),
+        certificates: Certificates::default(),
+    })
 }
 
 fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
@@ -177,7 +201,6 @@ fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
     }
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    socket.set_nonblocking(true)?;
     Ok(socket)
 }
 
@@ -191,11 +214,6 @@ fn bind_quic(address: SocketAddr) -> io::Result<Socket> {
 }
 
 impl BoundListener {
-    fn new(listener: Listener, limits: &Limits, udp: Vec<udp::Socket>, acceptor: Socket) -> BoundListener {
-        let timing = StreamTiming::new(listener.policy.view, limits);
-        BoundListener { listener, udp, acceptor, timing, certificates: Certificates::default() }
-    }
-
     /// Returns the address, with the chosen port if the configured one is 0.
     pub fn address(&self) -> SocketAddr {
         self.listener.address
@@ -216,16 +234,18 @@ impl BoundListener {
     /// Answers queries until `stop`. It must be called within a tokio runtime. If a thread or task cannot be
     /// started, [`RunningListener::next_exit`] returns its [`TaskExit`] immediately.
     pub fn serve(self, resources: &Resources, connections: Connections, stop: CancellationToken) -> RunningListener {
-        let BoundListener { listener, udp, acceptor, timing, certificates } = self;
+        let BoundListener { listener, udp, acceptor, is_activated, timing, certificates } = self;
         let (address, protocol, workers) = (listener.address, listener.protocol(), udp.len());
         let (mut tasks, mut sockets) = (JoinSet::new(), Vec::new());
-        let handed_over = Arc::new(AtomicBool::new(false));
+        // Queries in the sockets of systemd wait for the next process. The workers therefore answer until the last
+        // connection has ended.
+        let stop_workers = if is_activated { CancellationToken::new() } else { stop.child_token() };
         for (number, socket) in udp.into_iter().enumerate() {
             let handler = resources.datagram_handler(&listener);
             let worker = handler.and_then(|handler| WorkerThread::start(socket, handler, number, workers));
             sockets.extend(worker.iter().map(|worker| worker.stopper.socket()));
-            let (stop, handed_over) = (stop.clone(), handed_over.clone());
-            let task = async move { worker?.supervise(stop, handed_over).await };
+            let stop = stop_workers.clone();
+            let task = async move { worker?.supervise(stop).await };
             tasks.spawn(TaskExit::of(format!("udp {address} worker {number}"), task));
         }
         if let Some((updates, socket)) = resources.updates.as_ref().zip(sockets.first()) {
@@ -241,18 +261,20 @@ impl BoundListener {
             connections,
             metrics: resources.metrics.clone(),
             responders: ResponderPool::new(resources.reader.clone(), seed, resources.query_log.clone()),
-            handed_over: handed_over.clone(),
+            is_activated,
             acme: resources.updates.as_ref().map(|updates| updates.acme.clone()),
         });
         resources.metrics.tcp().add_protocol(protocol);
         tasks.spawn(TaskExit::of(format!("{} {address}", protocol.label()), async move {
+            let _stop_workers = stop_workers.drop_guard();
+            acceptor.set_nonblocking(true)?;
             if protocol == Protocol::Quic {
                 return encrypted::quic::serve(acceptor.into(), service?, stop).await;
             }
             tcp::serve(tokio::net::TcpListener::from_std(acceptor.into())?, service?, stop).await;
             Ok(())
         }));
-        RunningListener { address, tasks, handed_over }
+        RunningListener { address, tasks }
     }
 }
 
@@ -301,13 +323,13 @@ impl WorkerThread {
     }
 
     /// Waits for the worker to end, and stops it when `stop` is cancelled. Returns the worker's result.
-    async fn supervise(self, stop: CancellationToken, handed_over: Arc<AtomicBool>) -> io::Result<()> {
+    async fn supervise(self, stop: CancellationToken) -> io::Result<()> {
         let WorkerThread { thread, mut ended, stopper } = self;
         let result = tokio::select! {
             biased;
             result = &mut ended => result,
             () = stop.cancelled() => {
-                if handed_over.load(Ordering::Relaxed) { stopper.stop_keeping_socket() } else { stopper.stop() }
+                stopper.stop();
                 ended.await
             }
         };
@@ -320,12 +342,6 @@ impl WorkerThread {
 impl RunningListener {
     pub fn address(&self) -> SocketAddr {
         self.address
-    }
-
-    /// Marks the sockets as handed over to another process. They remain open when this listener stops, and
-    /// accepted TCP connections get time for their first query, or for the rest of a query.
-    pub fn hand_over(&self) {
-        self.handed_over.store(true, Ordering::Relaxed);
     }
 
     /// Waits for the next thread or task to end, or returns `None` if all have. Before the stop, any end is a failure.

@@ -7,7 +7,6 @@ mod responders;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use signpost_core::model::{ListenerPolicy, View, ViewRule};
@@ -47,7 +46,8 @@ pub struct StreamTiming {
     pub idle_crowded: Duration,
     /// Maximum time for sending all waiting answers: up to 64 KiB and one more answer.
     pub write: Duration,
-    /// Maximum time for sending the remaining answers once the listener is told to stop.
+    /// Maximum time for sending the remaining answers once the listener is told to stop. With socket activation, a
+    /// connection first gets the same time to complete its query.
     pub stop: Duration,
 }
 
@@ -81,17 +81,13 @@ pub struct TcpService {
     pub connections: Connections,
     pub metrics: Arc<Metrics>,
     pub responders: ResponderPool,
-    /// True if a successor process has taken over the listening socket. Open connections then finish their queries on stop.
-    pub handed_over: Arc<AtomicBool>,
+    /// True if the listening socket belongs to systemd. Open connections then finish their queries on stop.
+    pub is_activated: bool,
     /// Receiver of dynamic updates.
     pub acme: Option<Arc<Acme>>,
 }
 
 impl TcpService {
-    pub(super) fn is_handed_over(&self) -> bool {
-        self.handed_over.load(Ordering::Relaxed)
-    }
-
     /// Returns the current certificates of an encrypted listener.
     pub(super) fn identity(&self) -> Option<Arc<Identity>> {
         self.certificates.identity(self.tls.as_ref()?)
@@ -155,8 +151,8 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
         }
     }
     let deadline = Instant::now() + FINAL_READ_TIMEOUT;
-    // A successor accepts the remaining connections itself.
-    let max_accepts = if service.is_handed_over() { 0 } else { MAX_ACCEPTS_AT_STOP };
+    // The next process accepts the connections that wait in systemd's socket.
+    let max_accepts = if service.is_activated { 0 } else { MAX_ACCEPTS_AT_STOP };
     for _ in 0..max_accepts {
         tokio::select! {
             biased;

@@ -51,7 +51,7 @@ fn limits() -> Limits {
 }
 
 fn bound(address: &str, view: ViewRule) -> BoundListener {
-    bind(&Listener::new(address.parse().unwrap(), view), &limits(), "listeners[0]").unwrap()
+    bind(&Listener::new(address.parse().unwrap(), view), &limits(), "listeners[0]", &Default::default()).unwrap()
 }
 
 struct TestListener {
@@ -85,6 +85,12 @@ fn start(address: &str) -> TestListener {
 
 fn start_streams(timing: StreamTiming, connections: Connections) -> TestListener {
     serve(bound("127.0.0.1:0", EXTERNAL).with_timing(timing), connections, CancellationToken::new())
+}
+
+/// Starts a listener as with the sockets of systemd. `stop` is the time that connections get when it stops.
+fn start_activated(stop: Duration) -> TestListener {
+    let bound = BoundListener { is_activated: true, ..bound("127.0.0.1:0", EXTERNAL) };
+    serve(bound.with_timing(StreamTiming { stop, ..NO_TIMEOUTS }), Connections::new(10, 10), CancellationToken::new())
 }
 
 impl TestListener {
@@ -282,19 +288,19 @@ async fn the_stop_ends_idle_workers_and_connections() {
 }
 
 #[tokio::test]
-async fn first_and_partly_received_queries_are_answered_after_a_handover() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+async fn first_and_partly_received_queries_are_answered_before_a_restart() {
+    let server = start_activated(NO_TIMEOUT);
     let connect = || async { TcpStream::connect(server.address).await.unwrap() };
     let (mut new, mut partial, mut idle) = (connect().await, connect().await, connect().await);
     let second = frame(&query(2));
     partial.write_all(&[&frame(&query(1)), &second[..5]].concat()).await.unwrap();
     assert_answers(&read_answer(&mut partial).await, 1);
     exchange_tcp(&mut idle, 3).await;
-    server.serving.hand_over();
     server.stop.cancel();
     assert_closed(&mut idle).await;
-    // The server waits 250 ms for the end of this connection. Without a handover, it closes the others in this time.
+    // The server waits 250 ms for the end of this connection. Without socket activation, it closes the others in this time.
     server.wait_until("the end of the idle connection", |s| s.metrics.tcp().open_connections() <= 2).await;
+    exchange_udp(&connect_udp(server.address), 5);
     exchange_tcp(&mut new, 4).await;
     partial.write_all(&second[5..]).await.unwrap();
     assert_answers(&read_answer(&mut partial).await, 2);
@@ -304,13 +310,11 @@ async fn first_and_partly_received_queries_are_answered_after_a_handover() {
 }
 
 #[tokio::test]
-async fn an_unfinished_query_delays_a_handover_for_a_limited_time() {
-    let timing = StreamTiming { first_message: Duration::from_secs(2), ..NO_TIMEOUTS };
-    let server = start_streams(timing, Connections::new(10, 10));
+async fn an_unfinished_query_delays_a_restart_for_a_limited_time() {
+    let server = start_activated(SHORT_TIMEOUT);
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(&[&frame(&query(1))[..], &[0]].concat()).await.unwrap();
     assert_answers(&read_answer(&mut stream).await, 1);
-    server.serving.hand_over();
     server.stop().await;
     assert_closed(&mut stream).await;
 }
@@ -323,7 +327,7 @@ async fn dropping_a_listener_ends_its_threads() {
     // The workers have ended when their sockets are closed and the address is free again.
     let listener = Listener::new(server.address, EXTERNAL);
     let waiting = async {
-        while bind(&listener, &limits(), "listeners[0]").is_err() {
+        while bind(&listener, &limits(), "listeners[0]", &Default::default()).is_err() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
@@ -341,15 +345,14 @@ async fn a_worker_panic_is_reported() {
         let _sender: oneshot::Sender<io::Result<()>> = sender;
         std::panic::resume_unwind(Box::new("as if it had panicked"));
     });
-    let (stop, handed_over) = (CancellationToken::new(), Arc::default());
-    let ended = WorkerThread { thread, ended, stopper }.supervise(stop, handed_over);
+    let ended = WorkerThread { thread, ended, stopper }.supervise(CancellationToken::new());
     let ended = timeout(DEADLINE, ended).await.unwrap();
     assert!(ended.is_err_and(|error| error.to_string().contains("panicked")));
 }
 
 #[track_caller]
 fn assert_bind_error(listener: SocketAddr, sentence: &str) {
-    match bind(&Listener::new(listener, EXTERNAL), &limits(), "listeners[0]") {
+    match bind(&Listener::new(listener, EXTERNAL), &limits(), "listeners[0]", &Default::default()) {
         Ok(_) => panic!("expected an error, but {listener} was bound"),
         Err(error) => assert_eq!(error.to_string(), sentence),
     }
@@ -366,7 +369,7 @@ fn a_port_in_use_is_an_error() {
     drop(udp);
     assert_bind_error(address, &sentence("tcp"));
     drop(tcp);
-    let again = bind(&Listener::new(address, EXTERNAL), &limits(), "listeners[0]").unwrap();
+    let again = bind(&Listener::new(address, EXTERNAL), &limits(), "listeners[0]", &Default::default()).unwrap();
     assert_eq!(again.address(), address);
 }
 

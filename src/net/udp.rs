@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use signpost_core::wire::batch::{DatagramBatch, TIMING_INTERVAL};
 
-pub use self::socket::{Socket, adopt, bind};
+pub use self::socket::{Socket, bind, share};
 pub use self::sys::{Batch, WaitMode};
 use crate::metrics::UdpCounters;
 use crate::net::datagram::AnswerHandler;
@@ -33,24 +33,13 @@ const ERROR_PAUSE: Duration = Duration::from_millis(1);
 pub struct Stopper {
     socket: Arc<Socket>,
     stopping: Arc<AtomicBool>,
-    /// True if the socket must not be shut down, because another process uses it too.
-    keep_socket: AtomicBool,
 }
 
 impl Stopper {
     /// Stops the worker and wakes it.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
-        if !self.keep_socket.load(Ordering::Relaxed) {
-            self.socket.shut_down();
-        }
-    }
-
-    /// Stops the worker within half a second, without a shutdown of the socket. A shutdown would also affect
-    /// other processes that have it.
-    pub fn stop_keeping_socket(&self) {
-        self.keep_socket.store(true, Ordering::Relaxed);
-        self.stopping.store(true, Ordering::Release);
+        self.socket.wake_worker();
     }
 
     pub fn socket(&self) -> Arc<Socket> {
@@ -86,8 +75,7 @@ impl<H: Handler> UdpWorker<H> {
     pub fn new(socket: Socket, handler: H) -> (UdpWorker<H>, Stopper) {
         let socket = Arc::new(socket);
         let stopping = Arc::new(AtomicBool::new(false));
-        let (keep_socket, to_stop) = (AtomicBool::new(false), Arc::clone(&stopping));
-        let stopper = Stopper { socket: Arc::clone(&socket), stopping: to_stop, keep_socket };
+        let stopper = Stopper { socket: Arc::clone(&socket), stopping: Arc::clone(&stopping) };
         (UdpWorker { socket, stopping, handler, batches: 0 }, stopper)
     }
 

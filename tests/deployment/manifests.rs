@@ -344,7 +344,11 @@ fn the_systemd_unit_is_hardened_and_valid() {
         .expect("systemd-analyze can be run");
     assert!(judged.status.success(), "{}", String::from_utf8_lossy(&judged.stdout));
     // `verify` also reports unknown settings.
-    let verified = Command::new("systemd-analyze").arg("verify").arg(&unit).output().expect("the program can be run");
+    let verified = Command::new("systemd-analyze")
+        .arg("verify")
+        .args([unit.with_extension("socket"), unit])
+        .output()
+        .expect("the program can be run");
     let output = String::from_utf8_lossy(&verified.stderr);
     let problems: Vec<&str> =
         output.lines().filter(|line| !line.contains("/usr/local/bin/signpost is not executable")).collect();

@@ -125,7 +125,7 @@ const DEPLOYMENT: &[Step] = &[
     Step::command("kubectl --namespace signpost port-forward deployment/signpost 8055")
         .run_as("kubectl --namespace signpost get deployment/signpost --output yaml")
         .check_output(|_, output| contains(output, "containerPort: 8055")),
-    Step::command("systemctl enable --now signpost")
+    Step::command("systemctl enable --now signpost.socket signpost.service")
         .prepare(|w| {
             w.stop_server()?;
             w.write_config_with("systemd.yaml", "state:\n  directory: /var/lib/signpost\n")?;
@@ -143,6 +143,10 @@ const DEPLOYMENT: &[Step] = &[
         }),
     Step::command("systemctl reload signpost").check_output(|w, _| {
         w.wait_for_output("journalctl --unit signpost --no-pager", "configuration reloaded").map(drop)
+    }),
+    Step::command("systemctl restart signpost").check_output(|w, _| {
+        w.wait_for_output("journalctl _PID=$(pidof signpost) --no-pager", "socket=\"systemd\"")?;
+        w.check_answer("192.0.2.1:53", CART, &INGRESS[..1])
     }),
 ];
 

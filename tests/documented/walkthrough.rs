@@ -151,7 +151,9 @@ impl Walkthrough {
     pub fn stop_server(&mut self) -> Outcome {
         let process = match self.running.take() {
             None => return Ok(()),
-            Some(RunningServer::Systemd) => return self.machine().run("systemctl stop signpost").map(drop),
+            Some(RunningServer::Systemd) => {
+                return self.machine().run("systemctl stop signpost.socket signpost.service").map(drop);
+            }
             Some(RunningServer::Terminal(process)) => process,
         };
         let stop = "kill -INT $(pidof signpost) && while pidof signpost >/dev/null; do sleep 0.1; done";

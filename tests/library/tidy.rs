@@ -23,7 +23,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("tokio_rustls", &["daemon/prober/", "net/encrypted"]),
     ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "snapshot.rs"]),
     ("base64::", &["acme/", "admin/page.rs", "config/", "net/encrypted/https.rs", "setup/", "source/access.rs"]),
-    ("sd_notify", &["daemon"]),
+    ("sd_notify", &["daemon", "net/activation.rs"]),
 ];
 
 /// Returns the module of a path: `table` for `table/compile.rs`.

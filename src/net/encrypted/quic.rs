@@ -32,7 +32,7 @@ const PROTOCOL_ERROR: VarInt = VarInt::from_u32(2);
 const WINDOW: u32 = 128 * 1024;
 /// Maximum number of connection attempts that wait to be accepted, like the backlog of a TCP socket.
 const MAX_INCOMING: usize = 1024;
-/// Time for sending CONNECTION_CLOSE when the listener stops. It is short, because a successor needs all datagrams.
+/// Time for sending CONNECTION_CLOSE when the listener stops. It is short, because it delays a restart.
 const CLOSE_TIME: Duration = Duration::from_millis(50);
 
 /// Accepts connections until `stop`. When this function returns, the socket is closed.

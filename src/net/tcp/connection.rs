@@ -345,9 +345,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
 /// Returns until when a connection may still wait for its first or a partly received query after its listener stops. The
 /// first call stores the result in `deadline`.
 ///
-/// Normally there is no wait. In a handover to a new process there is one, because clients do not repeat such queries.
+/// Normally there is no wait. With socket activation there is one, because clients do not repeat such queries.
 fn query_deadline(deadline: &mut Option<Instant>, service: &TcpService) -> Instant {
-    let wait = if service.is_handed_over() { service.timing.first_message } else { Duration::ZERO };
+    let wait = if service.is_activated { service.timing.stop } else { Duration::ZERO };
     *deadline.get_or_insert_with(|| Instant::now() + wait)
 }
 

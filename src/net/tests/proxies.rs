@@ -11,7 +11,7 @@ fn start_behind_proxies(address: &str, proxies: &[&str], connections: Connection
     let cluster = ClusterConfig { client_cidrs, ..ClusterConfig::named("a") };
     let config = Config { limits: limits(), listeners: vec![listener.clone()], ..Config::with_clusters(vec![cluster]) };
     let reader = Publisher::new(Arc::new(config), &[], 0).1;
-    let bound = bind(&listener, &limits(), "listeners[0]").unwrap().with_timing(NO_TIMEOUTS);
+    let bound = bind(&listener, &limits(), "listeners[0]", &Default::default()).unwrap().with_timing(NO_TIMEOUTS);
     serve_table(bound, reader, connections, CancellationToken::new())
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use libc::c_int;
@@ -13,9 +13,8 @@ use super::sys::set_option;
 /// Size of the send buffer in octets. With the default of 208 KiB, answers that wait for a link address (ARP,
 /// NDP) could fill it, and any host on the link can cause that.
 const SEND_BUFFER: u32 = 1 << 20;
-/// Longest time until an idle worker notices a stop request when its socket cannot be shut down to wake it; see
-/// [`stop_keeping_socket`](super::Stopper::stop_keeping_socket).
-const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Longest time until an idle worker notices a stop request, if its socket belongs to systemd.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Bound socket of one worker.
 pub struct Socket {
@@ -23,6 +22,8 @@ pub struct Socket {
     /// True if the socket is bound to 0.0.0.0 or ::. Each answer must then name its source address: the one
     /// that the query was sent to.
     wildcard: bool,
+    /// True if the socket belongs to systemd.
+    is_activated: bool,
 }
 
 /// Binds one socket per worker, all to the same address. With port 0, the first socket chooses the port.
@@ -34,33 +35,45 @@ pub fn bind(address: SocketAddr, workers: u16, receive_buffer: u32) -> io::Resul
     first.inner.bind(&address.into())?;
     first.inner.set_reuse_port(true)?;
     let bound = first.inner.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    Ok((bound, adopt(vec![first.inner.into()], bound, workers, receive_buffer)?))
+    let mut sockets = vec![first];
+    while sockets.len() < usize::from(workers) {
+        let next = Socket::new(address, receive_buffer)?;
+        next.inner.set_reuse_port(true)?;
+        next.inner.bind(&bound.into())?;
+        sockets.push(next);
+    }
+    Ok((bound, sockets))
 }
 
-/// Returns at least `workers` sockets for `address`: those `inherited` from an earlier process, plus newly bound ones.
-/// Surplus inherited sockets are kept, because closing them would lose the queries that wait in them.
-pub fn adopt(
-    inherited: Vec<OwnedFd>,
+/// Returns a duplicate of systemd's `socket` for each worker. Sockets of their own would lose their queries in a restart.
+pub fn share(
+    socket: &socket2::Socket,
     address: SocketAddr,
     workers: u16,
     receive_buffer: u32,
 ) -> io::Result<Vec<Socket>> {
-    let wildcard = address.ip().is_unspecified();
-    let mut sockets: Vec<Socket> =
-        inherited.into_iter().map(|socket| Socket { inner: socket.into(), wildcard }).collect();
-    while sockets.len() < usize::from(workers) {
-        let next = Socket::new(address, receive_buffer)?;
-        next.inner.set_reuse_port(true)?;
-        next.inner.bind(&address.into())?;
-        sockets.push(next);
-    }
-    Ok(sockets)
+    socket.set_nonblocking(false)?;
+    socket.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
+    (0..workers).map(|_| Socket::configure(socket.try_clone()?, address, receive_buffer, true)).collect()
 }
 
 impl Socket {
     fn new(address: SocketAddr, receive_buffer: u32) -> io::Result<Socket> {
         let inner = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-        let socket = Socket { inner, wildcard: address.ip().is_unspecified() };
+        if address.is_ipv6() {
+            inner.set_only_v6(true)?;
+        }
+        Socket::configure(inner, address, receive_buffer, false)
+    }
+
+    /// Sets the options that also apply to a socket that is already bound.
+    fn configure(
+        inner: socket2::Socket,
+        address: SocketAddr,
+        receive_buffer: u32,
+        is_activated: bool,
+    ) -> io::Result<Socket> {
+        let socket = Socket { inner, wildcard: address.ip().is_unspecified(), is_activated };
         // With IP_PMTUDISC_OMIT, a forged path MTU cannot limit the size of datagrams, and only the link's
         // own MTU causes fragmentation (RFC 9715).
         match address {
@@ -71,7 +84,6 @@ impl Socket {
                 }
             }
             SocketAddr::V6(_) => {
-                socket.inner.set_only_v6(true)?;
                 socket.set(libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_OMIT)?;
                 if socket.wildcard {
                     socket.set(libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO, 1)?;
@@ -79,13 +91,12 @@ impl Socket {
             }
         }
         // SO_RCVBUFFORCE can exceed net.core.rmem_max, but needs CAP_NET_ADMIN. Without it, SO_RCVBUF sets
-        // the size up to that limit.
+        // the size up to that limit, which would shrink the buffer that the socket unit has set.
         let octets = c_int::try_from(receive_buffer).unwrap_or(c_int::MAX);
-        if socket.set(libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, octets).is_err() {
+        if socket.set(libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, octets).is_err() && !is_activated {
             socket.set(libc::SOL_SOCKET, libc::SO_RCVBUF, octets)?;
         }
         socket.inner.set_send_buffer_size(SEND_BUFFER as usize)?;
-        socket.inner.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
         Ok(socket)
     }
 
@@ -95,8 +106,11 @@ impl Socket {
 
     /// Wakes the threads that wait for a datagram. On Linux, shutdown(2) of an unconnected UDP socket does this
     /// although it returns ENOTCONN. Received datagrams remain readable.
-    pub(super) fn shut_down(&self) {
-        let _ = self.inner.shutdown(Shutdown::Read);
+    pub(super) fn wake_worker(&self) {
+        // A shutdown is permanent, and the next process needs the socket of systemd.
+        if !self.is_activated {
+            let _ = self.inner.shutdown(Shutdown::Read);
+        }
     }
 
     fn set(&self, level: c_int, name: c_int, value: c_int) -> io::Result<()> {
