@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! {"header":{"format":1,"cluster":"cluster-1","written":"2026-11-29T05:00:00Z",...}}
+//! {"hostnames":{"lb.example":[...]}}
 //! {"service":{...}}
 //! {"slice":{...}}
 //! {"export":{...}}
@@ -13,7 +14,7 @@
 //! {"route":{...}}
 //! {"directive":{...},"key":{...}}
 //! {"reached":["192.0.2.1:80",...]}
-//! {"end":{"lines":8,"sha256":"..."}}
+//! {"end":{"lines":10,"sha256":"..."}}
 //! ```
 //!
 //! Health verdicts are not stored, only the addresses that probes have reached. The last line has the checksum of all
@@ -32,6 +33,7 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
+use signpost_core::control::ResolvedHostnames;
 use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
@@ -76,6 +78,7 @@ struct KindVersion {
 #[derive(Debug, PartialEq, Eq)]
 pub struct ClusterSnapshot {
     pub header: SnapshotHeader,
+    pub hostnames: ResolvedHostnames,
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
@@ -108,6 +111,8 @@ pub enum SnapshotError {
 struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     header: Option<SnapshotHeader>,
+    #[serde(skip_serializing_if = "ResolvedHostnames::is_empty")]
+    hostnames: ResolvedHostnames,
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<Service>,
     /// Probe specification of the service, as text.
@@ -201,6 +206,13 @@ pub fn write_service(out: &mut Vec<u8>, objects: ServiceObjects) {
     slices
         .into_iter()
         .for_each(|slice| push_line(out, &SnapshotLine { slice: Some(slice), ..SnapshotLine::default() }));
+}
+
+/// Appends the resolved hostnames of load balancers, if there are any.
+pub fn write_hostnames(out: &mut Vec<u8>, hostnames: ResolvedHostnames) {
+    if !hostnames.is_empty() {
+        push_line(out, &SnapshotLine { hostnames, ..SnapshotLine::default() });
+    }
 }
 
 pub fn write_export(out: &mut Vec<u8>, export: ServiceExport) {
@@ -322,8 +334,13 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
     if header.cluster != *cluster {
         return Err(SnapshotError::OtherCluster(header.cluster));
     }
-    let mut snapshot =
-        ClusterSnapshot { header, objects: Vec::new(), overdue: Vec::new(), reached_endpoints: Vec::new() };
+    let mut snapshot = ClusterSnapshot {
+        header,
+        hostnames: ResolvedHostnames::new(),
+        objects: Vec::new(),
+        overdue: Vec::new(),
+        reached_endpoints: Vec::new(),
+    };
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
     // Invalid JSON is most likely the result of damage. The checksum decides which error is reported.
@@ -353,6 +370,7 @@ impl ClusterSnapshot {
     fn add(&mut self, line: SnapshotLine) {
         let SnapshotLine {
             header: _,
+            hostnames,
             service,
             probe,
             overdue,
@@ -367,6 +385,7 @@ impl ClusterSnapshot {
             reached,
             end: _,
         } = line;
+        self.hostnames.extend(hostnames);
         if let Some(mut service) = service {
             // The text was written from a valid specification for these ports, so parsing succeeds.
             let probe = probe.and_then(|text| ProbeSpec::parse(&text, &service.ports).ok());

@@ -303,9 +303,9 @@ impl Driver {
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let ClusterSnapshot { header, objects, overdue, reached_endpoints } = snapshot;
+        let ClusterSnapshot { header, hostnames, objects, overdue, reached_endpoints } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
-        let restored = RestoredCluster { written: header.written, objects, overdue, reached_endpoints };
+        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, reached_endpoints };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
     }

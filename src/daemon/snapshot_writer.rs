@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use signpost_core::index::{ObjectKey, ObjectKind};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
-use signpost_core::settings::Config;
+use signpost_core::settings::{Config, ExportRule};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
@@ -97,8 +97,11 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
         return None;
     }
     let sync_point = state.source(cluster).sync_point();
-    let head = SnapshotHeader::new(config.cluster(cluster), Timestamp::now(), sync_point);
+    // Objects that no API server has confirmed since the start keep their age.
+    let written = state.control.cluster(cluster).snapshot_time().unwrap_or_else(Timestamp::now);
+    let head = SnapshotHeader::new(config.cluster(cluster), written, sync_point);
     let mut lines = Vec::new();
+    snapshot::write_hostnames(&mut lines, state.control.hostnames().resolved_in(&head.cluster));
     state.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
     state.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
     for (key, directive) in state.control.directives().directives(cluster) {
@@ -150,7 +153,7 @@ impl SnapshotSchedule {
 }
 
 impl SnapshotWriter {
-    /// Writes snapshots until `stop` is cancelled, and then those of all clusters that still have changes.
+    /// Writes snapshots until `stop` is cancelled, and then a last one of each cluster.
     async fn run(self, stop: CancellationToken) {
         let mut schedule = SnapshotSchedule { due: BTreeMap::new(), pause_end: Instant::now() };
         // Clusters whose last write failed: a disk failure is logged once, not for each attempt.
@@ -170,8 +173,9 @@ impl SnapshotWriter {
             schedule.due.insert(cluster, if is_done { start + SNAPSHOT_INTERVAL } else { end + RETRY_INTERVAL });
             schedule.pause_end = end + (end - start) * PAUSE_FACTOR;
         }
-        let left = std::mem::take(&mut *lock(&self.dirty_clusters.clusters));
-        for cluster in left {
+        // Health and resolved hostnames also change in clusters whose objects stay the same.
+        let Some(config) = self.inspector.inspect(|state| state.control.config().clone()).await else { return };
+        for (cluster, _) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
             self.save(cluster, &mut failing).await;
         }
     }

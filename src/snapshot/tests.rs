@@ -108,7 +108,13 @@ fn write(directory: &Path) -> ClusterSnapshot {
     }
     assert!(read(directory, &label("c")).unwrap().is_none(), "an unfinished snapshot is not visible");
     draft.finish().unwrap();
-    ClusterSnapshot { header, objects, overdue: vec![key("n/empty")], reached_endpoints: Vec::new() }
+    ClusterSnapshot {
+        header,
+        hostnames: ResolvedHostnames::new(),
+        objects,
+        overdue: vec![key("n/empty")],
+        reached_endpoints: Vec::new(),
+    }
 }
 
 fn files(directory: &Path) -> Vec<String> {

@@ -35,7 +35,7 @@ use tracing::{info, warn};
 
 pub use self::balancer_names::{
     BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
-    ResolvedAddresses,
+    ResolvedAddresses, ResolvedHostnames,
 };
 pub use self::clusters::TrackedCluster;
 use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
@@ -535,7 +535,7 @@ impl Control {
     }
 
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, objects, overdue, reached_endpoints } = snapshot;
+        let RestoredCluster { written, hostnames, objects, overdue, reached_endpoints } = snapshot;
         self.restore_health(HealthMemory::of_reached(self.cluster_name(cluster).clone(), reached_endpoints), self.now);
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
@@ -552,6 +552,10 @@ impl Control {
         for changes in self.index.restore(cluster, objects, &overdue, self.now) {
             self.queue_changes(IndexChanges { synced: None, ..changes });
         }
+        self.compile_all();
+        // Only compiled services have registered their hostnames.
+        let services = self.overrides.hostnames.restore(hostnames);
+        self.queue_services(services, None);
         self.compile_all();
         self.publish_sync_state(cluster);
         self.actions.push(Action::ReportSynced);

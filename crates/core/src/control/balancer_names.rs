@@ -10,7 +10,7 @@
 mod cluster;
 mod lookup;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use cluster::{Added, ClusterBalancerNames, MAX_HOSTNAMES_PER_CLUSTER};
 use tracing::{info, warn};
 
-pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses};
+pub use self::lookup::{FamilyResult, Lookup, LookupError, LookupResult, ResolvedAddresses, ResolvedHostnames};
 use crate::model::{ClusterBackend, FederatedKey, Label, Moment};
 use crate::random::Random;
 use crate::settings::Config;
@@ -174,21 +174,24 @@ impl BalancerNameTracker {
         backend.hostnames.iter().find(resolves_to_address).cloned()
     }
 
-    /// Returns the resolved IPv4 and IPv6 addresses of each hostname, so that the process replacing this one can use them.
-    pub fn memory(&self) -> BTreeMap<String, [ResolvedAddresses; 2]> {
+    /// Returns the addresses of a cluster's hostnames, for its snapshot.
+    pub fn resolved_in(&self, cluster: &Label) -> ResolvedHostnames {
         let addresses = |state: &BalancerNameState| state.families.each_ref().map(|family| family.resolved.clone());
-        self.hostnames.iter().map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
+        let of_cluster = self.hostnames.iter().filter(|(_, state)| state.clusters.contains(cluster));
+        of_cluster.map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
     }
 
-    /// Restores the addresses that the previous process had resolved, for hostnames that have none yet. Returns the
-    /// services that may need new answers.
-    pub fn restore(&mut self, memory: BTreeMap<String, [ResolvedAddresses; 2]>) -> Vec<FederatedKey> {
-        for (hostname, resolved) in memory {
+    /// Uses the addresses from a snapshot for the hostnames that have none yet. Returns the services that change.
+    pub fn restore(&mut self, saved: ResolvedHostnames) -> Vec<FederatedKey> {
+        let mut services = BTreeSet::new();
+        for (hostname, resolved) in saved {
             let state = self.hostnames.get_mut(hostname.as_str()).filter(|state| state.resolved().next().is_none());
-            let families = state.into_iter().flat_map(|state| &mut state.families);
-            families.zip(resolved).for_each(|(family, resolved)| family.resolved = resolved);
+            let Some(state) = state else { continue };
+            state.families.iter_mut().zip(resolved).for_each(|(family, resolved)| family.resolved = resolved);
+            let clusters = state.clusters.iter().filter_map(|name| self.clusters.get(name));
+            services.extend(clusters.flat_map(|cluster| cluster.services(&hostname)).cloned());
         }
-        self.services().cloned().collect()
+        services.into_iter().collect()
     }
 
     /// Returns the services whose load balancers have hostnames that need DNS lookups.

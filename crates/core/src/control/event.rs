@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings};
+use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings, ResolvedHostnames};
 use crate::health::{AddressFamily, Probe, ProbeState};
 use crate::index::{Object, Update};
 use crate::model::latency::LatencyReport;
@@ -94,6 +94,7 @@ pub struct NewSettings {
 /// Objects of a cluster as an earlier process has saved them.
 pub struct RestoredCluster {
     pub written: Timestamp,
+    pub hostnames: ResolvedHostnames,
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,

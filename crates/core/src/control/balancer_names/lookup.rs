@@ -1,5 +1,6 @@
 //! Lookup of a load balancer's hostname, and its result.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,6 +24,9 @@ pub struct ResolvedAddresses {
     /// Lowest TTL of the answer in seconds.
     pub ttl: u32,
 }
+
+/// IPv4 and IPv6 addresses of load balancers, by hostname.
+pub type ResolvedHostnames = BTreeMap<String, [ResolvedAddresses; 2]>;
 
 /// Reason why a lookup found no address of a family.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
