@@ -20,33 +20,31 @@ mod sources;
 mod tasks;
 mod vote_writer;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
-use futures::future::{FutureExt, OptionFuture};
+use futures::FutureExt;
 pub use loaded_config::LoadedConfig;
 use location_files::LocationFilesWatcher;
 pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
 pub use offline::Offline;
 use registered_clusters::{restore_registrations, write_registration_metrics};
-use reload::{prepare_secrets, watch_secrets};
+use reload::prepare_secrets;
 use sd_notify::NotifyState;
 use signals::Signals;
 use signpost_core::answer::Transport;
 use signpost_core::memory;
-use signpost_core::model::Label;
 use signpost_core::settings::{Config, Listener};
 use signpost_core::table::Publisher;
 use signpost_core::zonefile::ZoneFileError;
 use signpost_xdp::XdpService;
-use snapshot_writer::SnapshotTask;
+use snapshot_writer::SnapshotWriter;
 use sources::{Sources, prepare_sources};
-use tasks::{ActiveListener, AdminTask, BackgroundTask, DriverTask, configure_query_log, first_ended_task};
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, block_in_place};
+use tasks::{EndedTask, STOP_TIMEOUT, TaskName, Tasks};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -57,24 +55,22 @@ use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::{
     self, ActivatedSockets, ActivationError, BindError, BoundListener, CertificateError, Certificates, Resources,
-    Updates,
+    RunningListener, Updates,
 };
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
 use crate::report::reloads::ReloadLog;
-use crate::report::{ReportSources, describe_view};
+use crate::report::{InspectorClient, ReportSources, describe_view};
+use crate::source::SourceMessage;
 use crate::source::places::DiscoveredPlaces;
-use crate::source::secrets::Registrations;
+use crate::source::secrets::{self, Registrations};
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
 /// Pause after applying discovered changes (registered clusters, node locations), as a multiple of the time that applying
 /// took. Rebuilding a table of a million services takes long.
 const DISCOVERY_PAUSE_FACTOR: u32 = 10;
-/// Maximum time for each group of tasks to stop. Docker and Kubernetes kill a process 10 s and 30 s after
-/// SIGTERM.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a change of registered clusters or node locations is applied, so that close changes are combined.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(1);
 
@@ -113,6 +109,12 @@ pub enum DaemonError {
     TaskEnded { task: String },
 }
 
+impl From<EndedTask> for DaemonError {
+    fn from(task: EndedTask) -> DaemonError {
+        DaemonError::TaskEnded { task: task.to_string() }
+    }
+}
+
 /// Runs the server until SIGTERM or SIGINT.
 pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
     let activated = ActivatedSockets::from_environment().map_err(DaemonError::Activation)?;
@@ -140,6 +142,9 @@ pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
     result
 }
 
+/// Channel on which the task of the driver returns its state and its queue when it stops.
+type StoppedDriver = oneshot::Receiver<(Driver, mpsc::Receiver<SourceMessage>)>;
+
 /// Running server with all its tasks.
 struct Daemon {
     origin: ConfigOrigin,
@@ -147,10 +152,10 @@ struct Daemon {
     config: Arc<Config>,
     resources: Resources,
     driver_status: Arc<DriverStatus>,
+    inspector: InspectorClient,
     sources: Sources,
-    driver_task: DriverTask,
-    snapshot_task: SnapshotTask,
-    location_watcher: BackgroundTask,
+    tasks: Tasks,
+    stopped_driver: StoppedDriver,
     /// Locations of clusters according to their nodes.
     discovered: Arc<DiscoveredPlaces>,
     registrations: Arc<Registrations>,
@@ -159,24 +164,13 @@ struct Daemon {
     /// Earliest time at which changed node locations or clusters registered by Secrets may be applied again. The pause
     /// limits the load if Secrets change continuously.
     discovery_pause_end: Instant,
-    /// Watch on the Secrets that register clusters.
-    secrets_watcher: Option<BackgroundTask>,
-    acme_task: BackgroundTask,
     key_files: key_files::KeyFiles,
-    /// Task that writes or prints the DNSEndpoint objects. Its end also ends the process.
-    writer: Option<JoinHandle<Result<(), String>>>,
-    stop_writer: CancellationToken,
     admin_state: AdminState,
     query_log: Arc<QueryLog>,
-    /// Writer of the query log, started when the log is first enabled. It keeps running if a reload disables the log.
-    query_log_writer: Option<QueryLogWriter>,
     connections: Connections,
     certificates: Certificates,
-    /// Sockets and tasks of each listener. The key omits the XDP settings ([`Listener::without_xdp`]).
-    listeners: HashMap<Listener, ActiveListener>,
     activated: ActivatedSockets,
     xdp: XdpService,
-    admin: Option<AdminTask>,
     /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
     sync_deadline: Option<Instant>,
 }
@@ -201,8 +195,6 @@ impl Daemon {
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
         let query_log = QueryLog::new(metrics.clone());
-        let mut query_log_writer = None;
-        configure_query_log(&query_log, &mut query_log_writer, config.query_log).map_err(DaemonError::QueryLog)?;
         let connections = Connections::new(config.limits.tcp_connections, config.limits.tcp_connections_per_client);
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
@@ -235,17 +227,16 @@ impl Daemon {
             cluster_secrets: registrations.status.clone(),
         };
         let admin = config.admin.map(bind_admin).transpose()?;
-        let mut snapshot_task = SnapshotTask::new(inspector, driver_status.dirty_clusters.clone());
         driver.restore_snapshots(&config, |_| true).await;
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
         let mut sources = Sources::new(updates, discovered.clone());
-        sources.start(prepared, &config, driver.handles());
-        snapshot_task.start(&config);
-        let secrets_watcher = secrets.map(|secrets| watch_secrets(secrets, &registrations));
-        let stop_writer = CancellationToken::new();
+        let mut tasks = Tasks::default();
+        sources.start(&mut tasks, prepared, &config, driver.handles());
+        let stopped_driver = start_driver(&mut tasks, driver, queue);
+        tasks.start(TaskName::Acme, |stop| stop.run_until_cancelled_owned(acme_task).map(drop));
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
-        let writer = start_writer(&origin, inputs, stop_writer.clone());
+        start_writer(&mut tasks, &origin, inputs);
         let mut daemon = Daemon {
             origin,
             started,
@@ -253,29 +244,27 @@ impl Daemon {
             config,
             resources,
             driver_status,
+            inspector,
             sources,
-            driver_task: DriverTask::start(driver, queue),
-            snapshot_task,
-            location_watcher: BackgroundTask::start(|stop| location_watcher.run(stop)),
+            tasks,
+            stopped_driver,
             discovered,
             registrations,
             apply_discovered_at: None,
             discovery_pause_end: started,
-            secrets_watcher,
             key_files: key_files::KeyFiles::default(),
-            acme_task: BackgroundTask::start(|stop| stop.run_until_cancelled_owned(acme_task).map(drop)),
-            writer,
-            stop_writer,
             admin_state,
             query_log,
-            query_log_writer,
             connections,
             certificates,
-            listeners: HashMap::new(),
             activated,
             xdp,
-            admin: None,
         };
+        daemon.configure_query_log().map_err(DaemonError::QueryLog)?;
+        daemon.start_file_tasks(location_watcher);
+        if let Some(secrets) = secrets {
+            daemon.watch_secrets(secrets);
+        }
         if let Some(listener) = admin {
             daemon.serve_admin(listener)?;
         }
@@ -285,10 +274,39 @@ impl Daemon {
     fn serve_admin(&mut self, listener: std::net::TcpListener) -> Result<(), DaemonError> {
         let failed = |source| DaemonError::TaskEnded { task: format!("the admin server ({source})") };
         let address = listener.local_addr().map_err(failed)?;
-        let (stop, limits) = (CancellationToken::new(), AdminLimits::default());
-        let end = admin::start(listener, self.admin_state.clone(), limits, stop.clone()).map_err(failed)?;
+        let state = self.admin_state.clone();
+        self.tasks.start_fallible(TaskName::Admin, |stop| async move {
+            let end = admin::start(listener, state, AdminLimits::default(), stop).map_err(|error| error.to_string())?;
+            end.await.map_err(|_| "it panicked")?.map_err(|error| error.to_string())
+        });
         info!(%address, "admin server listening");
-        self.admin = Some(AdminTask { stop, end });
+        Ok(())
+    }
+
+    /// Starts the tasks that read and write the files of the current configuration.
+    fn start_file_tasks(&mut self, locations: LocationFilesWatcher) {
+        self.tasks.start(TaskName::LocationFiles, |stop| locations.run(stop));
+        if let Some(directory) = self.config.state_directory.clone() {
+            let dirty_clusters = self.driver_status.dirty_clusters.clone();
+            let writer = SnapshotWriter { directory, dirty_clusters, inspector: self.inspector.clone() };
+            self.tasks.start(TaskName::Snapshots, |stop| writer.run(stop));
+        }
+    }
+
+    fn watch_secrets(&mut self, source: secrets::SecretSource) {
+        self.tasks.start(TaskName::Secrets, |stop| secrets::run(source, self.registrations.clone(), stop));
+    }
+
+    /// Applies the settings of the query log. Its writer starts when the log is first enabled, and then keeps running.
+    fn configure_query_log(&mut self) -> std::io::Result<()> {
+        if self.config.query_log.is_some() && !self.tasks.contains(&TaskName::QueryLog) {
+            let writer = QueryLogWriter::start(self.query_log.clone())?;
+            self.tasks.start(TaskName::QueryLog, |stop| async move {
+                stop.run_until_cancelled(writer.ended()).await;
+                writer.stop().await;
+            });
+        }
+        self.query_log.configure(self.config.query_log);
         Ok(())
     }
 
@@ -326,22 +344,43 @@ impl Daemon {
 }
 
 /// Starts the task of `signpost publish`, if this process runs that command.
-fn start_writer(
-    origin: &ConfigOrigin,
-    inputs: publish::Inputs,
-    stop: CancellationToken,
-) -> Option<JoinHandle<Result<(), String>>> {
+fn start_writer(tasks: &mut Tasks, origin: &ConfigOrigin, inputs: publish::Inputs) {
     match origin {
-        ConfigOrigin::File(_) | ConfigOrigin::Options(_) => None,
+        ConfigOrigin::File(_) | ConfigOrigin::Options(_) => {}
         ConfigOrigin::Publish(_) => {
             let settings = inputs.server.config.load().config.publish.clone().expect("the section was required");
             inputs.server.readiness.set_pauses(vec!["starting".to_owned()]);
-            Some(tokio::spawn(publish::run(inputs, settings, driver::instance_name(), stop)))
+            tasks.start_fallible(TaskName::Publish, |stop| {
+                publish::run(inputs, settings, driver::instance_name(), stop)
+            });
         }
-        ConfigOrigin::DryRun(_) => Some(tokio::spawn(
-            stop.run_until_cancelled_owned(publish::dry_run(inputs)).map(|end| end.unwrap_or(Ok(()))),
-        )),
+        ConfigOrigin::DryRun(_) => tasks.start_fallible(TaskName::Publish, |stop| {
+            stop.run_until_cancelled_owned(publish::dry_run(inputs)).map(|end| end.unwrap_or(Ok(())))
+        }),
     }
+}
+
+fn start_driver(tasks: &mut Tasks, driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> StoppedDriver {
+    let (sender, stopped) = oneshot::channel();
+    tasks.start(TaskName::Driver, |stop| driver.run(queue, stop).map(|state| drop(sender.send(state))));
+    stopped
+}
+
+/// Waits until a listener has stopped. Fails if one of its threads or tasks ends before `stop`.
+async fn supervise_listener(mut running: RunningListener, stop: CancellationToken) -> Result<(), String> {
+    if let Some(exit) = stop.run_until_cancelled(running.next_exit()).await.flatten()
+        && !stop.is_cancelled()
+    {
+        return Err(format!("{}: {}", exit.name, exit.error.as_deref().unwrap_or("ended")));
+    }
+    // A reload continues after these problems, because the listener was to end anyway.
+    match tokio::time::timeout(STOP_TIMEOUT, running.join()).await {
+        Ok(failed) => {
+            failed.iter().for_each(|exit| warn!(task = exit.name, error = exit.error, "listener task failed"))
+        }
+        Err(_) => warn!("listener not stopped in time"),
+    }
+    Ok(())
 }
 
 /// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
@@ -371,7 +410,6 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
 impl Daemon {
     /// Runs until a signal ends the process (`Ok`), or until a task ends by itself.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
-        let ended = |task: &str| DaemonError::TaskEnded { task: task.to_owned() };
         let mut checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
@@ -401,22 +439,11 @@ impl Daemon {
                     self.discovery_pause_end = Instant::now() + start.elapsed() * DISCOVERY_PAUSE_FACTOR;
                 }
                 () = synced, if sync_deadline.is_some() => {}
-                task = first_ended_task(
-                    &mut self.sources,
-                    &mut self.driver_task,
-                    [Some(&mut self.location_watcher), self.secrets_watcher.as_mut()],
-                    &mut self.listeners,
-                    &mut self.admin,
-                    self.query_log_writer.as_ref(),
-                ) => {
-                    return Err(DaemonError::TaskEnded { task });
+                ended = self.tasks.next_end() => {
+                    // A dry run of `signpost publish` ends by itself.
+                    let is_publish = ended.name == TaskName::Publish;
+                    return if is_publish { ended.result.map_err(DaemonError::Publish) } else { Err(ended.into()) };
                 }
-                Some(result) = OptionFuture::from(self.writer.as_mut()) => {
-                    self.writer = None;
-                    return result.map_err(|_| ended("the writer of DNSEndpoints"))?.map_err(DaemonError::Publish);
-                }
-                _ = &mut self.acme_task.task => return Err(ended("the receiver of dynamic updates")),
-                () = self.snapshot_task.ended() => return Err(ended("the snapshot writer")),
             }
         }
     }
@@ -446,9 +473,9 @@ impl Daemon {
             (describe_view(listener.policy.view, &self.config), self.activated.covers(&listener).then_some("systemd"));
         info!(address = %bound.address(), %view, transport, socket, "serving");
         let bound = bound.with_certificates(self.certificates.clone());
-        let stop = CancellationToken::new();
-        let running = bound.serve(&self.resources, self.connections.clone(), stop.clone());
-        self.listeners.insert(listener.without_xdp(), ActiveListener { stop, running });
+        self.tasks.start_fallible(TaskName::listener(&listener), |stop| {
+            supervise_listener(bound.serve(&self.resources, self.connections.clone(), stop.clone()), stop)
+        });
     }
 
     /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
@@ -484,46 +511,10 @@ impl Daemon {
         self.admin_state.readiness.stop();
         notify_supervisor(&[NotifyState::Stopping]);
         info!("stopping");
-        self.stop_writer.cancel();
-        stop_in_time(OptionFuture::from(self.writer.take()), "stopping without releasing the Lease").await;
         // XDP stops first, because the sockets get its queries.
         block_in_place(|| self.xdp.stop());
-        futures::future::join_all(self.listeners.drain().map(|(_, listener)| listener.stop())).await;
-        // The writer stops after the listeners, so that it logs all queries that they have queued for the
-        // log.
-        if let Some(writer) = self.query_log_writer.take() {
-            stop_in_time(
-                writer.stop(),
-                "stopping before the query log is completely written, because it takes too long",
-            )
-            .await;
-        }
-        let all: Vec<Label> = self.sources.names().cloned().collect();
-        stop_in_time(self.sources.stop(&all), "stopping without waiting any longer for the tasks that read clusters")
-            .await;
-        stop_in_time(
-            self.snapshot_task.finish(),
-            "stopping before the last snapshots are written, because it takes too long",
-        )
-        .await;
-        stop_in_time(self.driver_task.stop(), "driver not stopped in time").await;
-        self.location_watcher.stop().await;
-        self.acme_task.stop().await;
-        if let Some(mut watcher) = self.secrets_watcher.take() {
-            watcher.stop().await;
-        }
-        if let Some(admin) = self.admin.take() {
-            admin.stop.cancel();
-            stop_in_time(admin.end, "stopping without waiting any longer for the admin server").await;
-        }
+        self.tasks.stop_all().await;
         info!("stopped");
-    }
-}
-
-/// Waits for one step of the shutdown. Logs `warning` and gives up after [`STOP_TIMEOUT`].
-async fn stop_in_time(step: impl Future, warning: &str) {
-    if tokio::time::timeout(STOP_TIMEOUT, step).await.is_err() {
-        warn!("{warning}");
     }
 }
 

@@ -127,7 +127,7 @@ impl QueryLogWriter {
     }
 
     /// Starts the thread with `run` as its body. `run` must return when the sender of its channel is dropped.
-    pub(crate) fn spawn(run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) -> io::Result<QueryLogWriter> {
+    fn spawn(run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) -> io::Result<QueryLogWriter> {
         let (stop, stopped) = mpsc::channel();
         let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();

@@ -13,8 +13,8 @@ use super::loaded_config::LoadedConfig;
 use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
-use super::tasks::{ActiveListener, BackgroundTask, DriverTask, configure_query_log};
-use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files};
+use super::tasks::TaskName;
+use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files, start_driver};
 use crate::config::ActiveConfig;
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
@@ -122,7 +122,7 @@ impl Daemon {
         // Ports of the current listeners become free when these stop. For all others, only binding shows
         // whether they are free.
         let is_in_use = |new: &Listener| {
-            let mut same_port = self.listeners.keys().filter(|old| old.address.port() == new.address.port());
+            let mut same_port = self.running_listeners().filter(|old| old.address.port() == new.address.port());
             same_port.any(|old| old.protocol().competes_with(new.protocol()))
         };
         let mut bound = Vec::new();
@@ -168,35 +168,39 @@ impl Daemon {
             self.sync_deadline = Some(self.started + config.limits.sync_wait);
         }
         // Listeners stop before the table changes, because their views would refer to other clusters.
-        self.stop_changed_listeners(&config).await;
+        self.stop_changed_listeners(&config).await?;
         self.stop_changed_clusters(&config).await?;
         self.rebuild_table(loaded, sources).await?;
-        self.replace_secrets_watcher(secrets, &config).await;
-        if let Err(error) = configure_query_log(&self.query_log, &mut self.query_log_writer, config.query_log) {
+        self.replace_secrets_watcher(secrets, &config).await?;
+        if let Err(error) = self.configure_query_log() {
             warn!(error = error.to_string(), "cannot start a thread for the query log, keeping its previous settings");
         }
         self.start_new_listeners(bound)
     }
 
-    async fn stop_changed_listeners(&mut self, config: &Config) {
-        let changed: Vec<Listener> =
-            self.listeners.keys().filter(|listener| !self.keeps_listener(config, listener)).cloned().collect();
+    fn running_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.config.listeners.iter().filter(|listener| self.tasks.contains(&TaskName::listener(listener)))
+    }
+
+    async fn stop_changed_listeners(&mut self, config: &Config) -> Result<(), DaemonError> {
+        let changed =
+            Vec::from_iter(self.running_listeners().filter(|listener| !self.keeps_listener(config, listener)));
         let internal = changed.iter().filter(|listener| listener.policy.view.is_internal());
         block_in_place(|| self.xdp.suspend(internal.map(|listener| listener.address).collect()));
-        let stopping = changed.iter().filter_map(|listener| self.listeners.remove(listener)).map(ActiveListener::stop);
-        futures::future::join_all(stopping).await;
+        let names = Vec::from_iter(changed.into_iter().map(TaskName::listener));
+        Ok(self.tasks.stop(&names).await?)
     }
 
     /// Stops the snapshot writer, and the tasks that read clusters which `config` changes or removes. Deletes the snapshots
     /// of clusters that are no longer registered.
     async fn stop_changed_clusters(&mut self, config: &Arc<Config>) -> Result<(), DaemonError> {
-        let changed: Vec<Label> =
-            self.sources.names().filter(|name| !self.keeps_source(config, name)).cloned().collect();
-        self.sources.stop(&changed).await?;
-        self.snapshot_task.abort().await;
+        let changed = self.config.cluster_names().into_iter().filter(|name| !self.keeps_source(config, name));
+        let names = Vec::from_iter(changed.map(TaskName::Source));
+        self.tasks.stop(&names).await?;
+        self.tasks.abort(&TaskName::Snapshots).await;
         let is_removed = |old: &&ClusterConfig| old.is_registered() && config.find_cluster(&old.name).is_none();
         let removed = self.config.clusters.iter().filter(is_removed);
-        self.snapshot_task.delete_snapshots(config, removed.map(|old| &old.name));
+        self.driver_status.dirty_clusters.delete_snapshots(config, removed.map(|old| &old.name));
         store_registrations(config, &self.registrations);
         Ok(())
     }
@@ -209,10 +213,10 @@ impl Daemon {
         sources: Vec<(ClusterId, PreparedSource)>,
     ) -> Result<(), DaemonError> {
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
+        // A watcher must not publish the files of the old configuration after those of the new one.
+        self.tasks.stop(&[TaskName::Driver, TaskName::LocationFiles]).await?;
         self.certificates.replace(&certificates);
-        let (mut driver, queue) = self.driver_task.stop().await?;
-        // A geo map belongs to the clusters of one configuration, so the old watcher must not publish another one.
-        self.location_watcher.stop().await;
+        let (mut driver, queue) = self.stopped_driver.try_recv().expect("the driver has stopped without an error");
         let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);
         let listed = |config: &Config| config.cluster_secrets.as_ref().map(|secrets| secrets.listed);
         if (listed(&self.config), listed(&config)) == (Some(false), Some(true)) {
@@ -223,11 +227,10 @@ impl Daemon {
         self.admin_state.config.store(Arc::new(ActiveConfig { config: config.clone(), zones }));
         let metrics = self.admin_state.metrics.clone();
         let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
-        self.location_watcher = BackgroundTask::start(|stop| location_watcher.run(stop));
-        self.sources.start(sources, &config, driver.handles());
-        self.driver_task = DriverTask::start(driver, queue);
-        self.snapshot_task.start(&config);
+        self.sources.start(&mut self.tasks, sources, &config, driver.handles());
+        self.stopped_driver = start_driver(&mut self.tasks, driver, queue);
         self.config = config;
+        self.start_file_tasks(location_watcher);
         Ok(())
     }
 
@@ -242,7 +245,7 @@ impl Daemon {
         }
         let config = self.config.clone();
         for listener in &config.listeners {
-            if !self.listeners.contains_key(&listener.without_xdp()) {
+            if !self.tasks.contains(&TaskName::listener(listener)) {
                 let socket =
                     net::bind(listener, &config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
                 self.serve(listener.clone(), socket);
@@ -254,17 +257,20 @@ impl Daemon {
 
     /// Stops the watch on Secrets that register clusters, and starts one for `secrets`, if given. The old watch keeps
     /// running if `secrets` is `None` and `config` still uses such Secrets.
-    async fn replace_secrets_watcher(&mut self, secrets: Option<secrets::SecretSource>, config: &Config) {
+    async fn replace_secrets_watcher(
+        &mut self,
+        secrets: Option<secrets::SecretSource>,
+        config: &Config,
+    ) -> Result<(), DaemonError> {
         if secrets.is_none() && config.cluster_secrets.is_some() {
-            return;
+            return Ok(());
         }
-        if let Some(mut watcher) = self.secrets_watcher.take() {
-            watcher.stop().await;
-        }
+        self.tasks.stop(&[TaskName::Secrets]).await?;
         match secrets {
-            Some(secrets) => self.secrets_watcher = Some(watch_secrets(secrets, &self.registrations)),
+            Some(secrets) => self.watch_secrets(secrets),
             None => self.registrations.clear(),
         }
+        Ok(())
     }
 }
 
@@ -314,10 +320,6 @@ pub(super) async fn prepare_secrets(
         return Ok(None);
     }
     secrets::prepare(secrets).await.map(Some).map_err(DaemonError::Source)
-}
-
-pub(super) fn watch_secrets(secrets: secrets::SecretSource, registrations: &Arc<Registrations>) -> BackgroundTask {
-    BackgroundTask::start(|stop| secrets::run(secrets, registrations.clone(), stop))
 }
 
 /// Adds to `config` the clusters that Secrets register, and the cluster locations that were read from Nodes.

@@ -16,7 +16,7 @@ use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
 use signpost_core::settings::{Config, ExportRule};
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -70,6 +70,23 @@ impl DirtyClusters {
             let labels = &[("cluster", cluster.as_str())];
             let help = "Time of a cluster's last snapshot in seconds since 1970.";
             scrape.gauge("signpost_snapshot_last_write_timestamp_seconds", help, labels, *time);
+        }
+    }
+
+    /// Deletes the snapshots of removed clusters, because other clusters may get their names later. Call this only while
+    /// the snapshot task is stopped.
+    pub fn delete_snapshots<'n>(&self, config: &Config, names: impl Iterator<Item = &'n Label>) {
+        let Some(directory) = &config.state_directory else { return };
+        for name in names {
+            lock(&self.last_written).remove(name);
+            let path = snapshot::path(directory, name);
+            match std::fs::remove_file(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    let error = error.to_string();
+                    warn!(cluster = %name, path = %path.display(), error, "snapshot of a removed cluster cannot be deleted");
+                }
+                _ => {}
+            }
         }
     }
 
@@ -132,10 +149,10 @@ fn snapshot_lines(state: &Inspector<'_>, cluster: ClusterId, keys: &[ServiceKey]
 }
 
 /// State of the snapshot task.
-struct SnapshotWriter {
-    directory: PathBuf,
-    dirty_clusters: Arc<DirtyClusters>,
-    inspector: InspectorClient,
+pub struct SnapshotWriter {
+    pub directory: PathBuf,
+    pub dirty_clusters: Arc<DirtyClusters>,
+    pub inspector: InspectorClient,
 }
 
 /// Times at which the clusters' next snapshots are due.
@@ -154,7 +171,7 @@ impl SnapshotSchedule {
 
 impl SnapshotWriter {
     /// Writes snapshots until `stop` is cancelled, and then a last one of each cluster.
-    async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut schedule = SnapshotSchedule { due: BTreeMap::new(), pause_end: Instant::now() };
         // Clusters whose last write failed: a disk failure is logged once, not for each attempt.
         let mut failing = BTreeSet::new();
@@ -244,68 +261,4 @@ async fn append(mut draft: SnapshotDraft, lines: Option<Vec<u8>>) -> io::Result<
 /// Runs access to a disk on a blocking thread, because it may be slow.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
-}
-
-/// Handle of the snapshot task.
-pub struct SnapshotTask {
-    inspector: InspectorClient,
-    dirty_clusters: Arc<DirtyClusters>,
-    /// Stop token and join handle of the task; `None` if the configuration has no state directory.
-    running: Option<(CancellationToken, JoinHandle<()>)>,
-}
-
-impl SnapshotTask {
-    pub fn new(inspector: InspectorClient, dirty_clusters: Arc<DirtyClusters>) -> SnapshotTask {
-        SnapshotTask { inspector, dirty_clusters, running: None }
-    }
-
-    pub fn start(&mut self, config: &Config) {
-        let Some(directory) = config.state_directory.clone() else { return };
-        let dirty_clusters = self.dirty_clusters.clone();
-        let writer = SnapshotWriter { directory, dirty_clusters, inspector: self.inspector.clone() };
-        let stop = CancellationToken::new();
-        self.running = Some((stop.clone(), tokio::spawn(writer.run(stop))));
-    }
-
-    /// Deletes the snapshots of removed clusters, because other clusters may get their names later. Call this only while
-    /// the snapshot task is stopped.
-    pub fn delete_snapshots<'n>(&self, config: &Config, names: impl Iterator<Item = &'n Label>) {
-        let Some(directory) = &config.state_directory else { return };
-        for name in names {
-            lock(&self.dirty_clusters.last_written).remove(name);
-            let path = snapshot::path(directory, name);
-            match std::fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    let error = error.to_string();
-                    warn!(cluster = %name, path = %path.display(), error, "snapshot of a removed cluster cannot be deleted");
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// Waits until the task has ended, which happens only by a panic.
-    pub async fn ended(&mut self) {
-        match &mut self.running {
-            Some((_, task)) => drop(task.await),
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Stops the task immediately. A snapshot that it is writing stays incomplete and is not used.
-    pub async fn abort(&mut self) {
-        if let Some((_, task)) = self.running.take() {
-            task.abort();
-            let _ = task.await;
-        }
-    }
-
-    /// Stops the task after it has written all changes.
-    pub async fn finish(&mut self) {
-        if let Some((stop, task)) = &mut self.running {
-            stop.cancel();
-            let _ = task.await;
-        }
-        self.running = None;
-    }
 }

@@ -1,146 +1,196 @@
-//! Permanent tasks of the server, and the detection of their end.
+//! List of the permanent tasks of the server.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::fmt;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
-use signpost_core::settings::{Listener, QueryLogConfig};
-use tokio::sync::mpsc;
+use futures::future::{FutureExt, select_all};
+use signpost_core::model::Label;
+use signpost_core::settings::Listener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::sources::Sources;
-use super::{DaemonError, Driver};
-use crate::admin::ServerEnd;
-use crate::net::{RunningListener, TaskExit};
-use crate::query_log::{QueryLog, QueryLogWriter};
-use crate::source::SourceMessage;
+/// Maximum time for each stage of the shutdown. Docker and Kubernetes kill a process 10 s and 30 s after SIGTERM.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum time for a listener to stop.
-const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Running tasks. Each one gets a token, and should only end after that is cancelled.
+#[derive(Default)]
+pub struct Tasks(Vec<Task>);
 
-/// Running DNS listener, with the token that stops it.
-pub(super) struct ActiveListener {
-    pub stop: CancellationToken,
-    pub running: RunningListener,
+struct Task {
+    name: TaskName,
+    stop: CancellationToken,
+    handle: JoinHandle<Result<(), String>>,
 }
 
-impl ActiveListener {
-    pub(super) async fn stop(self) {
-        self.stop.cancel();
-        match tokio::time::timeout(LISTENER_STOP_TIMEOUT, self.running.join()).await {
-            Ok(failed) => failed.iter().for_each(|exit| warn!(task = describe_exit(exit), "listener task failed")),
-            Err(_) => warn!("listener not stopped in time"),
-        }
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TaskName {
+    /// Threads and connections of a listener. The value omits the XDP settings ([`Listener::without_xdp`]).
+    Listener(Box<Listener>),
+    Publish,
+    QueryLog,
+    Source(Label),
+    Snapshots,
+    Driver,
+    LocationFiles,
+    Secrets,
+    Acme,
+    Admin,
+}
+
+/// Task that has ended, with its error or panic.
+#[derive(Debug)]
+pub struct EndedTask {
+    pub name: TaskName,
+    pub result: Result<(), String>,
+}
+
+impl Tasks {
+    /// Starts a task on the current runtime.
+    pub fn start<F>(&mut self, name: TaskName, run: impl FnOnce(CancellationToken) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.start_fallible(name, |stop| run(stop).map(Ok));
     }
-}
 
-pub(super) struct AdminTask {
-    pub stop: CancellationToken,
-    pub end: ServerEnd,
-}
-
-/// Task that watches files or objects until it is stopped.
-pub(super) struct BackgroundTask {
-    pub stop: CancellationToken,
-    pub task: JoinHandle<()>,
-}
-
-impl BackgroundTask {
-    pub(super) fn start<F: Future<Output = ()> + Send + 'static>(
-        run: impl FnOnce(CancellationToken) -> F,
-    ) -> BackgroundTask {
+    pub fn start_fallible<F>(&mut self, name: TaskName, run: impl FnOnce(CancellationToken) -> F)
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
         let stop = CancellationToken::new();
-        let task = tokio::spawn(run(stop.clone()));
-        BackgroundTask { stop, task }
+        let handle = tokio::spawn(run(stop.clone()));
+        self.0.push(Task { name, stop, handle });
     }
 
-    pub(super) async fn stop(&mut self) {
-        self.stop.cancel();
-        // These tasks stop immediately and abandon a running read, so the wait needs no timeout.
-        if !self.task.is_finished() {
-            let _ = (&mut self.task).await;
-        }
-    }
-}
-
-/// Task that applies cluster updates to the index of Kubernetes objects and to the table of DNS answers.
-pub(super) struct DriverTask {
-    pub stop: CancellationToken,
-    pub task: JoinHandle<(Driver, mpsc::Receiver<SourceMessage>)>,
-}
-
-impl DriverTask {
-    pub(super) fn start(driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> DriverTask {
-        let stop = CancellationToken::new();
-        let task = tokio::spawn(driver.run(queue, stop.clone()));
-        DriverTask { stop, task }
+    pub fn contains(&self, name: &TaskName) -> bool {
+        self.0.iter().any(|task| task.name == *name)
     }
 
-    /// Stops the task. Returns its state, which contains all updates received so far, and the queue of
-    /// updates.
-    pub(super) async fn stop(&mut self) -> Result<(Driver, mpsc::Receiver<SourceMessage>), DaemonError> {
-        self.stop.cancel();
-        (&mut self.task).await.map_err(|_| DaemonError::TaskEnded { task: "the driver".to_owned() })
-    }
-}
-
-/// Applies the settings of the query log. Starts its writer when the log is first enabled.
-pub(super) fn configure_query_log(
-    log: &Arc<QueryLog>,
-    writer: &mut Option<QueryLogWriter>,
-    config: Option<QueryLogConfig>,
-) -> std::io::Result<()> {
-    if config.is_some() && writer.is_none() {
-        *writer = Some(QueryLogWriter::start(log.clone())?);
-    }
-    log.configure(config);
-    Ok(())
-}
-
-/// Waits until any of these tasks ends and returns its name.
-pub(super) async fn first_ended_task(
-    sources: &mut Sources,
-    driver_task: &mut DriverTask,
-    watchers: [Option<&mut BackgroundTask>; 2],
-    listeners: &mut HashMap<Listener, ActiveListener>,
-    admin: &mut Option<AdminTask>,
-    query_log_writer: Option<&QueryLogWriter>,
-) -> String {
-    let listener = async {
-        if listeners.is_empty() {
+    /// Waits until any task ends, and removes it. Cancel safe.
+    pub async fn next_end(&mut self) -> EndedTask {
+        if self.0.is_empty() {
             return std::future::pending().await;
         }
-        let exits = listeners.values_mut().map(|listener| Box::pin(listener.running.next_exit()));
-        match futures::future::select_all(exits).await.0 {
-            Some(exit) => describe_exit(&exit),
-            None => "a listener".to_owned(),
+        let (result, index, _) = select_all(self.0.iter_mut().map(|task| &mut task.handle)).await;
+        EndedTask { name: self.0.remove(index).name, result: result.unwrap_or_else(|panic| Err(panic.to_string())) }
+    }
+
+    /// Stops those of the tasks `names` that are running, and waits for them. Returns the first one that has failed.
+    pub async fn stop(&mut self, names: &[TaskName]) -> Result<(), EndedTask> {
+        let mut stopping = self.cancel(|name| names.contains(name));
+        while !stopping.0.is_empty() {
+            let ended = stopping.next_end().await;
+            if ended.result.is_err() {
+                return Err(ended);
+            }
         }
-    };
-    let [location_watcher, secrets_watcher] = watchers.map(|watcher| OptionFuture::from(watcher.map(|w| &mut w.task)));
-    tokio::select! {
-        name = sources.next_ended() => name,
-        _ = &mut driver_task.task => "the driver".to_owned(),
-        Some(_) = location_watcher => "the watcher of the location files".to_owned(),
-        Some(_) = secrets_watcher => "the watcher of the Secrets in clusterSecrets".to_owned(),
-        name = listener => name,
-        Some(end) = OptionFuture::from(admin.as_mut().map(|admin| &mut admin.end)) => match end {
-            Ok(Err(error)) => format!("the admin server ({error})"),
-            Ok(Ok(())) | Err(_) => "the admin server".to_owned(),
-        },
-        Some(()) = OptionFuture::from(query_log_writer.map(QueryLogWriter::ended)) => "the query log".to_owned(),
+        Ok(())
+    }
+
+    /// Ends a task without the work that it does when it stops.
+    pub async fn abort(&mut self, name: &TaskName) {
+        if let Some(index) = self.0.iter().position(|task| task.name == *name) {
+            let Task { handle, .. } = self.0.remove(index);
+            handle.abort();
+            let _ = handle.await;
+        }
+    }
+
+    /// Stops all tasks, stage by stage. Tasks that fail or take too long are logged.
+    pub async fn stop_all(&mut self) {
+        while let Some(stage) = self.0.iter().map(|task| task.name.stop_stage()).min() {
+            let mut stopping = self.cancel(|name| name.stop_stage() == stage);
+            let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
+            while !stopping.0.is_empty()
+                && let Ok(ended) = tokio::time::timeout_at(deadline, stopping.next_end()).await
+            {
+                if let Err(error) = ended.result {
+                    warn!(task = ended.name.to_string(), error, "task failed while stopping");
+                }
+            }
+            stopping.0.iter().for_each(|task| warn!(task = task.name.to_string(), "task not stopped in time"));
+        }
+    }
+
+    /// Tells the selected tasks to stop, and moves them to a list of their own.
+    fn cancel(&mut self, is_selected: impl Fn(&TaskName) -> bool) -> Tasks {
+        Tasks(self.0.extract_if(.., |task| is_selected(&task.name)).inspect(|task| task.stop.cancel()).collect())
     }
 }
 
-/// Returns the name of a listener's task, with its error if the task failed.
-fn describe_exit(exit: &TaskExit) -> String {
-    match &exit.error {
-        Some(error) => format!("{} ({error})", exit.name),
-        None => exit.name.clone(),
+impl TaskName {
+    pub fn listener(listener: &Listener) -> TaskName {
+        TaskName::Listener(Box::new(listener.without_xdp()))
+    }
+
+    /// Returns the position in the shutdown. The query log and the last snapshots must cover the last answer, and the
+    /// snapshots need the driver.
+    fn stop_stage(&self) -> u8 {
+        match self {
+            TaskName::Listener(_) | TaskName::Publish => 0,
+            TaskName::QueryLog | TaskName::Source(_) => 1,
+            TaskName::Snapshots => 2,
+            TaskName::Driver | TaskName::LocationFiles | TaskName::Secrets | TaskName::Acme | TaskName::Admin => 3,
+        }
+    }
+}
+
+impl fmt::Display for TaskName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TaskName::Listener(listener) => write!(f, "the listener on {}", listener.address),
+            TaskName::Publish => f.write_str("the writer of DNSEndpoints"),
+            TaskName::QueryLog => f.write_str("the query log"),
+            TaskName::Source(cluster) => write!(f, "the source of {cluster}"),
+            TaskName::Snapshots => f.write_str("the snapshot writer"),
+            TaskName::Driver => f.write_str("the driver"),
+            TaskName::LocationFiles => f.write_str("the watcher of the location files"),
+            TaskName::Secrets => f.write_str("the watcher of the Secrets in clusterSecrets"),
+            TaskName::Acme => f.write_str("the receiver of dynamic updates"),
+            TaskName::Admin => f.write_str("the admin server"),
+        }
+    }
+}
+
+impl fmt::Display for EndedTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.result {
+            Ok(()) => write!(f, "{}", self.name),
+            Err(error) => write!(f, "{} ({error})", self.name),
+        }
     }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_names_its_task_and_a_stopped_task_is_not_reported() {
+        let mut tasks = Tasks::default();
+        tasks.start(TaskName::Admin, CancellationToken::cancelled_owned);
+        tasks.start(TaskName::Secrets, CancellationToken::cancelled_owned);
+        tasks.stop(&[TaskName::Secrets]).await.unwrap();
+        tasks.start(TaskName::Driver, |_| async { panic!("part of the test") });
+        let ended = tasks.next_end().await.to_string();
+        assert!(ended.starts_with("the driver (") && ended.contains("part of the test"), "{ended}");
+        assert!(tasks.contains(&TaskName::Admin) && !tasks.contains(&TaskName::Driver));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_shutdown_keeps_its_order_and_gives_up_on_a_hanging_task() {
+        let (mut tasks, (sender, stopped)) = (Tasks::default(), std::sync::mpsc::channel());
+        tasks.start(TaskName::Publish, |_| std::future::pending());
+        for (name, seconds) in [(TaskName::Driver, 1), (TaskName::Snapshots, 2), (TaskName::QueryLog, 3)] {
+            let sender = sender.clone();
+            tasks.start(name.clone(), |stop| async move {
+                stop.cancelled().await;
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                sender.send(name).unwrap();
+            });
+        }
+        tasks.stop_all().await;
+        assert_eq!(Vec::from_iter(stopped.try_iter()), [TaskName::QueryLog, TaskName::Snapshots, TaskName::Driver]);
+    }
+}
