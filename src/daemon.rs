@@ -43,7 +43,7 @@ use signpost_xdp::XdpService;
 use snapshot_writer::SnapshotWriter;
 use sources::{Sources, prepare_sources};
 use tasks::{EndedTask, STOP_TIMEOUT, TaskName, Tasks};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -164,7 +164,8 @@ struct Daemon {
     /// Earliest time at which changed node locations or clusters registered by Secrets may be applied again. The pause
     /// limits the load if Secrets change continuously.
     discovery_pause_end: Instant,
-    key_files: key_files::KeyFiles,
+    /// Notification that a file has other DNSSEC keys than `config`.
+    keys_changed: Arc<Notify>,
     admin_state: AdminState,
     query_log: Arc<QueryLog>,
     connections: Connections,
@@ -233,7 +234,7 @@ impl Daemon {
         let mut tasks = Tasks::default();
         sources.start(&mut tasks, prepared, &config, driver.handles());
         let stopped_driver = start_driver(&mut tasks, driver, queue);
-        tasks.start(TaskName::Acme, |stop| stop.run_until_cancelled_owned(acme_task).map(drop));
+        tasks.start_endless(TaskName::Acme, acme_task);
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
         start_writer(&mut tasks, &origin, inputs);
@@ -252,7 +253,7 @@ impl Daemon {
             registrations,
             apply_discovered_at: None,
             discovery_pause_end: started,
-            key_files: key_files::KeyFiles::default(),
+            keys_changed: Arc::default(),
             admin_state,
             query_log,
             connections,
@@ -285,7 +286,10 @@ impl Daemon {
 
     /// Starts the tasks that read and write the files of the current configuration.
     fn start_file_tasks(&mut self, locations: LocationFilesWatcher) {
-        self.tasks.start(TaskName::LocationFiles, |stop| locations.run(stop));
+        let keys = key_files::follow(self.config.clone(), self.admin_state.metrics.clone(), self.keys_changed.clone());
+        self.tasks.start_endless(TaskName::Keys, keys);
+        self.tasks.start_endless(TaskName::Certificates, self.certificates.clone().follow());
+        self.tasks.start_endless(TaskName::LocationFiles, locations.run());
         if let Some(directory) = self.config.state_directory.clone() {
             let dirty_clusters = self.driver_status.dirty_clusters.clone();
             let writer = SnapshotWriter { directory, dirty_clusters, inspector: self.inspector.clone() };
@@ -427,7 +431,10 @@ impl Daemon {
                     self.reload(prepared).await?;
                 }
                 () = wait_until(sync_deadline) => {}
-                _ = checks.tick() => self.check_periodically(),
+                _ = checks.tick() => self.admin_state.rate_limit.check(Instant::now()),
+                () = self.keys_changed.notified() => {
+                    self.apply_discovered_at.get_or_insert(Instant::now());
+                }
                 () = self.discovered.changed.notified() => {
                     self.apply_discovered_at.get_or_insert(Instant::now() + DISCOVERY_DELAY);
                 }
@@ -445,17 +452,6 @@ impl Daemon {
                     return if is_publish { ended.result.map_err(DaemonError::Publish) } else { Err(ended.into()) };
                 }
             }
-        }
-    }
-
-    /// Reports exceeded rate limits, reloads changed certificates, and schedules the use of changed DNSSEC keys.
-    fn check_periodically(&mut self) {
-        self.admin_state.rate_limit.check(Instant::now());
-        if !self.certificates.is_empty() {
-            block_in_place(|| self.certificates.refresh());
-        }
-        if !self.key_files.changed(&self.config, &self.admin_state.metrics).is_empty() {
-            self.apply_discovered_at.get_or_insert(Instant::now());
         }
     }
 

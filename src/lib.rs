@@ -5,7 +5,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`atomic_file`] | replaces files atomically |
+//! | [`files`] | watches files, and replaces them atomically |
 //! | [`mailbox`] | passes accumulated changes to a slower task |
 //! | [`pacing`] | yields the processor core during long-running work |
 //! | [`config`] | parses and validates the configuration |
@@ -34,12 +34,12 @@
 
 pub mod acme;
 pub mod admin;
-pub mod atomic_file;
 pub mod cli;
 pub mod config;
 pub mod daemon;
 pub mod diagnose;
 pub mod federate;
+pub mod files;
 pub mod mailbox;
 pub mod metrics;
 pub mod net;

@@ -44,7 +44,7 @@ use signpost_core::model::{
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
 
-use crate::atomic_file::{self, FileReplacement};
+use crate::files::atomic::{self, FileReplacement};
 use crate::source::status::SyncPoint;
 
 /// Format of the snapshots that this version writes, and the only one that it reads.
@@ -265,10 +265,10 @@ pub struct SnapshotDraft {
 
 impl SnapshotDraft {
     pub fn begin(directory: &Path, header: &SnapshotHeader) -> io::Result<SnapshotDraft> {
-        atomic_file::create_private_directory(directory)?;
+        atomic::create_private_directory(directory)?;
         // The process ID separates the drafts of simultaneous processes.
         let temporary = directory.join(format!(".{}.{}.draft", header.cluster, std::process::id()));
-        let file = FileReplacement::begin(temporary, path(directory, &header.cluster), atomic_file::PRIVATE)?;
+        let file = FileReplacement::begin(temporary, path(directory, &header.cluster), atomic::PRIVATE)?;
         let mut draft = SnapshotDraft { out: BufWriter::new(file), digest: Context::new(&SHA256), lines: 0 };
         let mut first = Vec::new();
         push_line(&mut first, &SnapshotLine { header: Some(header.clone()), ..SnapshotLine::default() });
@@ -299,7 +299,7 @@ fn hex(digest: &Context) -> String {
 
 /// Reads the cluster's snapshot, if there is one.
 pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>, SnapshotError> {
-    let file = match atomic_file::open(&path(directory, cluster)) {
+    let file = match atomic::open(&path(directory, cluster)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(SnapshotError::Unreadable(error)),
@@ -309,7 +309,7 @@ pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>
 
 /// Reads only the UID that identifies the cluster. Returns `None` if there is no readable snapshot with a UID.
 pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
-    let file = atomic_file::open(&path(directory, cluster)).ok()?;
+    let file = atomic::open(&path(directory, cluster)).ok()?;
     let first: SnapshotLine = serde_json::from_str(&BufReader::new(file).lines().next()?.ok()?).ok()?;
     first.header.filter(|header| header.cluster == *cluster)?.uid
 }

@@ -27,10 +27,10 @@ use signpost_core::zonefile::ZoneData;
 use super::known_uids::KnownUids;
 use super::server::Server;
 use super::{EXIT_FAILURE, OutputFormat, print_result, runtime, to_json};
-use crate::atomic_file::{self, FileReplacement};
 use crate::config::config_option;
 use crate::daemon::LoadedConfig;
 use crate::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
+use crate::files::atomic::{self, FileReplacement};
 use crate::report::describe_address;
 use crate::report::directives::ClusterDirectives;
 use crate::report::status::{HealthSummary, ServerStatus, SyncState};
@@ -164,8 +164,8 @@ fn check_state_directory(config: &Config) -> Finding {
         );
     };
     let probe = directory.join(".signpost-diagnose");
-    let written = atomic_file::create_private_directory(directory)
-        .and_then(|()| FileReplacement::begin(probe.clone(), probe, atomic_file::PRIVATE))
+    let written = atomic::create_private_directory(directory)
+        .and_then(|()| FileReplacement::begin(probe.clone(), probe, atomic::PRIVATE))
         .map(drop);
     match written {
         Ok(()) => Finding::passed(format!("{} is writable", directory.display())),

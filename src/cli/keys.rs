@@ -15,8 +15,8 @@ use signpost_core::names::Name;
 
 use super::diagnose::{dnssec, find_name_servers, parse_stub, system_resolver};
 use super::{Output, OutputFormat};
-use crate::atomic_file::{FileReplacement, PRIVATE};
 use crate::config::{KeyFile, PrivateKey, parse_path, shell_word};
+use crate::files::atomic::{FileReplacement, PRIVATE};
 
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {

@@ -18,7 +18,7 @@ use signpost_core::names::Name;
 
 use super::machine::read_secret_file;
 use super::shell_word;
-use crate::atomic_file::{PRIVATE, create_private_directory};
+use crate::files::atomic::{PRIVATE, create_private_directory};
 
 /// Content of a key file.
 #[derive(Clone, Serialize, Deserialize)]

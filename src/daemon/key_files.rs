@@ -3,46 +3,51 @@
 use std::sync::Arc;
 
 use signpost_core::settings::{Config, DnssecConfig, ZoneConfig};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::config::KeyFile;
+use crate::files::{POLL_INTERVAL, watch};
 use crate::metrics::{Metrics, ReloadResult};
 
-/// Reader of the key files. It remembers the errors of the last read, to log each only once.
-#[derive(Default)]
-pub struct KeyFiles {
-    errors: Vec<String>,
-}
-
-impl KeyFiles {
-    /// Returns the index and the new keys of each zone whose keys have changed. A zone with an invalid file keeps its keys.
-    pub fn changed(&mut self, config: &Config, metrics: &Metrics) -> Vec<(usize, DnssecConfig)> {
-        let logged = std::mem::take(&mut self.errors);
-        let read = |(index, zone): (usize, &ZoneConfig)| {
-            let DnssecConfig { directory, keys: old } = zone.dnssec.as_ref()?;
-            match KeyFile::read(directory, &zone.name) {
-                Ok((_, keys)) => (keys != **old)
-                    .then(|| (index, DnssecConfig { directory: directory.clone(), keys: Arc::new(keys) })),
+/// Notifies `changed` while a file has other keys than `config`. Counts each read of an invalid file, and logs it once.
+pub async fn follow(config: Arc<Config>, metrics: Arc<Metrics>, changed: Arc<Notify>) {
+    let directories = config.zones.iter().filter_map(|zone| Some(zone.dnssec.as_ref()?.directory.as_path())).collect();
+    let mut watch = watch(directories, POLL_INTERVAL).await;
+    let mut errors = Vec::new();
+    loop {
+        watch.next().await;
+        let logged = std::mem::take(&mut errors);
+        for zone in &config.zones {
+            match read_changed(zone) {
+                Ok(None) => {}
+                Ok(Some(_)) => changed.notify_one(),
                 Err(error) => {
                     metrics.key_reloads.increment(ReloadResult::Rejected);
                     if !logged.contains(&error) {
                         warn!(zone = %zone.name, error, "DNSSEC keys not reloaded, keeping the previous ones");
                     }
-                    self.errors.push(error);
-                    None
+                    errors.push(error);
                 }
             }
-        };
-        config.zones.iter().enumerate().filter_map(read).collect()
-    }
-
-    /// Puts the changed keys into `config`.
-    pub fn apply_to(&mut self, config: &mut Config, metrics: &Metrics) {
-        for (index, dnssec) in self.changed(config, metrics) {
-            let (signing, published) = (dnssec.keys.active.tag, dnssec.keys.other.as_ref().map(|key| key.tag));
-            info!(zone = %config.zones[index].name, signing, published, "DNSSEC keys reloaded");
-            metrics.key_reloads.increment(ReloadResult::Applied);
-            config.zones[index].dnssec = Some(dnssec);
         }
     }
+}
+
+/// Puts the changed keys into `config`. A zone with an invalid file keeps its keys, and [`follow`] reports it.
+pub fn apply_to(config: &mut Config, metrics: &Metrics) {
+    for zone in &mut config.zones {
+        let Ok(Some(dnssec)) = read_changed(zone) else { continue };
+        let (signing, published) = (dnssec.keys.active.tag, dnssec.keys.other.as_ref().map(|key| key.tag));
+        info!(zone = %zone.name, signing, published, "DNSSEC keys reloaded");
+        metrics.key_reloads.increment(ReloadResult::Applied);
+        zone.dnssec = Some(dnssec);
+    }
+}
+
+/// Returns the keys in the file of a signed zone, if they differ from those in use.
+fn read_changed(zone: &ZoneConfig) -> Result<Option<DnssecConfig>, String> {
+    let Some(DnssecConfig { directory, keys: old }) = &zone.dnssec else { return Ok(None) };
+    let (_, keys) = KeyFile::read(directory, &zone.name)?;
+    Ok((keys != **old).then(|| DnssecConfig { directory: directory.clone(), keys: Arc::new(keys) }))
 }

@@ -19,17 +19,15 @@ use signpost_core::settings::{Config, Database, PlaceList};
 use signpost_core::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
 use tokio::task::block_in_place;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::driver::drop_when_unused;
+use crate::files::{FileStamp, POLL_INTERVAL, watch};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
 use crate::report::explain::{LocationLookup, LocationMatch};
-use crate::source::FileStamp;
 
-/// Time between two checks for changed files. A changed file is read after it has stayed the same for one
-/// interval.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a changed file must stay the same before it is read. A download can pause between its parts.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Maximum size in bytes of a place file, which lists address prefixes with their locations. It is enough for
 /// 20 million lines.
 const MAX_PLACE_FILE_SIZE: u64 = 1 << 30;
@@ -377,30 +375,24 @@ impl LocationFilesWatcher {
         LocationFilesWatcher { config, geo_map_publisher, metrics, stamps, unusable }
     }
 
-    pub async fn run(mut self, stop: CancellationToken) {
-        if self.stamps.is_empty() {
-            return stop.cancelled().await;
-        }
-        let mut check = tokio::time::interval(CHECK_INTERVAL);
-        check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut before = self.stamps.clone();
+    pub async fn run(mut self) {
+        let config = self.config.clone();
+        let stamps = || Vec::from_iter(files(&config).into_iter().map(FileStamp::read));
+        let directories = files(&config).into_iter().filter_map(Path::parent).collect();
+        let mut watch = watch(directories, POLL_INTERVAL).await;
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = check.tick() => {}
+            watch.next().await;
+            let changed = stamps();
+            if changed == self.stamps {
+                continue;
             }
-            let now: Vec<Option<FileStamp>> = files(&self.config).into_iter().map(FileStamp::read).collect();
-            // A file that is still being written differs between two checks.
-            let is_stable = now == before;
-            before.clone_from(&now);
-            if is_stable && now != self.stamps {
-                let Some(result) = read_in_background(self.config.clone()) else { continue };
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    Ok((geo_map, report)) = result => self.apply(geo_map, report),
-                    // The thread has panicked and logged the reason; the next check starts another one.
-                    else => {}
-                }
+            tokio::time::sleep(SETTLE_TIME).await;
+            // If the thread fails, the reason is logged, and the next round starts another one.
+            if stamps() == changed
+                && let Some(result) = read_in_background(config.clone())
+                && let Ok((geo_map, report)) = result.await
+            {
+                self.apply(geo_map, report);
             }
         }
     }

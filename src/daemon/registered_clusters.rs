@@ -11,7 +11,7 @@ use signpost_core::model::{Label, Region};
 use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
-use crate::atomic_file::{self, FileReplacement};
+use crate::files::atomic::{self, FileReplacement};
 use crate::source::secrets::Registrations;
 use crate::source::status::ErrorReason;
 
@@ -75,7 +75,7 @@ pub fn store_registrations(config: &Config, registrations: &Registrations) {
 
 fn read(directory: &Path) -> io::Result<BTreeMap<Label, Registration>> {
     let mut text = Vec::new();
-    match atomic_file::open(&file_path(directory)) {
+    match atomic::open(&file_path(directory)) {
         Ok(file) => file.take(MAX_FILE_SIZE).read_to_end(&mut text)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(error),
@@ -97,9 +97,9 @@ fn write(directory: &Path, registered: BTreeMap<Label, Registration>) -> io::Res
         StoredCluster { name, region }
     });
     let text = serde_json::to_vec(&StoredClusters { format: FORMAT, clusters: clusters.collect() })?;
-    atomic_file::create_private_directory(directory)?;
+    atomic::create_private_directory(directory)?;
     let temporary = directory.join(format!(".{FILE_NAME}.{}.draft", std::process::id()));
-    let mut file = FileReplacement::begin(temporary, file_path(directory), atomic_file::PRIVATE)?;
+    let mut file = FileReplacement::begin(temporary, file_path(directory), atomic::PRIVATE)?;
     file.write_all(&text)?;
     file.finish()
 }

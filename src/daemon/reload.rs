@@ -14,7 +14,7 @@ use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
 use super::tasks::TaskName;
-use super::{Daemon, DaemonError, LISTENERS, notify_supervisor, read_location_files, start_driver};
+use super::{Daemon, DaemonError, LISTENERS, key_files, notify_supervisor, read_location_files, start_driver};
 use crate::config::ActiveConfig;
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
@@ -70,7 +70,7 @@ impl Daemon {
     pub(super) async fn apply_discovered(&mut self) -> Result<(), DaemonError> {
         let mut config = (*self.config).clone();
         add_discovered(&mut config, &self.discovered, &self.registrations);
-        self.key_files.apply_to(&mut config, &self.admin_state.metrics);
+        key_files::apply_to(&mut config, &self.admin_state.metrics);
         if config == *self.config {
             return Ok(());
         }
@@ -214,7 +214,7 @@ impl Daemon {
     ) -> Result<(), DaemonError> {
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
         // A watcher must not publish the files of the old configuration after those of the new one.
-        self.tasks.stop(&[TaskName::Driver, TaskName::LocationFiles]).await?;
+        self.tasks.stop(&[TaskName::Driver, TaskName::LocationFiles, TaskName::Keys, TaskName::Certificates]).await?;
         self.certificates.replace(&certificates);
         let (mut driver, queue) = self.stopped_driver.try_recv().expect("the driver has stopped without an error");
         let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);

@@ -33,6 +33,8 @@ pub enum TaskName {
     Snapshots,
     Driver,
     LocationFiles,
+    Keys,
+    Certificates,
     Secrets,
     Acme,
     Admin,
@@ -52,6 +54,11 @@ impl Tasks {
         F: Future<Output = ()> + Send + 'static,
     {
         self.start_fallible(name, |stop| run(stop).map(Ok));
+    }
+
+    /// Starts a task that has nothing to finish. Stopping it drops the future.
+    pub fn start_endless(&mut self, name: TaskName, run: impl Future<Output = ()> + Send + 'static) {
+        self.start(name, |stop| stop.run_until_cancelled_owned(run).map(drop));
     }
 
     pub fn start_fallible<F>(&mut self, name: TaskName, run: impl FnOnce(CancellationToken) -> F)
@@ -131,7 +138,13 @@ impl TaskName {
             TaskName::Listener(_) | TaskName::Publish => 0,
             TaskName::QueryLog | TaskName::Source(_) => 1,
             TaskName::Snapshots => 2,
-            TaskName::Driver | TaskName::LocationFiles | TaskName::Secrets | TaskName::Acme | TaskName::Admin => 3,
+            TaskName::Driver
+            | TaskName::LocationFiles
+            | TaskName::Keys
+            | TaskName::Certificates
+            | TaskName::Secrets
+            | TaskName::Acme
+            | TaskName::Admin => 3,
         }
     }
 }
@@ -146,6 +159,8 @@ impl fmt::Display for TaskName {
             TaskName::Snapshots => f.write_str("the snapshot writer"),
             TaskName::Driver => f.write_str("the driver"),
             TaskName::LocationFiles => f.write_str("the watcher of the location files"),
+            TaskName::Keys => f.write_str("the watcher of the DNSSEC keys"),
+            TaskName::Certificates => f.write_str("the watcher of the certificates"),
             TaskName::Secrets => f.write_str("the watcher of the Secrets in clusterSecrets"),
             TaskName::Acme => f.write_str("the receiver of dynamic updates"),
             TaskName::Admin => f.write_str("the admin server"),

@@ -13,7 +13,7 @@ use signpost_core::settings::ClusterSource;
 use signpost_kube::{Collection, Timing};
 
 use super::Cluster;
-use crate::atomic_file::{FileReplacement, PRIVATE};
+use crate::files::atomic::{FileReplacement, PRIVATE};
 use crate::source::access;
 use crate::source::kube::collection;
 

@@ -9,7 +9,7 @@ use signpost_core::model::Label;
 use signpost_core::settings::ClusterSource;
 
 use super::record::{CREDENTIALS, Format, Record, RecordedCluster, STATE};
-use crate::atomic_file::FileReplacement;
+use crate::files::atomic::FileReplacement;
 
 /// Files and directories of one setup. All are in the directory of its configuration file.
 pub(super) struct Paths {

@@ -19,8 +19,8 @@ use super::next_steps::next_steps;
 use super::record::{self, Format, Record, RecordedCluster};
 use super::survey::Survey;
 use super::{Cluster, ContextChoice, Selection};
-use crate::atomic_file;
 use crate::config::{KeyFile, config_option};
+use crate::files::atomic;
 
 /// Changes of clusters and files. Its `Display` form is what the user confirms.
 pub struct Plan {
@@ -385,7 +385,7 @@ impl Plan {
     /// Makes the changes. Returns the next steps for the user.
     pub async fn apply(self) -> Result<String, String> {
         let Paths { config, credentials, state, .. } = &self.paths;
-        let created = atomic_file::create_private_directory(credentials);
+        let created = atomic::create_private_directory(credentials);
         created.map_err(|error| format!("{}: cannot be created: {error}", credentials.display()))?;
         self.first_files.iter().try_for_each(|change| change.apply(credentials))?;
         for zone in self.zones_without_key() {

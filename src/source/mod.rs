@@ -40,10 +40,7 @@ pub mod raw;
 pub mod report;
 pub mod report_flow;
 pub mod secrets;
-mod stamp;
 pub mod status;
-
-pub use stamp::FileStamp;
 
 /// Returns the namespace from which a cluster's directives (operator's overrides, such as drains) are read. Returns `None`
 /// for a cluster that is read from manifest files, where directives may be in any namespace.

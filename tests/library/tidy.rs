@@ -15,7 +15,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "report/status/"]),
     ("hickory_resolver", &["daemon/resolver", "cli/diagnose.rs"]),
     ("hickory_proto", &["acme", "cli/diagnose", "report/", "query_log.rs"]),
-    ("libc::", &["net/", "atomic_file.rs"]),
+    ("libc::", &["net/", "files/atomic.rs"]),
     ("axum", &["admin.rs", "admin/"]),
     ("h2::", &["daemon/prober/", "net/encrypted/https.rs"]),
     ("quinn::", &["net/encrypted/quic.rs"]),
@@ -23,6 +23,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("tokio_rustls", &["daemon/prober/", "net/encrypted"]),
     ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "snapshot.rs"]),
     ("base64::", &["acme/", "admin/page.rs", "config/", "net/encrypted/https.rs", "setup/", "source/access.rs"]),
+    ("notify::", &["files/watch.rs"]),
     ("sd_notify", &["daemon", "net/activation.rs"]),
 ];
 

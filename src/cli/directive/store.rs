@@ -13,8 +13,8 @@ use signpost_kube::{ApiClient, ApiError, Collection};
 use tokio::runtime::Runtime;
 
 use super::identity::{ClusterAccess, verify};
-use crate::atomic_file::FileReplacement;
 use crate::cli::known_uids::KnownUids;
+use crate::files::atomic::FileReplacement;
 use crate::source::directive::{self, DirectiveData};
 use crate::source::kube::collection;
 

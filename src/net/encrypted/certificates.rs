@@ -20,10 +20,12 @@ use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
 use tracing::{info, warn};
 
+use crate::files::{POLL_INTERVAL, watch};
+
 /// Maximum size of a file in bytes, which is also that of a Kubernetes Secret.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// Certificates of all encrypted listeners. Clones share them. Only the main loop of the server changes them.
+/// Certificates of all encrypted listeners. Clones share them.
 #[derive(Clone, Default)]
 pub struct Certificates(Arc<ArcSwap<HashMap<Arc<TlsSettings>, Entry>>>);
 
@@ -72,23 +74,35 @@ impl Certificates {
         Ok(Certificates(Arc::new(ArcSwap::from_pointee(entries))))
     }
 
-    /// Switches to the certificates of a new configuration.
+    /// Switches to the certificates of a new configuration. [`follow`](Self::follow) must not run meanwhile.
     pub fn replace(&self, new: &Certificates) {
         self.0.store(new.0.load_full());
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.load().is_empty()
     }
 
     pub(in crate::net) fn identity(&self, settings: &TlsSettings) -> Option<Arc<Identity>> {
         self.0.load().get(settings).map(|entry| entry.identity.clone())
     }
 
+    /// Uses changed files until the future is dropped.
+    pub async fn follow(self) {
+        let entries = self.0.load_full();
+        let directories = entries
+            .keys()
+            .flat_map(|tls| [&tls.certificate, &tls.key].into_iter().chain(&tls.client_ca))
+            .filter_map(|file| file.parent())
+            .collect();
+        let mut watch = watch(directories, POLL_INTERVAL).await;
+        drop(entries);
+        loop {
+            watch.next().await;
+            tokio::task::block_in_place(|| self.refresh());
+        }
+    }
+
     /// Reads all files again, and uses those that have changed and are valid. This blocks the thread.
     ///
     /// The content is compared, because Kubernetes replaces a symbolic link above the files.
-    pub fn refresh(&self) {
+    fn refresh(&self) {
         for (settings, old) in self.0.load_full().iter() {
             let files = Files::read(settings);
             // If a second read differs, the files are being replaced, and the key may not match the certificate yet.

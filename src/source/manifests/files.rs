@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use signpost_core::model::Reason;
 
 use super::document::Syntax;
-use crate::source::stamp::FileStamp;
+use crate::files::FileStamp;
 
 /// Maximum size of a manifest file in bytes. `kubectl get -o yaml` prints 20,000 Services in about 40 MB.
 pub(super) const MAX_FILE_SIZE: u64 = 64 << 20;

@@ -2,34 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use notify::event::{AccessKind, AccessMode, EventKind};
-use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use signpost_core::index::{ObjectKey, ObjectKind, Update};
-use tokio::sync::Notify;
-use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use super::files::{self, FileDigests};
 use super::{DirectoryContents, LocatedProblem};
+use crate::files::watch;
 use crate::source::Feed;
 use crate::source::status::ErrorReason;
 
-/// Time without events after which the directory is read. An editor causes 3 to 6 events within a few
-/// milliseconds, and a partly written file should not be read.
-const QUIET_TIME: Duration = Duration::from_millis(75);
-/// Maximum time from a file system event until the manifests are read, even if more events keep arriving.
-const MAX_READ_DELAY: Duration = Duration::from_millis(400);
-/// Time between two checks whether the configured path now refers to another directory, as after a symlink swap.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of periodic directory checks after which all manifests are compared with their last version. Changes on network
-/// file systems and in targets of symbolic links cause no file system events.
-const CHECKS_PER_RESCAN: u32 = 10;
+/// Time between two comparisons of all manifests without a file system event. Each one opens up to 10,000 files.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of problems in manifests that are logged each time the directory is read.
 const MAX_LOGGED: usize = 50;
 
@@ -57,7 +44,6 @@ struct ReceiverClosed;
 struct ManifestSource {
     directory: PathBuf,
     feed: Feed,
-    watch: DirectoryWatch,
     /// Digest of the files whose objects were sent last.
     sent_digest: Option<u64>,
     digests: FileDigests,
@@ -73,7 +59,6 @@ impl ManifestSource {
         ManifestSource {
             directory,
             feed,
-            watch: DirectoryWatch::new(),
             sent_digest: None,
             digests: FileDigests::new(),
             last_good,
@@ -85,64 +70,16 @@ impl ManifestSource {
     async fn follow(mut self) {
         self.feed.status.start_source();
         // The watch starts before the first reading, so that no change in between is lost.
-        self.watch_path().await;
-        if self.read(false).await.is_err() {
-            return;
-        }
-        let mut check_interval = tokio::time::interval(CHECK_INTERVAL);
-        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut checks = 0;
-        loop {
-            let result = tokio::select! {
+        let mut watch = watch(vec![self.directory.as_path()], RESCAN_INTERVAL).await;
+        let mut result = self.read(false).await;
+        while result.is_ok() {
+            result = tokio::select! {
                 () = self.feed.relist.notified() => {
                     self.feed.status.count_relist();
                     self.read(true).await
                 }
-                () = self.watch.changed.notified() => {
-                    self.wait_until_quiet().await;
-                    self.watch_path().await;
-                    self.read(false).await
-                }
-                _ = check_interval.tick() => {
-                    checks += 1;
-                    let replaced = self.watch_path().await;
-                    if replaced || self.watch.needs_polling() || checks >= CHECKS_PER_RESCAN {
-                        checks = 0;
-                        self.rescan().await
-                    } else {
-                        Ok(())
-                    }
-                }
+                () = watch.next() => self.rescan().await,
             };
-            if result.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Waits until no event has occurred for [`QUIET_TIME`], or at most for [`MAX_READ_DELAY`].
-    async fn wait_until_quiet(&self) {
-        let deadline = Instant::now() + MAX_READ_DELAY;
-        loop {
-            let quiet = (Instant::now() + QUIET_TIME).min(deadline);
-            match tokio::time::timeout_at(quiet, self.watch.changed.notified()).await {
-                Ok(()) if Instant::now() < deadline => {}
-                Ok(()) | Err(_) => return,
-            }
-        }
-    }
-
-    /// Watches the directory that the configured path now refers to. Returns true if it differs from the previous one.
-    async fn watch_path(&mut self) -> bool {
-        let identity = tokio::fs::metadata(&self.directory).await.ok().map(|meta| (meta.dev(), meta.ino()));
-        match self.watch.follow(&self.directory, identity) {
-            Ok(changed) => changed,
-            Err(error) => {
-                let path = self.directory.display();
-                let error = error.to_string();
-                warn!(cluster = %self.feed.config.name, %path, error, "directory cannot be watched, polling it");
-                true
-            }
         }
     }
 
@@ -261,67 +198,5 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
             // The runtime is shutting down, and this task with it.
             Err(_) => std::future::pending().await,
         },
-    }
-}
-
-/// Notifications of the operating system about changes in a directory.
-struct DirectoryWatch {
-    changed: Arc<Notify>,
-    /// Device and inode of the watched directory; `None` while the path does not exist.
-    identity: Option<(u64, u64)>,
-    /// Active watcher; `None` if the directory does not exist or cannot be watched.
-    watcher: Option<RecommendedWatcher>,
-    /// True if the watched directory itself was removed or renamed. A new directory may have the same inode.
-    gone: Arc<AtomicBool>,
-}
-
-impl DirectoryWatch {
-    fn new() -> DirectoryWatch {
-        DirectoryWatch { changed: Arc::default(), identity: None, watcher: None, gone: Arc::default() }
-    }
-
-    /// Reports whether a directory exists that cannot be watched.
-    fn needs_polling(&self) -> bool {
-        self.identity.is_some() && self.watcher.is_none()
-    }
-
-    /// Starts a new watch if `directory`, with the device and inode `identity`, was replaced. Returns true if it was.
-    fn follow(&mut self, directory: &Path, identity: Option<(u64, u64)>) -> notify::Result<bool> {
-        if self.identity == identity && !self.gone.load(Ordering::Acquire) {
-            return Ok(false);
-        }
-        self.identity = identity;
-        self.watcher = None;
-        self.gone = Arc::default();
-        if identity.is_some() {
-            let (changed, gone, watched) = (self.changed.clone(), self.gone.clone(), directory.to_owned());
-            let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-                // An error means that the event queue has overflowed, so that changes were lost.
-                if event.as_ref().is_ok_and(|event| !is_change(event.kind)) {
-                    return;
-                }
-                let is_directory_gone = |event: &notify::Event| {
-                    matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(notify::event::ModifyKind::Name(_)))
-                        && event.paths.contains(&watched)
-                };
-                if event.as_ref().is_ok_and(is_directory_gone) {
-                    gone.store(true, Ordering::Release);
-                }
-                changed.notify_one();
-            })?;
-            watcher.watch(directory, RecursiveMode::NonRecursive)?;
-            self.watcher = Some(watcher);
-        }
-        Ok(true)
-    }
-}
-
-/// Reports whether an event indicates a change. Opening files and closing them unchanged is no change,
-/// because the source itself does so when it reads.
-fn is_change(kind: EventKind) -> bool {
-    match kind {
-        EventKind::Access(AccessKind::Close(AccessMode::Write)) => true,
-        EventKind::Access(_) => false,
-        EventKind::Any | EventKind::Create(_) | EventKind::Modify(_) | EventKind::Remove(_) | EventKind::Other => true,
     }
 }

@@ -28,7 +28,7 @@ impl FileStamp {
     }
 
     /// Reports whether the file's times are old enough that any change after `now` results in different metadata.
-    pub(super) fn is_reliable(&self, now: SystemTime) -> bool {
+    pub fn is_reliable(&self, now: SystemTime) -> bool {
         let Ok(now) = now.duration_since(UNIX_EPOCH) else { return false };
         let last = u64::try_from(self.modified.0.max(self.changed.0)).unwrap_or(0);
         Duration::from_secs(last).saturating_add(TIME_RESOLUTION) <= now

@@ -1,0 +1,8 @@
+//! Files that change while the program runs.
+
+pub mod atomic;
+mod stamp;
+mod watch;
+
+pub use self::stamp::FileStamp;
+pub use self::watch::{FileWatch, POLL_INTERVAL, watch};
