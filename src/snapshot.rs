@@ -266,9 +266,7 @@ pub struct SnapshotDraft {
 impl SnapshotDraft {
     pub fn begin(directory: &Path, header: &SnapshotHeader) -> io::Result<SnapshotDraft> {
         atomic::create_private_directory(directory)?;
-        // The process ID separates the drafts of simultaneous processes.
-        let temporary = directory.join(format!(".{}.{}.draft", header.cluster, std::process::id()));
-        let file = FileReplacement::begin(temporary, path(directory, &header.cluster), atomic::PRIVATE)?;
+        let file = FileReplacement::begin(&path(directory, &header.cluster), atomic::PRIVATE)?;
         let mut draft = SnapshotDraft { out: BufWriter::new(file), digest: Context::new(&SHA256), lines: 0 };
         let mut first = Vec::new();
         push_line(&mut first, &SnapshotLine { header: Some(header.clone()), ..SnapshotLine::default() });

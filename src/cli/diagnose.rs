@@ -165,7 +165,7 @@ fn check_state_directory(config: &Config) -> Finding {
     };
     let probe = directory.join(".signpost-diagnose");
     let written = atomic::create_private_directory(directory)
-        .and_then(|()| FileReplacement::begin(probe.clone(), probe, atomic::PRIVATE))
+        .and_then(|()| FileReplacement::begin(&probe, atomic::PRIVATE))
         .map(drop);
     match written {
         Ok(()) => Finding::passed(format!("{} is writable", directory.display())),

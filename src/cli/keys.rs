@@ -155,7 +155,7 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
                     }
                 }
             }
-            replace(&KeyFile::path(directory, zone), &file)?;
+            save(&KeyFile::path(directory, zone), &file)?;
             let last =
                 "Stage 3 of 3: the old key is removed. Give all instances this file, and the rollover is complete.";
             vec![report(directory, zone, Some(last.to_owned()))?]
@@ -244,13 +244,12 @@ fn check_stage(
 }
 
 /// Replaces a file, and keeps its owner and permissions, because the server may run as another user.
-fn replace(path: &Path, file: &KeyFile) -> Result<(), String> {
+fn save(path: &Path, file: &KeyFile) -> Result<(), String> {
     let write = || {
         let (path, old) = (fs::canonicalize(path)?, fs::metadata(path)?);
-        let temporary = path.with_extension("new");
-        let mut new = FileReplacement::begin(temporary.clone(), path, PRIVATE)?;
-        chown(&temporary, Some(old.uid()), Some(old.gid()))?;
-        fs::set_permissions(&temporary, old.permissions())?;
+        let mut new = FileReplacement::begin(&path, PRIVATE)?;
+        chown(new.draft(), Some(old.uid()), Some(old.gid()))?;
+        fs::set_permissions(new.draft(), old.permissions())?;
         new.write_all(file.to_json().as_bytes())?;
         new.finish()
     };

@@ -2,7 +2,7 @@
 //! with the Secrets is down continues with the snapshots of these clusters. The file contains no credentials.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use signpost_core::model::{Label, Region};
 use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
-use crate::files::atomic::{self, FileReplacement};
+use crate::files::atomic;
 use crate::source::secrets::Registrations;
 use crate::source::status::ErrorReason;
 
@@ -98,10 +98,7 @@ fn write(directory: &Path, registered: BTreeMap<Label, Registration>) -> io::Res
     });
     let text = serde_json::to_vec(&StoredClusters { format: FORMAT, clusters: clusters.collect() })?;
     atomic::create_private_directory(directory)?;
-    let temporary = directory.join(format!(".{FILE_NAME}.{}.draft", std::process::id()));
-    let mut file = FileReplacement::begin(temporary, file_path(directory), atomic::PRIVATE)?;
-    file.write_all(&text)?;
-    file.finish()
+    atomic::replace(&file_path(directory), atomic::PRIVATE, &text)
 }
 
 /// Adds the metrics of the Secrets that register clusters, if the configuration uses them.

@@ -19,9 +19,10 @@ pub struct FileReplacement {
 }
 
 impl FileReplacement {
-    /// Creates the file `temporary`, which must be in the same directory as `target`. `mode` has its permissions. No
-    /// running process may use the same temporary file.
-    pub fn begin(temporary: PathBuf, target: PathBuf, mode: u32) -> io::Result<FileReplacement> {
+    /// Creates a draft beside `target`, with the permissions `mode`. Its name is hidden, so it is not read as a manifest.
+    pub fn begin(target: &Path, mode: u32) -> io::Result<FileReplacement> {
+        let target = std::path::absolute(target)?;
+        let temporary = draft_path(&target);
         // `create_new` neither follows a symbolic link nor opens an existing file.
         let create = || OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary);
         let file = match create() {
@@ -33,6 +34,11 @@ impl FileReplacement {
             created => created?,
         };
         Ok(FileReplacement { file, temporary, target, is_finished: false })
+    }
+
+    /// Returns the path of the new content before [`finish`](Self::finish).
+    pub fn draft(&self) -> &Path {
+        &self.temporary
     }
 
     /// Replaces the target. The new content survives a power failure from now on.
@@ -62,6 +68,18 @@ impl Drop for FileReplacement {
     }
 }
 
+/// Replaces or creates the file `target`, with the permissions `mode`.
+pub fn replace(target: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
+    let mut file = FileReplacement::begin(target, mode)?;
+    file.write_all(content)?;
+    file.finish()
+}
+
+/// Returns a name that no other running process uses.
+fn draft_path(target: &Path) -> PathBuf {
+    target.with_file_name(format!(".{}.{}.draft", target.file_name().unwrap_or_default().display(), std::process::id()))
+}
+
 /// Creates a directory that only its owner may use, and its missing parents. An existing directory stays as it is,
 /// because it can have other purposes.
 pub fn create_private_directory(directory: &Path) -> io::Result<()> {
@@ -87,9 +105,7 @@ mod tests {
     use super::*;
 
     fn replace(directory: &Path, text: &str) -> io::Result<()> {
-        let mut file = FileReplacement::begin(directory.join(".draft"), directory.join("state"), PRIVATE)?;
-        file.write_all(text.as_bytes())?;
-        file.finish()
+        super::replace(&directory.join("state"), PRIVATE, text.as_bytes())
     }
 
     fn mode(path: &Path) -> u32 {
@@ -113,8 +129,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         fs::write(path("victim"), "precious").unwrap();
-        for link in [".draft", "state"] {
-            symlink(path("victim"), path(link)).unwrap();
+        for link in [draft_path(&path("state")), path("state")] {
+            symlink(path("victim"), link).unwrap();
         }
         let error = open(&path("state")).unwrap_err().to_string();
         assert_eq!(error, "it is a symbolic link, not a regular file");
@@ -129,7 +145,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         replace(directory.path(), "old").unwrap();
         let target = directory.path().join("state");
-        let mut file = FileReplacement::begin(directory.path().join(".draft"), target.clone(), PRIVATE).unwrap();
+        let mut file = FileReplacement::begin(&target, PRIVATE).unwrap();
         file.write_all(b"new").unwrap();
         drop(file);
         assert_eq!(

@@ -263,11 +263,9 @@ pub(super) async fn store_token(cluster: &Cluster, account: Account, token: &str
         "current-context": context,
     });
     let failed = |error| format!("{}: cannot be written: {error}", file.display());
-    let file = std::path::absolute(file).map_err(failed)?;
-    let temporary = file.with_added_extension("new");
-    let mut replacement = FileReplacement::begin(temporary.clone(), file, PRIVATE).map_err(failed)?;
+    let mut replacement = FileReplacement::begin(file, PRIVATE).map_err(failed)?;
     writeln!(replacement, "{kubeconfig:#}").map_err(failed)?;
-    let source = ClusterSource::Kubeconfig { file: Some(temporary), context: None };
+    let source = ClusterSource::Kubeconfig { file: Some(replacement.draft().to_owned()), context: None };
     let api = access::open(cluster.choice.name.as_str(), &source, Timing::default())
         .await
         .map_err(|error| error.to_string())?;

@@ -84,18 +84,17 @@ impl FileChange {
         path.exists().then_some(FileChange { path, old: None, new: None })
     }
 
-    /// Changes the file, unless somebody else has changed it since the planning. `scratch` is the directory for drafts.
-    pub fn apply(&self, scratch: &Path) -> Result<(), String> {
+    /// Changes the file, unless somebody else has changed it since the planning.
+    pub fn apply(&self) -> Result<(), String> {
         let FileChange { path, old, new } = self;
         if (old.is_some() || new.is_some()) && read(path)? != *old {
             return Err(format!("{} has changed since the plan was shown", path.display()));
         }
         let write = |text: &String| {
-            let (draft, target) =
-                (scratch.join("draft"), fs::canonicalize(path).or_else(|_| std::path::absolute(path))?);
-            let mut file = FileReplacement::begin(draft.clone(), target, 0o666)?;
+            let target = fs::canonicalize(path).unwrap_or_else(|_| path.clone());
+            let mut file = FileReplacement::begin(&target, 0o666)?;
             if let Ok(metadata) = fs::metadata(path) {
-                fs::set_permissions(draft, metadata.permissions())?;
+                fs::set_permissions(file.draft(), metadata.permissions())?;
             }
             file.write_all(text.as_bytes()).and_then(|()| file.finish())
         };

@@ -387,14 +387,14 @@ impl Plan {
         let Paths { config, credentials, state, .. } = &self.paths;
         let created = atomic::create_private_directory(credentials);
         created.map_err(|error| format!("{}: cannot be created: {error}", credentials.display()))?;
-        self.first_files.iter().try_for_each(|change| change.apply(credentials))?;
+        self.first_files.iter().try_for_each(FileChange::apply)?;
         for zone in self.zones_without_key() {
             KeyFile::create(&self.paths.keys, &zone, Algorithm::EcdsaP256Sha256, KeyFile::DEFAULT_TTL)?;
         }
         for change in &self.clusters {
             change.apply().await?;
         }
-        self.last_files.iter().try_for_each(|change| change.apply(credentials))?;
+        self.last_files.iter().try_for_each(FileChange::apply)?;
         if let Some(examples) = &self.examples {
             crate::config::load(config).map_err(|errors| errors.to_string())?;
             return Ok(next_steps(&self.record, &self.paths, examples));

@@ -2,7 +2,7 @@
 //! is verified.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::identity::{ClusterAccess, verify};
 use crate::cli::known_uids::KnownUids;
-use crate::files::atomic::FileReplacement;
+use crate::files::atomic;
 use crate::source::directive::{self, DirectiveData};
 use crate::source::kube::collection;
 
@@ -54,7 +54,9 @@ impl DirectiveStore {
             DirectiveStore::Manifests(directory) => {
                 let file = file(directory, name);
                 let text = directive::config_map(None, name, data).to_string() + "\n";
-                replace(&file, &text).map_err(|error| format!("{}: cannot be written: {error}", file.display()))
+                // Instances can run as another user, who must be able to read the file.
+                atomic::replace(&file, 0o666, text.as_bytes())
+                    .map_err(|error| format!("{}: cannot be written: {error}", file.display()))
             }
             DirectiveStore::ApiServer { runtime, api, namespace } => {
                 runtime.block_on(write_directive(api, namespace, name, data)).map_err(describe_failure)
@@ -103,15 +105,6 @@ pub fn namespace(cluster: &ClusterConfig) -> Result<&Label, String> {
 
 fn file(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!("signpost.{name}.json"))
-}
-
-/// Replaces the file atomically, so that no instance reads a part of it.
-fn replace(file: &Path, text: &str) -> io::Result<()> {
-    // Instances ignore files with the extension `new`. They can run as another user, who must be able to read the file.
-    let temporary = file.with_extension(format!("json.{}.new", std::process::id()));
-    let mut replacement = FileReplacement::begin(temporary, file.to_owned(), 0o666)?;
-    replacement.write_all(text.as_bytes())?;
-    replacement.finish()
 }
 
 /// Creates or replaces a directive in an API server.
