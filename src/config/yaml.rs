@@ -11,6 +11,7 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAcces
 use serde_path_to_error::Track;
 use serde_saphyr::{Error, Location, MessageFormatter, NonFiniteFloatPolicy, Spanned, UserMessageFormatter};
 use signpost_core::settings::document::{ConfigProblem, Node, Position, Value};
+use signpost_core::text::clip;
 
 /// Maximum size of a configuration file in bytes. A file with 1,024 clusters of 20 lines each has 600 kB.
 const MAX_CONFIG_SIZE: u64 = 1 << 20;
@@ -63,7 +64,7 @@ fn syntax_problem(error: &Error, text: &str) -> ConfigProblem {
         }
         other => (path.to_owned(), UserMessageFormatter.format_message(other).into_owned()),
     };
-    let key = key.trim_start_matches('.').chars().take(200).collect();
+    let key = clip(key.trim_start_matches('.'), 200);
     ConfigProblem { position, key, message }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use signpost_core::control::TrackedDirective;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, HostName, Label, ServiceKey};
+use signpost_core::text::clip;
 
 use super::services::{ServiceScope, lists_services, service_keys};
 use super::{Inspector, strings};
@@ -120,7 +121,7 @@ impl fmt::Display for DirectiveStatus {
             }
         }
         // The reason is free text from an operator. Keep it short and on one line.
-        let reason: String = reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
+        let reason = clip(&reason.replace(char::is_control, " "), 200);
         if reason.is_empty() { Ok(()) } else { write!(f, " ({reason})") }
     }
 }

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::fmt;
 
 use signpost_core::model::Category::{self, *};
-use signpost_core::model::{Reason, clip};
+use signpost_core::model::Reason;
+use signpost_core::text::clip;
 
-/// Maximum number of characters of a quoted value. It prevents large objects from filling the log.
+/// Maximum number of bytes of a quoted value. It prevents large objects from filling the log.
 pub const MAX_VALUE_LENGTH: usize = 80;
 
 /// Fault of a value, such as a port number above 65535. [`Fault::at`] combines it with the field and the value.

@@ -15,8 +15,9 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
+use signpost_core::text::clip;
 
-/// Maximum number of characters of a refused host name that the error response repeats.
+/// Maximum number of bytes of a refused host name that the error response repeats.
 const MAX_SHOWN: usize = 100;
 
 /// Names that the `Host` header of a request may contain, besides `localhost` and IP addresses.
@@ -59,7 +60,7 @@ impl AllowedHosts {
         let hosts = headers.get_all(HOST).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
         let target = target.authority().map(|authority| authority.as_str().into());
         match hosts.chain(target).find(|host| !self.allows(host)) {
-            Some(refused) => Err(RefusedHost(refused.chars().take(MAX_SHOWN).collect())),
+            Some(refused) => Err(RefusedHost(clip(&refused, MAX_SHOWN))),
             None => Ok(()),
         }
     }

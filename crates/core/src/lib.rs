@@ -8,6 +8,7 @@
 //! | [`memory`] | gives hints to the kernel, the processor and the allocator |
 //! | [`pacing`] | lets long-running work yield to queries |
 //! | [`random`] | generates random numbers from a seed |
+//! | [`text`] | shortens texts for messages |
 //! | [`metrics`] | collects the values of metrics |
 //! | [`model`] | defines the types that all modules share |
 //! | [`names`] | defines domain names |
@@ -51,6 +52,7 @@ pub mod random;
 pub mod routing;
 pub mod settings;
 pub mod table;
+pub mod text;
 pub mod wire;
 pub mod zonefile;
 

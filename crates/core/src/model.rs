@@ -14,7 +14,7 @@ pub use self::host_name::{FederatedKey, FederatedKeyError, HostName, HostNameErr
 pub use self::label::{
     ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
 };
-pub use self::note::{Category, Note, Reason, clip};
+pub use self::note::{Category, Note, Reason};
 pub use self::objects::{
     AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport,
 };

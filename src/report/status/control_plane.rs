@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use signpost_core::text::clip;
 use signpost_federation::controller::{FederationStatus, MemberSummary, ObjectStatus};
 
 use crate::report::columns;
 
 /// Maximum number of federated objects, and of namespaces, that the status shows.
 const MAX_OBJECTS: usize = 50;
-/// Maximum number of characters shown of the text that describes a federated object's state in one member cluster.
+/// Maximum number of bytes shown of the text that describes a federated object's state in one member cluster.
 const MAX_STATE: usize = 300;
 
 /// Status that the federation controller (`signpost federate`) has reported, or the reason why it is unavailable.
@@ -70,7 +71,7 @@ impl ControlPlaneStatus {
         let states = status.objects.iter_mut().flat_map(|object| &mut object.clusters).map(|(_, state)| state);
         for state in states.chain(status.namespaces.iter_mut().map(|namespace| &mut namespace.reason)) {
             // The message of an API server could contain escape sequences for terminals.
-            *state = state.chars().filter(|c| !c.is_control()).take(MAX_STATE).collect();
+            *state = clip(&state.replace(char::is_control, ""), MAX_STATE);
         }
         Ok(ControlPlaneStatus::Reported { status, more_objects, more_namespaces })
     }

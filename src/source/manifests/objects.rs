@@ -4,7 +4,8 @@ use std::collections::hash_map;
 
 use serde_json::Value;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
-use signpost_core::model::{Condition, Reason, clip};
+use signpost_core::model::{Condition, Reason};
+use signpost_core::text::clip;
 
 use super::types::{ManifestType, manifest_type};
 use super::{DirectoryReader, DocumentLocation, LocatedProblem, MAX_PROBLEMS};

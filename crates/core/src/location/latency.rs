@@ -6,8 +6,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::orderings::{MAX_DISTANCE_RANK, OTHER_REGION};
-use super::places::{PlaceFileError, PlaceLineError, lines_of_words, parse_cidr, shortened};
+use super::places::{PlaceFileError, PlaceLineError, lines_of_words, parse_cidr};
 use crate::model::ClusterId;
+use crate::text::{MAX_QUOTED, clip};
 
 /// Longest round-trip time in a file, in milliseconds.
 const MAX_MILLISECONDS: f64 = 60_000.0;
@@ -46,9 +47,9 @@ pub fn parse_latency_file(
     let mut add = |words: &[&str]| {
         let &[cidr, name, milliseconds] = words else { return Err(PlaceLineError::LatencyWords(words.len())) };
         let cidr = parse_cidr(cidr)?;
-        let cluster = find_cluster(name).ok_or_else(|| PlaceLineError::UnknownCluster(shortened(name)))?;
+        let cluster = find_cluster(name).ok_or_else(|| PlaceLineError::UnknownCluster(clip(name, MAX_QUOTED)))?;
         let number = milliseconds.parse().ok().filter(|number: &f64| (0.0..=MAX_MILLISECONDS).contains(number));
-        let number = number.ok_or_else(|| PlaceLineError::Milliseconds(shortened(milliseconds)))?;
+        let number = number.ok_or_else(|| PlaceLineError::Milliseconds(clip(milliseconds, MAX_QUOTED)))?;
         let round_trips = networks.entry(cidr).or_default();
         if round_trips.iter().any(|(known, _)| *known == cluster) {
             return Err(PlaceLineError::RepeatedTime { cidr, cluster: name.to_owned() });

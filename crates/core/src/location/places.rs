@@ -7,6 +7,7 @@ use ipnet::IpNet;
 
 use super::GeoLocation;
 use crate::model::{AvailabilityZone, Region};
+use crate::text::{MAX_QUOTED, clip};
 
 /// Error in one line of a file with the locations or the round-trip times of client networks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +74,7 @@ pub fn parse_place_file(
             (region, is_known)
         });
         if !*is_known {
-            fault(PlaceLineError::UnknownRegion(shortened(region)));
+            fault(PlaceLineError::UnknownRegion(clip(region, MAX_QUOTED)));
             continue;
         }
         let availability_zones = zone.map(|zone| AvailabilityZone(Arc::from(zone))).into_iter().collect();
@@ -97,14 +98,9 @@ pub(super) fn lines_of_words(text: &str) -> impl Iterator<Item = (usize, Vec<&st
 }
 
 pub(super) fn parse_cidr(text: &str) -> Result<IpNet, PlaceLineError> {
-    let cidr: IpNet = text.parse().map_err(|_| PlaceLineError::Cidr(shortened(text)))?;
+    let cidr: IpNet = text.parse().map_err(|_| PlaceLineError::Cidr(clip(text, MAX_QUOTED)))?;
     let network = cidr.trunc();
     if cidr == network { Ok(cidr) } else { Err(PlaceLineError::HostBits { cidr, network }) }
-}
-
-/// Shortens a word from a file of client locations to 80 characters, to quote it in an error message.
-pub(super) fn shortened(text: &str) -> String {
-    text.chars().take(80).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::text::{MAX_QUOTED, clip};
+
 /// Lower-case LDH label of 1 to 63 octets (RFC 9499). Kubernetes calls it an RFC 1123 label.
 #[derive(Clone)]
 pub struct Label(LabelRepr);
@@ -33,7 +35,7 @@ impl Label {
     pub fn parse(text: &str) -> Result<Label, LabelError> {
         if !is_label(text.as_bytes()) {
             // Limits the log line that a hostile object can cause; 80 characters show the mistake in any label.
-            return Err(LabelError { text: text.chars().take(80).collect() });
+            return Err(LabelError { text: clip(text, MAX_QUOTED) });
         }
         Ok(Label::from_valid(text.as_bytes()))
     }

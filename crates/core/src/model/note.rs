@@ -10,10 +10,11 @@ use std::num::NonZeroU16;
 use strum::{IntoStaticStr, VariantArray};
 
 use super::{BackendPort, ClusterId, Condition, GatewayKey, Label, MAX_PORTS, ServiceKey};
+use crate::text::clip;
 
 /// Maximum number of Services that one message to operators lists by name.
 const MAX_NAMED_SERVICES: usize = 3;
-/// Maximum number of characters of a parser's message. It prevents large objects from filling the log.
+/// Maximum number of bytes of a parser's message. It prevents large objects from filling the log.
 const MAX_MESSAGE_LENGTH: usize = 300;
 
 /// Explanation for operators why a part of a service or host name, such as a cluster's address, is missing from answers.
@@ -395,14 +396,6 @@ impl Category {
     /// Reports whether such notes are normal, so that nobody has to correct anything.
     pub fn is_harmless(self) -> bool {
         matches!(self, Category::UnknownKind | Category::IngressAddress | Category::OutsideZones | Category::Excluded)
-    }
-}
-
-/// Returns the first `max` characters of a text, followed by an ellipsis if there are more.
-pub fn clip(text: &str, max: usize) -> String {
-    match text.char_indices().nth(max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
     }
 }
 

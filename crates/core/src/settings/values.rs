@@ -10,10 +10,11 @@ use ipnet::IpNet;
 
 use crate::model::{Label, are_labels};
 use crate::names::Name;
+use crate::text::{MAX_QUOTED, clip};
 
-/// Returns a value for an error message: in quotes, without control characters, and shortened to 80 characters.
+/// Returns a value for an error message: in quotes, without control characters, and shortened.
 pub fn quoted(text: &str) -> String {
-    format!("{:?}", text.chars().take(80).collect::<String>())
+    format!("{:?}", clip(text, MAX_QUOTED))
 }
 
 /// Returns the message for a text that does not have the `expected` syntax.

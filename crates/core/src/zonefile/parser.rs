@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use super::builder::{LocatedFault, Position, SOA_MINIMUM, ZoneBuilder, soa_number};
 use super::rdata::encode;
-use super::text::{self, EntryReader, Token, ZoneFileEntry, shortened};
+use super::text::{self, EntryReader, Token, ZoneFileEntry};
 use super::types::parse_type;
 use super::{
     MAX_INCLUDE_DEPTH, MAX_INCLUDED_FILES, MAX_RECORDS, MAX_TTL, MAX_ZONE_FILE_SIZE, WarningKind, ZoneData,
     ZoneFileError, ZoneFileFault, generate,
 };
 use crate::names::Name;
+use crate::text::{MAX_QUOTED, clip};
 use crate::wire::rtype;
 
 /// Function that returns the start of a file, up to a number of bytes.
@@ -132,7 +133,7 @@ impl<'a> ZoneParser<'a> {
                 let expected = "one time from 0 to 2147483647 s, like 300 or 5m";
                 self.default_ttl = Some(ttl.ok_or(ZoneFileFault::BadDirective { directive: "$TTL", expected })?);
             }
-            _ => return Err(ZoneFileFault::UnknownDirective { found: shortened(tokens[0].raw) }),
+            _ => return Err(ZoneFileFault::UnknownDirective { found: clip(tokens[0].raw, MAX_QUOTED) }),
         }
         Ok(())
     }
@@ -244,7 +245,7 @@ impl<'a> ZoneParser<'a> {
         loop {
             let word = tokens.get(at).ok_or(ZoneFileFault::EndBeforeType)?;
             at += 1;
-            let found = || shortened(word.raw);
+            let found = || clip(word.raw, MAX_QUOTED);
             if word.quoted {
                 return Err(ZoneFileFault::NoType { found: found() });
             }

@@ -7,10 +7,11 @@ use std::slice;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::text::{self, Token, number, shortened};
+use super::text::{self, Token, number};
 use super::types::{RdataField, RdataFormat, format_of, type_name, type_number};
 use super::{MAX_TTL, ZoneFileFault, location, svcb};
 use crate::names::Name;
+use crate::text::{MAX_QUOTED, clip};
 use crate::wire::record::push_type_bitmap;
 
 /// Mnemonics of DNSSEC algorithms (RFC 4034 appendix A.1 and its updates).
@@ -86,7 +87,7 @@ fn encode_fields(
         encode_field(rtype, field, &mut words, origin, &mut out)?;
     }
     match words.next() {
-        Some(extra) => Err(ZoneFileFault::ExtraField { rtype: type_name(rtype), found: shortened(extra.raw) }),
+        Some(extra) => Err(ZoneFileFault::ExtraField { rtype: type_name(rtype), found: clip(extra.raw, MAX_QUOTED) }),
         None => Ok(out),
     }
 }
@@ -107,7 +108,7 @@ fn encode_field(
             _ => Err(ZoneFileFault::MissingField { rtype: type_name(rtype), field: label }),
         };
     };
-    let bad = |expected| ZoneFileFault::BadField { field: label, found: shortened(word.raw), expected };
+    let bad = |expected| ZoneFileFault::BadField { field: label, found: clip(word.raw, MAX_QUOTED), expected };
     match field {
         RdataField::V4 => {
             let address: Ipv4Addr = word.raw.parse().map_err(|_| bad("an IPv4 address like 192.0.2.1"))?;
@@ -163,7 +164,7 @@ fn encode_field(
             let parse = |word: &Token<'_>| {
                 type_number(word.raw).ok_or_else(|| ZoneFileFault::BadField {
                     field: label,
-                    found: shortened(word.raw),
+                    found: clip(word.raw, MAX_QUOTED),
                     expected: "a record type like AAAA",
                 })
             };
@@ -173,7 +174,7 @@ fn encode_field(
             let words: Vec<&str> = std::iter::once(word).chain(words).map(|word| word.raw).collect();
             let octets = location::encode(&words).ok_or_else(|| ZoneFileFault::BadField {
                 field: label,
-                found: shortened(&words.join(" ")),
+                found: clip(&words.join(" "), MAX_QUOTED),
                 expected: location::EXPECTED,
             })?;
             out.extend(octets);
@@ -275,7 +276,7 @@ fn push_string(out: &mut Vec<u8>, word: &Token<'_>, label: &'static str) -> Resu
     let string = text::parse_string(word)?;
     let length = u8::try_from(string.len()).map_err(|_| ZoneFileFault::BadField {
         field: label,
-        found: shortened(word.raw),
+        found: clip(word.raw, MAX_QUOTED),
         expected: "at most 255 octets in one string",
     })?;
     out.push(length);

@@ -7,7 +7,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::text::{Token, number, parse_string, shortened, unescape};
+use super::text::{Token, number, parse_string, unescape};
+use crate::text::{MAX_QUOTED, clip};
 
 const MANDATORY: u16 = 0;
 const ALPN: u16 = 1;
@@ -43,12 +44,13 @@ pub(super) fn encode<'w, 't: 'w>(words: impl Iterator<Item = &'w Token<'t>>) -> 
             None => (word.raw, None),
         };
         let key = parse_key(name).filter(|_| !word.quoted).ok_or_else(|| {
-            let found = shortened(word.raw);
+            let found = clip(word.raw, MAX_QUOTED);
             format!("{found:?} is not a parameter like alpn=h2; write unknown keys by number, as in key123=value")
         })?;
-        let value = parse_value(value.unwrap_or_default())
-            .and_then(|value| encode_value(key, value, name))
-            .ok_or_else(|| format!("{:?} has a wrong value; expected {}", shortened(word.raw), expected_value(key)))?;
+        let value =
+            parse_value(value.unwrap_or_default()).and_then(|value| encode_value(key, value, name)).ok_or_else(
+                || format!("{:?} has a wrong value; expected {}", clip(word.raw, MAX_QUOTED), expected_value(key)),
+            )?;
         if parameters.insert(key, value).is_some() {
             return Err(format!("{name} is given twice; remove one"));
         }

@@ -2,6 +2,7 @@
 
 use super::ZoneFileFault;
 use crate::names::{MAX_NAME_LENGTH, Name};
+use crate::text::{MAX_QUOTED, clip};
 
 /// Word or quoted string in a zone file. Escapes are not decoded yet.
 #[derive(Debug, Clone, Copy)]
@@ -180,7 +181,7 @@ pub(super) fn unescape(raw: &str) -> impl Iterator<Item = Result<(u8, bool), Zon
 
 /// Parses a name: `@`, relative to `origin`, or absolute. The result is in lower case.
 pub(super) fn parse_name(token: &Token<'_>, origin: &Name) -> Result<Name, ZoneFileFault> {
-    let invalid = |why: &str| ZoneFileFault::BadName { text: shortened(token.raw), why: why.to_string() };
+    let invalid = |why: &str| ZoneFileFault::BadName { text: clip(token.raw, MAX_QUOTED), why: why.to_string() };
     if token.quoted {
         return Err(invalid("a name is written without quotes"));
     }
@@ -256,15 +257,6 @@ pub(super) fn parse_seconds(text: &str) -> Option<u32> {
     match digits {
         Some(rest) => total.checked_add(rest),
         None => (!text.is_empty()).then_some(total),
-    }
-}
-
-/// Shortens a text for an error message. 80 characters are enough to recognise it.
-pub(super) fn shortened(text: &str) -> String {
-    const SHOWN: usize = 80;
-    match text.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_string(),
     }
 }
 

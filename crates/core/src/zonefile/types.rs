@@ -1,7 +1,7 @@
 //! Record types that zone files may name, and the fields of their data.
 
 use super::ZoneFileFault;
-use super::text::shortened;
+use crate::text::{MAX_QUOTED, clip};
 use crate::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
 
 /// Type of a field in RDATA. The variants describe its syntax in zone files, which determines the wire format.
@@ -192,12 +192,12 @@ pub(super) fn parse_type(word: &str) -> Option<Result<u16, ZoneFileFault>> {
     let digits = upper.strip_prefix("TYPE").filter(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
     Some(match type_number(word) {
         // RFC 6895 section 3.1: 0 is reserved; OPT and 128 to 255 are not used for data.
-        Some(0 | 41 | 128..=255) => Err(ZoneFileFault::NoData { rtype: shortened(&upper) }),
+        Some(0 | 41 | 128..=255) => Err(ZoneFileFault::NoData { rtype: clip(&upper, MAX_QUOTED) }),
         Some(number) if DNSSEC_TYPES.iter().any(|(_, n)| *n == number) => {
             Err(ZoneFileFault::SignedZone { rtype: type_name(number) })
         }
         Some(number) => Ok(number),
-        None if digits.is_some() => Err(ZoneFileFault::NoData { rtype: shortened(&upper) }),
+        None if digits.is_some() => Err(ZoneFileFault::NoData { rtype: clip(&upper, MAX_QUOTED) }),
         None => return None,
     })
 }

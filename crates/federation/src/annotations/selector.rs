@@ -1,5 +1,7 @@
 //! Annotation `signpost.dev/clusters`.
 
+use signpost_core::text::{MAX_QUOTED, clip};
+
 use crate::model::ClusterLabels;
 
 /// Value of `signpost.dev/clusters`. If all items between the commas are cluster names (DNS labels), the value is a
@@ -159,11 +161,7 @@ fn is_name(text: &str) -> bool {
         && octets.iter().all(|octet| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.'))
 }
 
-/// Quotes a user's text for an error message, cut to 80 characters, which show the mistake in most values.
+/// Quotes a user's text for an error message.
 pub(super) fn quote(text: &str) -> String {
-    const MAX_LENGTH: usize = 80;
-    match text.char_indices().nth(MAX_LENGTH) {
-        Some((end, _)) => format!("{:?}...", &text[..end]),
-        None => format!("{text:?}"),
-    }
+    format!("{:?}", clip(text, MAX_QUOTED))
 }

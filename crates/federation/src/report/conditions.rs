@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use signpost_core::text::clip;
 
 use crate::model::Kind;
 
@@ -83,11 +84,8 @@ impl StatusConditions {
 pub fn join(entries: impl IntoIterator<Item = String>, separator: &str) -> String {
     let mut list = String::new();
     let mut omitted = 0;
-    for mut entry in entries {
-        if entry.len() > MAX_ENTRY_LENGTH {
-            entry.truncate(entry.floor_char_boundary(MAX_ENTRY_LENGTH - 3));
-            entry.push_str("...");
-        }
+    for entry in entries {
+        let entry = clip(&entry, MAX_ENTRY_LENGTH);
         if omitted > 0 || list.len() + separator.len() + entry.len() > MAX_LIST_LENGTH {
             omitted += 1;
             continue;

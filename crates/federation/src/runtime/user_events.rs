@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::Client;
 use kube::api::{Api, PostParams};
+use signpost_core::text::clip;
 use tokio::sync::mpsc;
 
 use super::client::within;
@@ -17,7 +18,7 @@ use crate::request::UserEvent;
 
 /// Maximum number of Kubernetes Events that wait to be written. Further ones are dropped.
 pub const MAX_QUEUED: usize = 256;
-/// Maximum number of characters in an Event's message. Kubernetes rejects longer ones in the newer Events API.
+/// Maximum number of bytes in an Event's message. Kubernetes rejects longer ones in the newer Events API.
 const MAX_MESSAGE: usize = 1024;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,7 +67,7 @@ fn to_api(event: &UserEvent, namespace: &str, identity: &str, now: Timestamp) ->
         },
         type_: Some(if event.is_warning { "Warning" } else { "Normal" }.to_owned()),
         reason: Some(event.reason.clone()),
-        message: Some(event.message.chars().take(MAX_MESSAGE).collect()),
+        message: Some(clip(&event.message, MAX_MESSAGE)),
         count: Some(1),
         first_timestamp: Some(Time(now)),
         last_timestamp: Some(Time(now)),

@@ -2,6 +2,7 @@
 
 use kube::core::Status;
 use kube::core::response::reason;
+use signpost_core::text::clip;
 use signpost_kube::root_cause;
 
 use crate::request::{Failure, FailureReason};
@@ -101,14 +102,9 @@ fn classify_status(status: &Status, operation: Operation) -> Failure {
 }
 
 fn shorten(message: &str) -> String {
-    match message.len() {
-        ..=MAX_MESSAGE => message.to_string(),
-        // A validation error quotes the whole value before it gives the reason.
-        length => {
-            let end = &message[message.ceil_char_boundary(length - MESSAGE_END)..];
-            format!("{}...{end}", &message[..message.floor_char_boundary(MAX_MESSAGE - MESSAGE_END - 3)])
-        }
-    }
+    // A validation error quotes the whole value before it gives the reason, so the end stays.
+    let (start, end) = message.split_at(message.ceil_char_boundary(message.len().saturating_sub(MESSAGE_END)));
+    clip(start, MAX_MESSAGE - end.len()) + end
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use kube::api::ListParams;
 use serde_json::Value;
+use signpost_core::text::clip;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{ApiServer, MAX_PAGES, PAGE_SIZE, REQUEST_TIMEOUT, change_failure, resource};
@@ -16,7 +17,7 @@ use crate::runtime::discovery::{DiscoveredKind, Discovery};
 const MAX_NAMES: usize = 10;
 /// Maximum number of gaps (parts that could not be searched) that the result of a search names.
 const MAX_GAPS: usize = 3;
-/// Maximum number of characters quoted from an API server's error to explain why part of a namespace was not searched.
+/// Maximum number of bytes quoted from an API server's error to explain why part of a namespace was not searched.
 const MAX_MESSAGE: usize = 120;
 /// Maximum number of parallel requests while searching a namespace. A cluster can have hundreds of kinds.
 const PARALLEL_REQUESTS: usize = 8;
@@ -101,7 +102,7 @@ impl Search<'_> {
                     "forbidden, see config/rbac/federation".to_owned()
                 }
                 Err(kube::Error::Api(status)) if status.code != 401 => {
-                    let message: String = status.message.trim().chars().take(MAX_MESSAGE).collect();
+                    let message = clip(status.message.trim(), MAX_MESSAGE);
                     format!("status {}: {message}", status.code)
                 }
                 Err(kube::Error::SerdeError(_)) => "invalid response".to_owned(),
