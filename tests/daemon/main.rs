@@ -23,6 +23,7 @@ mod publish;
 mod rate_limit;
 mod reload;
 mod resolvers;
+mod restart;
 mod server;
 mod signals;
 mod snapshots;
