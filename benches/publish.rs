@@ -192,8 +192,9 @@ fn write_files(directory: &Path, names: u32, hub: &Cluster, admin: SocketAddr) -
         }
     }
     let config = format!(
-        "zones: [{{name: fed.example.com}}]\nclusters: [{{name: c1, manifests: c1}}, {{name: c2, manifests: c2}}]\n\
-         health: {{quorum: local, fall: 1}}\nadmin: {{address: '{admin}'}}\nlimits: {{syncWait: 5m}}\npublish: {{kubeconfig: {:?}}}\n",
+        "zones: [{{name: fed.example.com}}]\nclusters: [{{name: c1, manifests: c1}}, {{name: c2, manifests: c2}}, \
+         {{name: hub, kubeconfig: {:?}, export: none, voter: false}}]\n\
+         health: {{quorum: local, fall: 1}}\nadmin: {{address: '{admin}'}}\nlimits: {{syncWait: 5m}}\npublish: {{cluster: hub}}\n",
         hub.kubeconfig_for(User::Admin)
     );
     fs::write(directory.join("signpost.yaml"), config)

@@ -134,6 +134,15 @@ nameServers:
     # Public IPv4 and IPv6 addresses of the instance: up to 8. Required if the name is in a zone without a file.
     addresses: [192.0.2.1]
 
+# Entry of `clusters` in or beside which this instance runs. The instance measures round-trip times from there, and
+# writes its votes and ACME challenges there, which needs the permissions of signpost-voter in config/rbac/rbac.yaml.
+# Default: null, which means the cluster with `inCluster: true`. An instance without a voting cluster only counts votes.
+cluster: cluster-2
+
+# Namespace of Signpost's own objects, the same in all clusters: votes, directives, ACME challenges, and the
+# DNSEndpoints and the Lease of `signpost publish`. Default: signpost.
+namespace: signpost
+
 # Clusters of the federation: up to 1024 together with registered ones. At least one is required, unless all
 # zones have the schema static or `clusterSecrets` is set.
 clusters:
@@ -180,7 +189,7 @@ clusters:
     #   annotated: Services with the annotation signpost.dev/export: "true".
     #   serviceExport: Services with a ServiceExport of the same name (Multi-Cluster Services API).
     #   all: all Services.
-    #   none: no Services. The cluster only votes, and its Services are not read.
+    #   none: no Services. The cluster only votes, or is a hub for `publish` or `clusterSecrets`.
     # Zones with the schema mcs always contain the Services with a ServiceExport.
     export: loadBalancer
     # Namespaces that this cluster may export: 1 to 1024, or `all`. Default: null, which means all.
@@ -191,6 +200,7 @@ clusters:
     weight: 100
     # true: this cluster has a vote if the health quorum is majority. Only possible with an API server. All
     # instances need the same value. Default: null, which means true for clusters with an API server.
+    # A hub without an instance needs false, or it raises the majority without ever voting.
     voter: null
 
   # Example of a cluster that is read from its API server.
@@ -362,12 +372,6 @@ health:
   #     Each instance writes its results to its own cluster, and reads those of all other instances from
   #     theirs.
   quorum: majority
-  # Cluster in which this instance runs, and from which it measures round-trip times. With majority, it also votes
-  # for this cluster, whose kubeconfig needs the permissions of signpost-voter in config/rbac/rbac.yaml. Default: null,
-  # which means the cluster with `inCluster: true`. If there is none, this instance only uses the results of others.
-  cluster: null
-  # Only for majority: namespace of the objects with the votes, the same in all clusters. Default: signpost.
-  namespace: signpost
   # Only for majority: name of this instance, unique in its cluster. Default: null, which means the
   # environment variable POD_NAME, else the host name. If POD_UID is set too, the votes are deleted together
   # with the pod.
@@ -453,12 +457,9 @@ state:
   # does not exist, with access for its owner only. Default: null, which means that there are no snapshots.
   directory: null
 
-# Directives of operators, which `signpost drain`, `undrain` and `force-up` write to
-# the API server of each cluster. Directives in manifests are always read.
-directives:
-  # Namespace of the ConfigMaps with the directives, the same in all clusters. Default: that of `health` if its
-  # quorum is majority, else signpost. Without this section, API servers provide directives only with that quorum.
-  namespace: signpost
+# true: directives are read from the API servers, to which `signpost drain` and `force-up` write them. Directives in
+# manifests are always read. Default: null, which means true if the health quorum is majority.
+directives: null
 
 # Clusters that are registered at run time by Secrets with the label signpost.dev/cluster, which may have any
 # value. The Secret's name is the name of the cluster, and its key `kubeconfig` contains the server and
@@ -469,14 +470,8 @@ clusterSecrets:
   # Required. Namespace of the Secrets. config/rbac/registration creates one, with the permission to read its
   # Secrets.
   namespace: signpost-clusters
-  # API server that holds the Secrets: either kubeconfig or `inCluster: true` is required.
-  kubeconfig:
-    # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
-    file: example.kubeconfig
-    # Name of a context in the file. Default: null, which means the file's current-context.
-    context: null
-  # true: API server of the cluster in which this process runs. Default: false.
-  inCluster: false
+  # Required. Entry of `clusters` whose API server holds the Secrets, and whose credentials may read them.
+  cluster: cluster-2
   # true: API servers of registered clusters may have loopback, link-local, multicast or unspecified
   # addresses. Default: false.
   localServers: false
@@ -493,7 +488,8 @@ clusterSecrets:
   weight: 100
 
 # Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges (docs/certificates.md). Only signed
-# changes of TXT records at _acme-challenge.NAME are accepted. All instances need the same keys. Default: null, which
+# changes of TXT records at _acme-challenge.NAME are accepted. All instances need the same keys. Each stores its
+# updates in `cluster`, or in memory if all clusters are read from manifests. Default: null, which
 # means that updates get NOTIMP.
 acme:
   # Required. TSIG keys: 1 to 64. Give each client its own, because a key can delete all values that it has stored.
@@ -505,25 +501,14 @@ acme:
       secretFile: example.tsig
       # Required. Names in the zones: 1 to 256. The key can obtain certificates for them and all names below them.
       suffixes: [shop.fed.my-domain.com]
-  # Cluster in which this instance stores the updates, in the namespace of `directives`. Its kubeconfig needs the
-  # permissions of signpost-voter in config/rbac/rbac.yaml. Default: null, which means `health.cluster`, or else the
-  # cluster with `inCluster: true`. If all clusters are read from manifests, the updates stay in memory.
-  cluster: cluster-2
 
 # Destination of `signpost publish`, which writes the names of all zones as DNSEndpoint objects for ExternalDNS
 # (docs/providers.md). `signpost serve` ignores this section. With it, `signpost diagnose` checks the provider's name
 # servers instead of the listeners and the delegation. A change of the API server or the namespace needs a restart.
 publish:
-  # API server that holds the objects: either kubeconfig or `inCluster: true` is required.
-  kubeconfig:
-    # Path of the kubeconfig. Default: null, which means the one that kubectl uses; `context` is then required.
-    file: example.kubeconfig
-    # Name of a context in the file. Default: null, which means the file's current-context.
-    context: null
-  # true: API server of the cluster in which this process runs. Default: false.
-  inCluster: false
-  # Namespace of the objects, and of the Lease that elects their writer. Default: signpost.
-  namespace: signpost
+  # Required. Entry of `clusters` whose API server holds the objects. Its credentials need the permissions of
+  # config/rbac/publish. They need no others if the entry has `export: none` and `voter: false`.
+  cluster: cluster-2
   # Rule by which the provider chooses among the clusters. Default: plain.
   #   plain: all addresses in one record set. Every provider accepts it.
   #   route53-weighted: one set per cluster, with its weight after load.

@@ -87,6 +87,10 @@ pub async fn diagnose_cluster(
             return findings;
         }
     }
+    // The entry of a hub only holds credentials. It may lead to the same API server as another entry.
+    if !cluster.is_watched() {
+        return findings;
+    }
     findings.push(match api.cluster_uid().await {
         Ok(uid) => check_uid(uid),
         Err(error) => Finding::warned(format!(

@@ -9,6 +9,6 @@ config:
       kubeconfig: /etc/signpost-kubeconfigs/berlin.kubeconfig
     - name: oregon
       kubeconfig: /etc/signpost-kubeconfigs/oregon.kubeconfig
-  directives: {}
+  directives: true
   publish:
     routing: plain

@@ -70,7 +70,7 @@ impl ConfigOrigin {
         match self {
             ConfigOrigin::File(path) => load(path),
             ConfigOrigin::Publish(path) => load_with(path, |at| {
-                let message = "`signpost publish` needs this section, with the API server for the DNSEndpoint objects";
+                let message = "`signpost publish` needs this section, with the cluster for the DNSEndpoint objects";
                 at.key("publish").report_if(!at.key("publish").is_set(), message);
                 Config::read(at).for_publishing()
             }),

@@ -16,8 +16,6 @@ use super::*;
 const OTHER_FORMS: &str = "
 zones: [{name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
 clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
-clusterSecrets: {kubeconfig: a}
-publish: {kubeconfig: a}
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}
 ";

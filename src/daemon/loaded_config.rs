@@ -39,7 +39,6 @@ impl LoadedConfig {
         let mut config = origin.load().map_err(DaemonError::Config)?;
         complete(&mut config);
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
-        let sources = sources.chain(config.cluster_secrets.iter().map(|secrets| &secrets.source));
         config.kubeconfig_digests = digest_kubeconfigs(sources);
         let zones: Result<Vec<ZoneData>, ZoneFileError> =
             config.zones.iter().map(|zone| zone_data(&config, zone)).collect();

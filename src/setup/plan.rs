@@ -248,7 +248,8 @@ impl Plan {
                 None => self.record.file_text(format),
             };
             if matches!(format, Format::Configuration) && !text.lines().any(|line| line.starts_with("publish:")) {
-                text += &self.record.publish_section();
+                let hub = self.record.publish.clone();
+                text = self.edit_clusters(&path, format, text, hub.as_slice(), true) + &self.record.publish_section();
             }
             self.last_files.extend(FileChange::new(path, Some(text))?);
         }

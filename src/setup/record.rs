@@ -12,7 +12,7 @@ use signpost_core::model::{HostName, Label};
 use signpost_core::names::Name;
 use signpost_core::settings::NameServer;
 
-use super::accounts::NAMESPACE;
+use super::accounts::{Account, NAMESPACE};
 use super::{Cluster, ContextChoice, Selection};
 
 /// Directory of the kubeconfigs and the record, beside the configuration file.
@@ -137,21 +137,22 @@ impl Record {
     }
 
     pub fn file_text(&self, format: Format) -> String {
-        let clusters: String = self.clusters.iter().map(|cluster| cluster.entry(format)).collect();
+        let clusters: String =
+            self.hub(format).into_iter().chain(&self.clusters).map(|cluster| cluster.entry(format)).collect();
         let [zones, name_servers] =
             [self.zone_section(format), self.name_server_section()].map(|text| format.indent(&text));
         match format {
             Format::Configuration => format!(
                 "# Written by `signpost init`. config/reference.yaml explains all keys. After an edit, run `signpost reload`.\n\
                  {zones}{name_servers}\
-                 # The tokens in these kubeconfigs may only read, and do not expire.\n\
+                 # The tokens in these kubeconfigs do not expire. Those of exporting clusters may only read.\n\
                  clusters:\n{clusters}\
                  # Real clients need port 53. Pods need a second listener with `view: {{internal: CLUSTER}}`.\n\
                  listeners:\n  - addresses: [\"127.0.0.1:8053\"]\n\
                  # Probes: a load balancer that stops accepting connections is omitted from the answers.\n\
                  health: {{quorum: local}}\n\
-                 # `signpost drain` stores its orders in this namespace of the cluster.\n\
-                 directives: {{namespace: {NAMESPACE}}}\n\
+                 # `signpost drain` stores its orders in the namespace {NAMESPACE} of the cluster.\n\
+                 directives: true\n\
                  # Snapshots, from which Signpost answers after a restart while an API server is down.\n\
                  state: {{directory: {STATE}}}\n{}",
                 self.publish_section()
@@ -161,16 +162,21 @@ impl Record {
                  # The accounts exist already.\n\
                  rbac: {{create: false}}\n\
                  config:\n{zones}{name_servers}  clusters:\n{clusters}  \
-                 health: {{quorum: local}}\n  directives: {{namespace: {NAMESPACE}}}\n"
+                 health: {{quorum: local}}\n  directives: true\n"
             ),
         }
     }
 
+    /// Returns the entry of `clusters` that `publish` names. The chart adds its own, with the account of its Pods.
+    fn hub(&self, format: Format) -> Option<&RecordedCluster> {
+        self.publish.as_ref().filter(|_| matches!(format, Format::Configuration))
+    }
+
     /// Returns the section `publish` of the configuration, or nothing.
     pub fn publish_section(&self) -> String {
-        let comment = "# API server to which `signpost publish` writes the names for ExternalDNS.";
-        let section = |file| format!("{comment}\npublish: {{kubeconfig: {CREDENTIALS}/{file}}}\n");
-        self.publish.as_ref().map(RecordedCluster::kubeconfig).map(section).unwrap_or_default()
+        let comment = "# Cluster to which `signpost publish` writes the names for ExternalDNS.";
+        let section = |hub: &RecordedCluster| format!("{comment}\npublish: {{cluster: {}}}\n", hub.choice.name);
+        self.publish.as_ref().map(section).unwrap_or_default()
     }
 
     fn zone_section(&self, format: Format) -> String {
@@ -230,6 +236,10 @@ impl RecordedCluster {
         format!("{}.kubeconfig", self.choice.name)
     }
 
+    fn is_hub(&self) -> bool {
+        self.choice.name.as_str() == Account::SignpostPublish.name()
+    }
+
     /// Returns the cluster's lines in the list `clusters`.
     pub fn entry(&self, format: Format) -> String {
         let directory = match format {
@@ -238,6 +248,7 @@ impl RecordedCluster {
         };
         let mut entry =
             format!("  - name: {}\n    kubeconfig: {directory}/{}\n", scalar(&self.choice.name), self.kubeconfig());
+        entry.extend(self.is_hub().then_some("    export: none\n    voter: false\n"));
         entry.extend(self.region.iter().map(|region| format!("    region: {}\n", scalar(region))));
         if !self.availability_zones.is_empty() {
             entry += &format!("    availabilityZones: {}\n", list(&self.availability_zones));
@@ -278,14 +289,15 @@ impl Format {
             return Some(text.to_owned());
         }
         let edited = if is_wanted {
-            names.push(name);
+            // The order is that of `Record::file_text`, so that a removal recognises an unedited file.
+            names.insert(if cluster.is_hub() { 0 } else { names.len() }, name);
             let (head, inside) = (self.indent("clusters:\n"), self.indent("  \n").replace('\n', ""));
             let mut lines: Vec<String> = text.lines().map(|line| format!("{line}\n")).collect();
             let start = lines.iter().position(|line| *line == head)?;
             let is_content = |line: &String| !line.trim().is_empty() && !line.trim().starts_with('#');
             let block = lines.iter().enumerate().skip(start + 1).filter(|(_, line)| is_content(line));
             let last = block.take_while(|(_, line)| line.starts_with(&inside)).last().map_or(start, |(at, _)| at);
-            lines.insert(last + 1, entry);
+            lines.insert(1 + if cluster.is_hub() { start } else { last }, entry);
             lines.concat()
         } else {
             names.retain(|other| *other != name);
@@ -375,6 +387,16 @@ mod tests {
             let config = crate::config::load(&path).unwrap_or_else(|errors| panic!("{errors}\n{text}"));
             assert_eq!(config.name_servers[0].name.to_string(), "ns1.fed.example.com.");
         }
+    }
+
+    #[test]
+    fn a_hub_can_be_added_later() {
+        let (format, hub) = (Format::Configuration, cluster("signpost-publish"));
+        let before = Record { clusters: vec![cluster("a")], ..record("fed.example.com", &[], &[]) };
+        let edited = format.edit(&before.file_text(format), &hub, true).unwrap();
+        assert!(edited.contains("signpost-publish.kubeconfig\n    export: none\n    voter: false\n"), "{edited}");
+        let after = Record { publish: Some(hub), ..before };
+        assert_eq!(edited + &after.publish_section(), after.file_text(format));
     }
 
     #[test]

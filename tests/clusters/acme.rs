@@ -44,7 +44,7 @@ impl Federation {
                 self.sandbox.path(name).display()
             )
         };
-        setup.sections = format!("acme: {{cluster: cluster-{}, keys: [{}]}}\n", own + 1, KEYS.map(key).join(", "));
+        setup.sections = format!("cluster: cluster-{}\nacme: {{keys: [{}]}}\n", own + 1, KEYS.map(key).join(", "));
         let external = format!("{}:53", SERVERS[own]).parse().expect("an address");
         let ports = Ports { external, internal: loopback(5_300 + own as u16), admin: loopback(5_310 + own as u16) };
         let instance = Signpost::spawn(&setup, ports, Some(&self.sandbox.namespace));

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 /// Deadline for each condition, long enough for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(60);
-const DIRECTIVES: &str = "directives: {namespace: signpost}\n";
+const DIRECTIVES: &str = "directives: true\n";
 
 static CLUSTERS: SharedFixture<[Cluster; 2]> =
     SharedFixture::new(|| ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None)));
@@ -183,7 +183,7 @@ fn without_a_server_the_cluster_is_identified_by_other_means() {
 #[ignore = "needs the test bed: run `make test`"]
 fn swapped_kubeconfigs_get_no_votes_and_are_diagnosed() {
     let test = TestClusters::new();
-    let health = |replica: &str| format!("health: {{quorum: majority, cluster: cluster-1, replica: {replica}}}\n");
+    let health = |replica: &str| format!("cluster: cluster-1\nhealth: {{quorum: majority, replica: {replica}}}\n");
     let state = test.state_section();
     let right = Signpost::start(&test.setup([0, 1], User::Voter, &(health("right") + &state)));
     test.wait_for_snapshots();

@@ -291,7 +291,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     cluster.write_account_kubeconfig(&voter, &["--account=signpost-voter"]);
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(voter)]);
     setup.sections =
-        "health: {quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}\n".to_owned();
+        "cluster: cluster-1\nhealth: {quorum: majority, replica: one, allowSingleVoter: true}\n".to_owned();
     let signpost = Signpost::start(&setup);
     wait_for("its own vote report, read back", DEADLINE, || {
         let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|e| e.to_string())?;

@@ -126,7 +126,8 @@ fn invalid_input_causes_an_error_and_a_metric_and_no_change() {
     publish_hosts("www.example.com");
     let config = format!(
         "zones: [{{name: example.com, schema: hosts, claims: [{{suffix: example.com, namespaces: all}}]}}]\n\
-         clusters: [{{name: berlin, manifests: berlin}}]\nadmin: {{address: '{admin}'}}\npublish: {{kubeconfig: {}}}\n",
+         clusters: [{{name: berlin, manifests: berlin}}, {{name: hub, kubeconfig: {}, export: none, voter: false}}]\n\
+         admin: {{address: '{admin}'}}\npublish: {{cluster: hub}}\n",
         hub.kubeconfig_for(User::Admin).display()
     );
     write("signpost.yaml", &config);

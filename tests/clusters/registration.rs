@@ -105,11 +105,10 @@ fn setup(central: &Cluster, state: &Path) -> Setup {
     Setup {
         sync_wait: Duration::from_secs(10),
         sections: format!(
-            "clusterSecrets: {{namespace: {NAMESPACE}, kubeconfig: {{file: '{}'}}, localServers: true, \
+            "clusterSecrets: {{namespace: {NAMESPACE}, cluster: cluster-1, localServers: true, \
              namespaces: [shop], globalIngressCidrs: all}}\n\
              state: {{directory: '{}'}}\n\
-             directives: {{namespace: signpost}}\n",
-            kubeconfig.display(),
+             directives: true\n",
             state.display()
         ),
         ..Setup::new(vec![MemberSource::Kubeconfig(kubeconfig)])

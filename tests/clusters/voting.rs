@@ -192,7 +192,7 @@ fn manual_writes_per_minute() {
                 let kubeconfig = cluster.kubeconfig_through_as(tunnel.address, User::Voter);
                 let manifests = MemberSource::Manifests(directory.path().to_owned());
                 let mut setup = Setup::new(vec![MemberSource::Kubeconfig(kubeconfig), manifests]);
-                setup.sections = format!("health: {{quorum: majority, cluster: cluster-1, replica: w{n}}}\n");
+                setup.sections = format!("cluster: cluster-1\nhealth: {{quorum: majority, replica: w{n}}}\n");
                 TestInstance::start(namespace, vec![tunnel], setup)
             })
             .collect();

@@ -59,6 +59,11 @@ fn dry_run(zone: &str, sections: &str, members: &[Member<'_>]) -> Vec<String> {
         "override.zone",
         "$TTL 60\n@ SOA ns host 1 3600 600 86400 5\n@ NS ns\nns A 192.0.2.1\nweb.shop A 192.0.2.2\n",
     );
+    // A dry run sends no request to the hub.
+    config += "- {name: hub, kubeconfig: hub, export: none, voter: false}\n";
+    let kubeconfig = "{clusters: [{name: a, cluster: {server: 'http://127.0.0.1:1'}}], users: [{name: a, user: {}}], \
+                      contexts: [{name: a, context: {cluster: a, user: a}}], current-context: a}";
+    write("hub", kubeconfig);
     write("signpost.yaml", &config);
     summarize(
         &publish(&directory.path().join("signpost.yaml"), &["--dry-run"]).unwrap_or_else(|error| panic!("{error}")),
@@ -66,7 +71,7 @@ fn dry_run(zone: &str, sections: &str, members: &[Member<'_>]) -> Vec<String> {
 }
 
 fn with_routing(routing: &str, members: &[Member<'_>]) -> Vec<String> {
-    dry_run("", &format!("publish: {{inCluster: true, routing: {routing}}}"), members)
+    dry_run("", &format!("publish: {{cluster: hub, routing: {routing}}}"), members)
 }
 
 const IP: [&str; 3] = ["ip: 104.16.1.1", "ip: 104.16.2.1", "ip: 104.16.3.1"];

@@ -106,8 +106,8 @@ fn directives_can_be_added_moved_and_removed() {
         let error = test_bed.signpost.run_command(&["drain", "cluster-1"]).expect_err("nothing reads the directive");
         assert!(error.contains(expected), "{error}");
     };
-    refused("the namespace of directives is unknown: set directives.namespace");
-    test_bed.edit("clusters:\n", "directives: {namespace: one}\nclusters:\n");
+    refused("directives are off: set `directives: true`");
+    test_bed.edit("clusters:\n", "directives: true\nnamespace: one\nclusters:\n");
     refused("the running server reads no directives of cluster-1: reload its configuration");
     test_bed.signpost.reload();
     test_bed.expect_addresses(&["104.16.2.1"]);
@@ -116,7 +116,7 @@ fn directives_can_be_added_moved_and_removed() {
     test_bed.signpost.reload();
     test_bed.expect_addresses(&["104.16.1.1"]);
     // No list would remove the known directives any more.
-    test_bed.reload_with("directives: {namespace: two}\n", "");
+    test_bed.reload_with("directives: true\n", "");
     test_bed.expect_addresses(&["104.16.1.1", "104.16.2.1"]);
 }
 

@@ -401,7 +401,7 @@ fn values_end_up_in_the_deployed_objects() {
         serde_saphyr::from_str(&decoded(secret, "signpost.yaml")).expect("YAML")
     };
     // Votes are written to the release's namespace, for which the roles grant permissions.
-    assert_eq!(config("stub", &["--namespace", "dns"])["health"]["namespace"], "dns");
+    assert_eq!(config("stub", &["--namespace", "dns"])["namespace"], "dns");
     assert_eq!(config("stub", &["--namespace", "signpost"])["health"], json!({"quorum": "majority"}));
     // Explicit values override the defaults.
     let given = config(

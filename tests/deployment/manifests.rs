@@ -187,7 +187,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
     // Without a region in the configuration, Signpost must read the nodes.
     setup.clusters[0].region = String::new();
     setup.sections = format!(
-        "health: {{quorum: majority, cluster: cluster-1, replica: one, allowSingleVoter: true}}\nstate: {{directory: '{}'}}\n",
+        "cluster: cluster-1\nhealth: {{quorum: majority, replica: one, allowSingleVoter: true}}\nstate: {{directory: '{}'}}\n",
         folder.path().join("state").display()
     );
     let signpost = Signpost::start(&setup);

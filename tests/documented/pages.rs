@@ -109,7 +109,7 @@ const SETUP: &[Step] = &[
 
 const CERTIFICATES: &[Step] = &[Step::example("acme:", |w, example| {
     let example = example.replace("example.com", "my-federation.my-domain.com");
-    w.write_config_with("acme.yaml", &format!("{}\n  cluster: berlin\n", example.trim_end()))
+    w.write_config_with("acme.yaml", &format!("{}\ncluster: berlin\n", example.trim_end()))
 })];
 
 const DNSSEC: &[Step] = &[
@@ -248,7 +248,7 @@ const DIRECTIVES: &[Step] = &[
 ];
 
 const REGISTERED_CLUSTERS: &[Step] = &[
-    Step::example("clusterSecrets:", |w, example| {
+    Step::example("clusters:", |w, example| {
         // The page creates this kubeconfig next.
         w.machine().run("cp berlin.kubeconfig registration.kubeconfig")?;
         // The API servers of the test have loopback addresses.

@@ -64,10 +64,11 @@ impl ConfigDirectory {
 
 const ZONES: &str = "zones: [{name: a.example, file: z.zone}]";
 const CLUSTERS: &str = "clusters: [{name: c1, manifests: m1}, {name: c2, manifests: m2}]";
+const HUB: &str = "clusters: [{name: c1, manifests: m1}, {name: the-hub, inCluster: true}]";
 const LISTENERS: &str = "listeners: [{addresses: [\"127.0.0.1:53\"]}]";
 
 fn expand(text: &str) -> String {
-    text.replace("@zones", ZONES).replace("@clusters", CLUSTERS).replace("@listeners", LISTENERS)
+    text.replace("@zones", ZONES).replace("@clusters", CLUSTERS).replace("@hub", HUB).replace("@listeners", LISTENERS)
 }
 
 /// Runs all cases and prints the failed ones with their actual result, in the format of the file.
@@ -119,15 +120,25 @@ fn the_key_decides_whether_a_value_is_a_text_or_a_number() {
 
 #[test]
 fn a_section_without_a_value_has_its_defaults() {
-    let load = |value| {
-        ConfigDirectory::new()
-            .config(&expand(&format!("@zones\nhealth:{value}\ndirectives:{value}\n@clusters\nqueryLog:{value}")))
-    };
+    let load =
+        |value| ConfigDirectory::new().config(&expand(&format!("@zones\nhealth:{value}\n@clusters\nqueryLog:{value}")));
     for (value, is_on) in [("", true), (" # comment", true), (" {}", true), (" null", false), (" ~", false)] {
         let config = load(value);
-        let sections =
-            [config.health.is_some(), config.clusters[0].directive_namespace.is_some(), config.query_log.is_some()];
-        assert_eq!(sections, [is_on; 3], "{value:?}");
+        let sections = [config.health.is_some(), config.query_log.is_some()];
+        assert_eq!(sections, [is_on; 2], "{value:?}");
+    }
+}
+
+#[test]
+fn a_hub_without_a_vote_is_not_read_and_does_not_raise_the_majority() {
+    for (voter, voters, is_read) in [("null", 2, true), ("false", 1, false)] {
+        let config = ConfigDirectory::new().config(&expand(&format!(
+            "@zones\nhealth: {{quorum: majority}}\nnamespace: dns\npublish: {{cluster: hub}}\n\
+             clusters: [{{name: a, inCluster: true}}, {{name: hub, kubeconfig: kubeconfig, export: none, voter: {voter}}}]"
+        )));
+        let (hub, publish) = (&config.clusters[1], config.publish.as_ref().unwrap());
+        assert_eq!((config.voters().len(), hub.is_watched()), (voters, is_read));
+        assert_eq!((&publish.source, publish.namespace.as_str()), (&hub.source, "dns"));
     }
 }
 
@@ -272,9 +283,10 @@ clusters:
     weight: 7
   - {name: c2, kubeconfig: {file: kubeconfig, context: two}, export: all}
   - {name: c3, inCluster: true, clientCidrs: [10.3.0.0/16]}
-clusterSecrets: {namespace: regs, kubeconfig: {file: kubeconfig}, localServers: true, export: all, namespaces: [shop, app],
+clusterSecrets: {namespace: regs, cluster: c2, localServers: true, export: all, namespaces: [shop, app],
   ingressCidrs: [10.9.0.0/16], insideIngressCidrs: [10.8.0.0/16], globalIngressCidrs: [], weight: 9}
-directives: {namespace: ops}
+directives: true
+namespace: ops
 listeners:
   - {addresses: [\"0.0.0.0:53\", \"[::]:53\"], view: bySource}
   - {addresses: [\"127.0.0.1:5300\"], view: {internal: c2}}
@@ -348,7 +360,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
 
     let label = |text: &str| Label::parse(text).unwrap();
     let expected = ClusterSecrets {
-        source: ClusterSource::Kubeconfig { file: Some(dir.join("kubeconfig")), context: None },
+        source: c2.source.clone(),
         namespace: label("regs"),
         local_servers: true,
         export: ExportRule::All,

@@ -23,8 +23,8 @@ cluster: ""
 #   limits.lameDuck: 5s for the mode stub, 15s for public.
 #   internalMode of each zone: nearest for the mode stub.
 #   health.quorum: local for the mode publish, else majority.
-#   health.namespace: the namespace of the release.
-#   publish: the API server of this cluster and the namespace of the release, for the mode publish.
+#   namespace: the namespace of the release. Use the same one in all clusters.
+#   publish.cluster: for the mode publish, an added entry signpost-publish of `clusters` with the account of the Pods.
 config:
   # At least one zone and one cluster are required.
   zones: []

@@ -5,8 +5,9 @@
 # of all registered clusters. Signpost has this permission only here, so do not store other Secrets in this namespace.
 # These accounts have it:
 #
-#   signpost-registration  for instances that run outside of this cluster. Use it only in `clusterSecrets`.
-#   signpost-pod           for instances in Pods of this cluster (`clusterSecrets: {inCluster: true}`).
+#   signpost-registration  for instances that run outside of this cluster. Use it in an entry of `clusters` with
+#                          `export: none` and `voter: false`.
+#   signpost-pod           for instances in Pods of this cluster (`inCluster: true`).
 #
 # The accounts signpost and signpost-voter do not have it, because their tokens leave this cluster. Apply
 # ../rbac.yaml first, which creates the other accounts and the namespace signpost.

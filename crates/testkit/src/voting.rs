@@ -193,11 +193,13 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
         let mut setup = Setup::new((1..).zip(clusters.iter().zip(&tunnels)).map(source).collect());
         let quorum = match options.decides_alone {
             true => "local".to_owned(),
-            false => format!("majority, cluster: cluster-{own}, replica: r{own}"),
+            false => format!("majority, replica: r{own}"),
         };
         let (health, state) = (options.health, self.state_directory(own));
-        setup.sections =
-            format!("health: {{quorum: {quorum}, {health}}}\nstate: {{directory: '{}'}}\n", state.display());
+        setup.sections = format!(
+            "cluster: cluster-{own}\nhealth: {{quorum: {quorum}, {health}}}\nstate: {{directory: '{}'}}\n",
+            state.display()
+        );
         (options.configure)(&mut setup);
         TestInstance::start(namespace, tunnels, setup)
     }

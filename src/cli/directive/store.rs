@@ -99,7 +99,7 @@ impl DirectiveStore {
 
 /// Returns the namespace of the directives in the cluster's API server.
 pub fn namespace(cluster: &ClusterConfig) -> Result<&Label, String> {
-    let missing = "the namespace of directives is unknown: set directives.namespace in the configuration";
+    let missing = "directives are off: set `directives: true` in the configuration";
     cluster.directive_namespace.as_ref().ok_or_else(|| missing.to_owned())
 }
 

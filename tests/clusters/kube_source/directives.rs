@@ -19,10 +19,8 @@ fn directives_apply_at_all_instances() {
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {
         publish(cluster, "steered", "cart", ingress);
     }
-    let setup = || Setup {
-        sections: "directives: {namespace: signpost}\n".to_owned(),
-        ..Setup::new(clusters.iter().map(direct).collect())
-    };
+    let setup =
+        || Setup { sections: "directives: true\n".to_owned(), ..Setup::new(clusters.iter().map(direct).collect()) };
     let mut instances = [Signpost::start(&setup()), Signpost::start(&setup()), Signpost::start(&setup())];
     let name = format!("cart.steered.{ZONE}");
     let expect_everywhere = |instances: &[Signpost], what: &str, expected: &[&str]| {

@@ -132,9 +132,10 @@ impl Provider {
         let config = format!(
             "zones:\n- {{name: example.com, schema: hosts, claims: [{{suffix: example.com, namespaces: all}}]}}\n\
              - {{name: fed.example.com}}\n\
-             clusters: [{{name: berlin, kubeconfig: {berlin:?}}}, {{name: oregon, kubeconfig: {oregon:?}}}]\n\
-             publish: {{kubeconfig: ../hub.kubeconfig}}\nadmin: {{address: '127.0.0.1:{admin_port}'}}\n\
-             health: {{quorum: local}}\ndirectives:\nresolvers: ['127.0.0.1:53']\nlimits: {{syncWait: 5s}}\n"
+             clusters: [{{name: berlin, kubeconfig: {berlin:?}}}, {{name: oregon, kubeconfig: {oregon:?}}}, \
+             {{name: hub, kubeconfig: ../hub.kubeconfig, export: none, voter: false}}]\n\
+             publish: {{cluster: hub}}\nadmin: {{address: '127.0.0.1:{admin_port}'}}\n\
+             health: {{quorum: local}}\ndirectives: true\nresolvers: ['127.0.0.1:53']\nlimits: {{syncWait: 5s}}\n"
         );
         fs::create_dir(&directory)
             .and_then(|()| fs::write(directory.join("signpost.yaml"), config))

@@ -29,7 +29,7 @@ fn start_instance(clusters: &[Cluster], own: usize, site: &NetworkNamespace) -> 
     setup.clusters.iter_mut().for_each(|cluster| cluster.region.clear());
     setup.zone_settings = "  externalMode: ordered\n".to_owned();
     setup.sections = format!(
-        "health: {{quorum: majority, cluster: cluster-{0}, replica: r{0}}}\nlocation: {{latency: {{resolvers: true}}}}\n\
+        "cluster: cluster-{0}\nhealth: {{quorum: majority, replica: r{0}}}\nlocation: {{latency: {{resolvers: true}}}}\n\
          rateLimit: {{mode: 'off'}}\n",
         own + 1
     );

@@ -42,18 +42,26 @@ fn the_configuration_is_valid_and_publishes_to_the_namespace_of_the_release() {
         serde_saphyr::from_str(&decoded(&secret, "signpost.yaml")).expect("YAML")
     };
     let default = config("config.publish=null");
-    assert_eq!(default["publish"], json!({"inCluster": true, "namespace": "dns"}));
+    assert_eq!(default["publish"], json!({"cluster": "signpost-publish"}));
+    assert_eq!(
+        default["clusters"][2],
+        json!({"name": "signpost-publish", "inCluster": true, "export": "none", "voter": false})
+    );
+    assert_eq!(default["namespace"], "dns");
     assert_eq!(default["health"], json!({"quorum": "local"}));
-    let given = config("config.publish.kubeconfig=a,config.publish.namespace=b");
-    assert_eq!(given["publish"], json!({"kubeconfig": "a", "namespace": "b", "routing": "plain"}));
+    let given = config("config.publish.cluster=berlin,config.namespace=b");
+    assert_eq!(given["publish"], json!({"cluster": "berlin", "routing": "plain"}));
+    assert_eq!((&given["namespace"], &given["clusters"][2]), (&json!("b"), &Value::Null));
 
     let directory = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = "{clusters: [{name: a, cluster: {server: 'http://192.0.2.1'}}], users: [{name: a, user: {}}], \
                       contexts: [{name: a, context: {cluster: a, user: a}}], current-context: a}";
-    for cluster in ["berlin", "oregon"] {
+    for cluster in ["berlin", "oregon", "hub"] {
         fs::write(directory.path().join(format!("{cluster}.kubeconfig")), kubeconfig).expect("a writable directory");
     }
     let text = default.to_string().replace("/etc/signpost-kubeconfigs/", "");
+    // The test does not run in a Pod.
+    let text = text.replace(r#""inCluster":true"#, r#""kubeconfig":"hub.kubeconfig""#);
     fs::write(directory.path().join("signpost.yaml"), text).expect("a writable directory");
     let output =
         Command::new(program()).arg("check").current_dir(directory.path()).output().expect("the program starts");

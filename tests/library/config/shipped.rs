@@ -36,19 +36,19 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     };
     let key =
         format!("{{name: cert-manager, secretFile: \"{config}/example.tsig\", suffixes: [shop.fed.my-domain.com]}}");
-    let sections = format!("health: {{quorum: majority}}\nqueryLog: {{}}\nacme: {{cluster: cluster-2, keys: [{key}]}}");
+    let sections = format!("health: {{quorum: majority}}\nqueryLog: {{}}\ncluster: cluster-2\nacme: {{keys: [{key}]}}");
     let (probing, unprobed) = (minimal(&sections), minimal(""));
     assert_eq!(unprobed.query_log, None);
-    let registering = minimal(&format!(
-        "health: {{quorum: majority}}\nclusterSecrets: {{namespace: signpost-clusters, namespaces: [my-namespace], \
-         globalIngressCidrs: [104.196.0.0/14], kubeconfig: {{file: \"{config}/example.kubeconfig\"}}}}"
-    ));
+    let registering = minimal(
+        "health: {quorum: majority}\nclusterSecrets: {namespace: signpost-clusters, namespaces: [my-namespace], \
+         globalIngressCidrs: [104.196.0.0/14], cluster: cluster-2}",
+    );
     assert_eq!((unprobed.health.as_ref(), &reference.health), (None, &probing.health));
     assert_eq!(unprobed.voters(), []);
     let minimal = probing;
     // The locations in reference.yaml are examples; the default is empty.
     let Config { path, location, zones, health, cluster_secrets, name_servers, publish, .. } = reference.clone();
-    assert_eq!(minimal.location, LocationConfig::default());
+    assert_eq!(unprobed.location, LocationConfig::default());
     let [(key, service)] = &zones[0].services.iter().collect::<Vec<_>>()[..] else { panic!("one service") };
     assert_eq!(key.to_string(), "my-namespace/my-service");
     let ZoneConfig { max_answers, external_mode, internal_mode, .. } = minimal.zones[0];

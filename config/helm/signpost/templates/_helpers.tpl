@@ -54,8 +54,12 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- if $own -}}
     {{- fail (printf "config.clusters: in the mode publish, the Pods may not read their own cluster; give %q a kubeconfig" (toString $own)) -}}
   {{- end -}}
-  {{- $publish := merge (default dict $config.publish) (dict "namespace" .Release.Namespace) -}}
-  {{- $_ := set $config "publish" (ternary $publish (merge (dict "inCluster" true) $publish) (hasKey $publish "kubeconfig")) -}}
+  {{- $publish := default dict $config.publish -}}
+  {{- if not $publish.cluster -}}
+    {{- $hub := dict "name" "signpost-publish" "inCluster" true "export" "none" "voter" false -}}
+    {{- $_ := set $config "clusters" (append $config.clusters $hub) -}}
+    {{- $_ := set $config "publish" (set $publish "cluster" $hub.name) -}}
+  {{- end -}}
 {{- else if not (hasKey $config "listeners") -}}
   {{- $view := "external" -}}
   {{- if eq .Values.mode "stub" -}}
@@ -96,11 +100,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- /* Without servers in the clusters, nobody would vote. */ -}}
   {{- $_ := set $config.health "quorum" (ternary "local" "majority" (eq .Values.mode "publish")) -}}
 {{- end -}}
-{{- with $config.health -}}
-  {{- if and (eq (toString .quorum) "majority") (not (hasKey . "namespace")) (ne $.Release.Namespace "signpost") -}}
-    {{- $_ := set . "namespace" $.Release.Namespace -}}
-  {{- end -}}
-{{- end -}}
+{{- $_ := set $config "namespace" (default .Release.Namespace $config.namespace) -}}
 {{- toYaml $config -}}
 {{- end }}
 

@@ -114,7 +114,7 @@ impl HealthMonitor {
             warn!(voters, needed, "too few clusters vote on health, so no failed address can be removed from answers");
         }
         if let QuorumConfig::Majority(MajorityConfig { own_cluster: None, .. }) = &health.quorum {
-            info!("this instance only counts health votes: to let it vote, set health.cluster to its cluster");
+            info!("this instance only counts health votes: to let it vote, set `cluster` to a voting cluster");
         }
     }
 

@@ -367,7 +367,9 @@ const DIRECTIVE: KindSpec = KindSpec {
     selector: KindSelector::Marker(DIRECTIVE_LABEL),
     requirement: Requirement::Directives,
     store: Store::Directives,
-    is_read: |cluster| cluster.directive_namespace.is_some() || !cluster.source.is_api_server(),
+    is_read: |cluster| {
+        (has_services(cluster) && cluster.directive_namespace.is_some()) || !cluster.source.is_api_server()
+    },
 };
 
 const ACME_UPDATES: KindSpec = KindSpec {

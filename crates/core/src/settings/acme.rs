@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 use super::values::{earlier_use, is_not, pod_name, zone_name};
-use super::{ClusterConfig, ClusterNames, ClusterSource, Key, Schema, ZoneConfig};
+use super::{ClusterConfig, Key, Schema, ZoneConfig};
 use crate::model::{ClusterId, Label};
 use crate::names::Name;
 
@@ -54,13 +54,12 @@ impl AcmeKey {
 }
 
 impl AcmeConfig {
-    /// Reads the section `acme`. `voter` is the cluster for which this instance votes.
+    /// Reads the section `acme`. This instance runs in the cluster `own`.
     pub(super) fn read(
         at: &Key<'_>,
         zones: &[ZoneConfig],
         clusters: &[ClusterConfig],
-        names: &ClusterNames<'_>,
-        voter: Option<ClusterId>,
+        own: Option<ClusterId>,
     ) -> AcmeConfig {
         let mut used = HashMap::new();
         let read_key = |at: &Key<'_>| {
@@ -76,16 +75,11 @@ impl AcmeConfig {
         };
         let keys = at.required("keys").list(MAX_ACME_KEYS, "keys").iter().map(read_key).collect();
         at.key("keys").report_if(at.key("keys").is_empty_list(), "at least one key is needed");
-        let with_api = || (0..).map(ClusterId).zip(clusters).filter(|(_, cluster)| cluster.source.is_api_server());
-        let named = at.key("cluster").parse(|name| match names.find(name)? {
-            id if clusters[id.index()].source.is_api_server() => Ok(id),
-            _ => Err(format!("\"{name}\" is read from manifests, but updates are stored in an API server")),
-        });
-        let in_pod = with_api().find(|(_, cluster)| cluster.source == ClusterSource::InCluster).map(|(id, _)| id);
-        let own_cluster = named.or(voter).or(in_pod);
+        let own_cluster = own.filter(|id| clusters[id.index()].can_store_challenges());
         at.report_if(
-            own_cluster.is_none() && !at.key("cluster").is_set() && (with_api().next().is_some() || names.has_secrets),
-            "`cluster` is needed: the cluster in which this instance stores the updates for the other instances",
+            own_cluster.is_none() && clusters.iter().any(|cluster| cluster.source.is_api_server()),
+            "the top-level key `cluster` must name the cluster that stores this instance's updates: one with an API \
+             server that exports Services or votes",
         );
         AcmeConfig { keys, own_cluster }
     }

@@ -104,6 +104,12 @@ impl ClusterConfig {
         }
     }
 
+    /// Reports whether all instances read ACME challenges from this cluster. Nothing is read from a cluster that neither
+    /// exports nor votes, so that the account for a hub needs only the permissions of `publish` or `clusterSecrets`.
+    pub(super) fn can_store_challenges(&self) -> bool {
+        self.source.is_api_server() && (self.export != ExportRule::Nothing || self.vote_namespace.is_some())
+    }
+
     /// Reports whether ServiceExports of this cluster have an effect.
     pub fn uses_service_exports(&self) -> bool {
         self.mcs || self.export == ExportRule::ServiceExport
@@ -121,7 +127,7 @@ pub enum ExportRule {
     /// Services with a ServiceExport of the same name (MCS API).
     ServiceExport,
     All,
-    /// Empty selection: the cluster only votes, and its Services are not read.
+    /// Empty selection: the cluster only votes or is a hub, and its Services are not read.
     Nothing,
 }
 
@@ -181,7 +187,26 @@ pub(super) struct ClusterNames<'a> {
     pub has_client_cidrs: bool,
 }
 
-impl ClusterNames<'_> {
+impl<'a> ClusterNames<'a> {
+    /// Collects the names in the entries of `clusters`.
+    pub fn new(entries: &[Key<'a>], has_secrets: bool) -> ClusterNames<'a> {
+        let has_cidrs = |at: &Key<'_>| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list());
+        ClusterNames {
+            configured: entries.iter().map(|at| at.key("name").text().unwrap_or_default()).collect(),
+            has_secrets,
+            has_client_cidrs: entries.iter().any(has_cidrs),
+        }
+    }
+
+    /// Reads the name of one of `clusters`, and returns the access to its API server, or a placeholder after an error.
+    pub fn read_api(&self, at: &Key<'_>, clusters: &[ClusterConfig]) -> ClusterSource {
+        let source = at.parse(|name| match &clusters[self.find(name)?.index()].source {
+            source if source.is_api_server() => Ok(source.clone()),
+            _ => Err(format!("{} is read from manifests, but an API server is needed", quoted(name))),
+        });
+        source.unwrap_or(ClusterSource::InCluster)
+    }
+
     /// Returns the id of the configured cluster with this name.
     pub fn find(&self, name: &str) -> Result<ClusterId, String> {
         let found = (0..).map(ClusterId).zip(&self.configured).find(|(_, known)| **known == name);

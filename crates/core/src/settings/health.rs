@@ -3,8 +3,8 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use super::values::{default_label, pod_name};
-use super::{ClusterConfig, ClusterNames, ClusterSource, Key};
+use super::values::pod_name;
+use super::{ClusterConfig, Key};
 use crate::health::{DEFAULT_PROBE_TIMEOUT, MAX_DEFAULT_INTERVAL, Probe, ProbeRules, ProbeThresholds};
 use crate::model::probe_spec::PROBE_INTERVALS;
 use crate::model::{ClusterId, Label};
@@ -21,12 +21,12 @@ pub struct HealthConfig {
 }
 
 impl HealthConfig {
-    /// Reads the section `health`, except for the key `cluster`: see [`HealthConfig::read_own_cluster`].
-    pub(super) fn read(at: &Key<'_>) -> HealthConfig {
+    /// Reads the section `health`. `namespace` holds the votes.
+    pub(super) fn read(at: &Key<'_>, namespace: &Label) -> HealthConfig {
         let is_majority = at.key("quorum").word(&[("local", false), ("majority", true)]) == Some(true);
         let majority = MajorityConfig {
             own_cluster: None,
-            namespace: at.key("namespace").parse(Label::parse).unwrap_or_else(default_label),
+            namespace: namespace.clone(),
             replica: at.key("replica").parse(pod_name),
             allow_single_voter: at.key("allowSingleVoter").flag().unwrap_or(false),
         };
@@ -43,37 +43,15 @@ impl HealthConfig {
         }
     }
 
-    /// Reads `health.cluster`, the cluster for which this instance votes; by default the one in which it runs. Reports an
-    /// error if the named cluster is not a voter, or if no cluster is. Returns the named cluster.
-    pub(super) fn read_own_cluster(
-        &mut self,
-        at: &Key<'_>,
-        clusters: &[ClusterConfig],
-        names: &ClusterNames<'_>,
-    ) -> Option<ClusterId> {
-        let named = at.key("cluster").parse(|name| names.find(name));
-        let QuorumConfig::Majority(majority) = &mut self.quorum else { return named };
+    /// Lets this instance vote for `own`, the cluster in which it runs, if that is a voter. Reports an error if no cluster is.
+    pub(super) fn set_own_cluster(&mut self, at: &Key<'_>, clusters: &[ClusterConfig], own: Option<ClusterId>) {
+        let QuorumConfig::Majority(majority) = &mut self.quorum else { return };
         let is_voter = |cluster: &ClusterConfig| cluster.vote_namespace.is_some();
         at.key("quorum").report_if(
             !clusters.iter().any(is_voter),
             "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
         );
-        if let Some(own) = named.map(|id| &clusters[id.index()]).filter(|own| !is_voter(own)) {
-            let reason = "it is read from manifests, or has `voter: false`";
-            at.key("cluster").report(format!("\"{}\" is not a voter: {reason}", own.name));
-        }
-        let mut numbered = (0..).map(ClusterId).zip(clusters);
-        let local = numbered.find(|(_, cluster)| cluster.source == ClusterSource::InCluster && is_voter(cluster));
-        majority.own_cluster = named.or(local.map(|(id, _)| id));
-        named
-    }
-
-    /// Returns the cluster for which this instance votes.
-    pub(super) fn own_cluster(&self) -> Option<ClusterId> {
-        match &self.quorum {
-            QuorumConfig::Local => None,
-            QuorumConfig::Majority(majority) => majority.own_cluster,
-        }
+        majority.own_cluster = own.filter(|id| is_voter(&clusters[id.index()]));
     }
 
     /// Returns the namespace of the Leases and ConfigMaps that hold health votes, or `None` if no cluster votes.

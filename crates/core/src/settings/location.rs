@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 
 use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
-use super::{ClusterConfig, ClusterSource, Config, Key, PathKind};
+use super::{ClusterConfig, Config, Key, PathKind};
 use crate::location::{self, ClusterSite, Coordinates, GeoLocation, RegionDistances};
 use crate::model::{AvailabilityZone, ClusterId, Region};
 
@@ -109,10 +109,9 @@ impl Default for LatencyConfig {
 }
 
 impl LatencyConfig {
-    /// Reads the section `location.latency`. `named` is the value of `health.cluster`.
-    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], named: Option<ClusterId>) -> LatencyConfig {
-        let local = (0..).map(ClusterId).zip(clusters).find(|(_, cluster)| cluster.source == ClusterSource::InCluster);
-        let (own_cluster, resolvers) = (named.or(local.map(|(id, _)| id)), at.key("resolvers").flag() == Some(true));
+    /// Reads the section `location.latency`. This instance runs in `own_cluster`.
+    pub(super) fn read(at: &Key<'_>, own_cluster: Option<ClusterId>) -> LatencyConfig {
+        let resolvers = at.key("resolvers").flag() == Some(true);
         at.key("resolvers").report_if(
             resolvers && own_cluster.is_none(),
             "needs the cluster in which this instance runs: name it in `cluster`, or give it `inCluster: true`",

@@ -254,37 +254,38 @@ fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
 impl Config {
     /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
     pub fn read(at: &Key<'_>) -> Config {
-        let mut health = at.section("health").map(|at| HealthConfig::read(&at));
+        let namespace = at.key("namespace").parse(Label::parse).unwrap_or_else(default_label);
+        let mut health = at.section("health").map(|at| HealthConfig::read(&at, &namespace));
         let votes = health.as_ref().and_then(HealthConfig::vote_namespace).cloned();
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
         let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref());
-        let mut cluster_secrets = at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at));
-        let names = ClusterNames {
-            configured: entries.iter().map(|at| at.key("name").text().unwrap_or_default()).collect(),
-            has_secrets: cluster_secrets.is_some(),
-            has_client_cidrs: entries
-                .iter()
-                .any(|at| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list())),
-        };
-        let named = health.as_mut().and_then(|health| health.read_own_cluster(&at.key("health"), &clusters, &names));
-        let latency = LatencyConfig::read(&at.key("location").key("latency"), &clusters, named);
+        let names = ClusterNames::new(&entries, at.key("clusterSecrets").is_set());
+        let mut cluster_secrets =
+            at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at, &clusters, &names));
+        let of_pod = (0..)
+            .map(ClusterId)
+            .zip(&clusters)
+            .find(|(_, cluster)| cluster.source == ClusterSource::InCluster)
+            .map(|(id, _)| id);
+        let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod);
+        if let Some(health) = &mut health {
+            health.set_own_cluster(&at.key("health"), &clusters, own);
+        }
+        let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
-        let voter = health.as_ref().and_then(HealthConfig::own_cluster);
-        let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, &names, voter));
+        let publish = at.key("publish").if_set().map(|at| PublishConfig::read(&at, &clusters, &names, &namespace));
+        let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own));
         zones
             .iter_mut()
             .for_each(|zone| zone.accepts_updates = acme.as_ref().is_some_and(|acme| acme.covers(&zone.name)));
 
         // These settings determine which kinds of objects are read from each cluster.
-        let directives = at
-            .section("directives")
-            .and_then(|at| at.key("namespace").parse(Label::parse).or(votes.clone()).or_else(|| Some(default_label())));
-        let directives = directives.or(votes);
+        let directives = at.key("directives").flag().unwrap_or(votes.is_some()).then(|| namespace.clone());
         let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
         for cluster in &mut clusters {
             (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
-            cluster.acme = acme.as_ref().filter(|_| cluster.source.is_api_server()).map(|acme| AcmeStorage {
-                namespace: directives.clone().unwrap_or_else(default_label),
+            cluster.acme = acme.as_ref().filter(|_| cluster.can_store_challenges()).map(|acme| AcmeStorage {
+                namespace: namespace.clone(),
                 names: acme.keys.iter().map(AcmeKey::config_map_name).collect(),
             });
         }
@@ -292,10 +293,7 @@ impl Config {
             (secrets.directive_namespace, secrets.mcs, secrets.hosts) = (directives, mcs, hosts);
         }
 
-        let mut sources =
-            clusters.iter().map(|cluster| &cluster.source).chain(cluster_secrets.iter().map(|s| &s.source));
-        let in_pod = sources.any(|source| *source == ClusterSource::InCluster);
-        let listeners = Listeners::read(&at.key("listeners"), &names, in_pod);
+        let listeners = Listeners::read(&at.key("listeners"), &names, of_pod.is_some());
         let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
         let state = at.key("state");
         let config = Config {
@@ -320,7 +318,7 @@ impl Config {
             cluster_secrets,
             control_plane: at.key("federate").key("address").parse(socket_address),
             acme,
-            publish: at.key("publish").if_set().map(|at| PublishConfig::read(&at)),
+            publish,
             is_publishing: false,
             kubeconfig_digests: KubeconfigDigests::new(),
         };

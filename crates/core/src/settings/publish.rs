@@ -1,7 +1,6 @@
 //! Settings of `signpost publish`, which writes the names as DNSEndpoint objects for ExternalDNS.
 
-use super::values::default_label;
-use super::{BalancerNameMode, ClusterSource, Config, Key};
+use super::{BalancerNameMode, ClusterConfig, ClusterNames, ClusterSource, Config, Key};
 use crate::model::Label;
 
 /// Destination and form of the DNSEndpoint objects.
@@ -26,12 +25,17 @@ pub enum ProviderRouting {
 }
 
 impl PublishConfig {
-    pub(super) fn read(at: &Key<'_>) -> PublishConfig {
+    pub(super) fn read(
+        at: &Key<'_>,
+        clusters: &[ClusterConfig],
+        names: &ClusterNames<'_>,
+        namespace: &Label,
+    ) -> PublishConfig {
         use ProviderRouting::{Plain, Route53Latency, Route53Weighted};
         let modes = [("plain", Plain), ("route53-weighted", Route53Weighted), ("route53-latency", Route53Latency)];
         PublishConfig {
-            source: ClusterSource::read_api(at).unwrap_or(ClusterSource::InCluster),
-            namespace: at.key("namespace").parse(Label::parse).unwrap_or_else(default_label),
+            source: names.read_api(&at.required("cluster"), clusters),
+            namespace: namespace.clone(),
             routing: at.key("routing").word(&modes).unwrap_or_default(),
         }
     }

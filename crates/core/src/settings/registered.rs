@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::cluster::read_weight;
+use super::cluster::{ClusterNames, read_weight};
 use super::values::default_label;
 use super::{ClusterConfig, ClusterSource, Config, ExportRule, IngressRanges, Key, MAX_CLUSTERS, Namespaces};
 use crate::model::{Label, Region};
@@ -70,10 +70,10 @@ pub enum RegistrationConflict {
 
 impl ClusterSecrets {
     /// Reads the section `clusterSecrets`.
-    pub(super) fn read(at: &Key<'_>) -> ClusterSecrets {
+    pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], names: &ClusterNames<'_>) -> ClusterSecrets {
         let secrets = ClusterSecrets {
             namespace: at.required("namespace").parse(Label::parse).unwrap_or_else(default_label),
-            source: ClusterSource::read_api(at).unwrap_or(ClusterSource::InCluster),
+            source: names.read_api(&at.required("cluster"), clusters),
             local_servers: at.key("localServers").flag().unwrap_or(false),
             ingress: IngressRanges::read(at),
             export: ExportRule::read(&at.key("export")),
