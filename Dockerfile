@@ -12,7 +12,7 @@ LABEL org.opencontainers.image.title="signpost" \
       org.opencontainers.image.description="Authoritative DNS server for federations of Kubernetes clusters" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="0.1.0"
-# A numeric user, as in config/deploy. Kubernetes requires a number for runAsNonRoot.
+# A numeric user, as in the chart. Kubernetes requires a number for runAsNonRoot.
 USER 65532:65532
 # Ports for DNS (8053) and the admin address (8055). Ports above 1023 need no capability.
 EXPOSE 8053/udp 8053/tcp 8055/tcp

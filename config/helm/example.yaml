@@ -1,4 +1,4 @@
-# Example values of the chart, equivalent to config/deploy/stub. Copy this file and edit it. In the mode public,
+# Example values of the chart. Copy this file and edit it. In the mode public,
 # the instances serve the Internet instead of this cluster.
 mode: stub
 config:

@@ -10,8 +10,7 @@
 # namespace signpost, so do not store others there. The configuration of Signpost is a Secret, which they can neither
 # read nor write. Kubernetes itself restores kube-root-ca.crt.
 #
-# `signpost init` creates these objects too, and `signpost kubeconfig` creates further tokens. Each directory of config/deploy
-# has a copy of config/rbac/rbac.yaml, so that it works on its own.
+# `signpost init` and the Helm chart create these objects too, and `signpost kubeconfig` creates further tokens.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,5 +1,5 @@
-//! Tests of the Helm chart: a real API server accepts it, it matches the Kustomize bases, and invalid values
-//! are rejected with a reason. A linter checks the chart and the bases.
+//! Tests of the Helm chart: a real API server accepts it, its roles match config/rbac, and invalid values
+//! are rejected with a reason. A linter checks the rendered objects.
 
 mod linter;
 mod publish;
@@ -15,11 +15,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 use signpost_testkit::cluster::{Cluster, User, testbed_directory};
-use signpost_testkit::{check_equal, repository, wait_for};
+use signpost_testkit::repository;
 
 /// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(90);
-const MODES: [&str; 2] = ["stub", "public"];
+pub const MODES: [&str; 2] = ["stub", "public"];
 /// Labels that only the chart adds.
 const CHART_LABELS: [&str; 4] =
     ["helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance", "app.kubernetes.io/version"];
@@ -58,38 +58,25 @@ fn try_chart(mode: &str, more: &[&str]) -> Result<String, String> {
     run("helm", &[&fixed, more].concat(), "")
 }
 
-fn chart(mode: &str) -> String {
+pub fn chart(mode: &str) -> String {
     let more = ["--namespace", "signpost", "--set", "namespace.create=true"];
     try_chart(mode, &more).unwrap_or_else(|output| panic!("helm template, {mode}: {output}"))
 }
 
-fn bases(mode: &str) -> String {
-    run("kubectl", &["kustomize", &format!("config/deploy/{mode}")], "")
-        .unwrap_or_else(|output| panic!("kubectl kustomize, {mode}: {output}"))
-}
-
-fn documents(text: &str) -> Vec<Value> {
+pub fn documents(text: &str) -> Vec<Value> {
     let all: Vec<Value> = serde_saphyr::from_multiple(text).unwrap_or_else(|error| panic!("{error}\n{text}"));
     all.into_iter().filter(|document| !document.is_null()).collect()
 }
 
 /// Returns a value of a Secret.
-fn decoded(secret: &Value, key: &str) -> String {
+pub fn decoded(secret: &Value, key: &str) -> String {
     let encoded = secret["data"][key].as_str().unwrap_or_else(|| panic!("the Secret has no {key}"));
-    // Kustomize breaks long lines.
-    let encoded: String = encoded.split_whitespace().collect();
     String::from_utf8(BASE64_STANDARD.decode(encoded).expect("Base64")).expect("UTF-8")
 }
 
-/// Returns the objects by kind and name, without intended differences. These are the chart's labels, and the
-/// mechanism by which a changed configuration replaces the Pods: Kustomize adds a hash to the Secret's
-/// name, Helm adds an annotation to the Pods.
+/// Returns the objects by kind and name, without the chart's labels.
 fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
     let mut objects = documents(text);
-    let hashed = |name: &str| match name.rsplit_once('-') {
-        Some((front, hash)) if name.starts_with("signpost-config-") && hash.len() == 10 => front.to_owned(),
-        _ => name.to_owned(),
-    };
     for object in &mut objects {
         let metadata = object["metadata"].as_object_mut().expect("every object has metadata");
         if let Some(labels) = metadata.get_mut("labels").and_then(Value::as_object_mut) {
@@ -97,19 +84,6 @@ fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
             if labels.is_empty() {
                 metadata.remove("labels");
             }
-        }
-        let name = hashed(object["metadata"]["name"].as_str().expect("every object has a name"));
-        object["metadata"]["name"] = name.into();
-        if object["kind"] == "Secret" {
-            let (config, zone) =
-                (decoded(object, "signpost.yaml"), decoded(object, "my-federation.my-domain.com.zone"));
-            object["data"] = json!({"config": serde_saphyr::from_str::<Value>(&config).expect("YAML"), "zone": zone});
-        }
-        if object["kind"] == "Deployment" {
-            let template = &mut object["spec"]["template"];
-            template["metadata"]["annotations"].as_object_mut().expect("annotations").remove("checksum/config");
-            let config = template.pointer_mut("/spec/volumes/0/secret/secretName").expect("the first volume");
-            *config = hashed(config.as_str().expect("a name")).into();
         }
     }
     let named = objects.into_iter().map(|object| {
@@ -119,21 +93,16 @@ fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
     named.collect()
 }
 
-/// The comparison includes the roles, so that the results of `tests/deployment/manifests.rs` apply to the chart, too.
+/// `signpost init` creates the objects of config/rbac.
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
-fn the_chart_matches_the_kustomize_bases() {
+fn the_chart_has_the_accounts_and_roles_of_config_rbac() {
+    let shipped = comparable(include_str!("../../config/rbac/rbac.yaml"));
     for mode in MODES {
-        let (chart, bases) = (comparable(&chart(mode)), comparable(&bases(mode)));
-        let names = |objects: &BTreeMap<(String, String), Value>| objects.keys().cloned().collect::<Vec<_>>();
-        assert_eq!(names(&chart), names(&bases), "{mode}");
-        assert!(chart.len() > 12, "{mode}: {:?}", names(&chart));
-        for (name, object) in &chart {
-            assert_eq!(object, &bases[name], "{mode}: {name:?}; left: the chart, right: config/deploy");
-        }
+        let mut chart = comparable(&chart(mode));
+        chart.retain(|(kind, _), _| kind.contains("Role") || kind == "ServiceAccount" || kind == "Namespace");
+        assert_eq!(chart, shipped, "{mode}");
     }
-    let deployment = |mode| comparable(&chart(mode)).into_iter().find(|((kind, _), _)| kind == "Deployment");
-    assert_ne!(deployment("stub"), deployment("public"), "the comparison must detect differences");
 }
 
 /// Returns the sources that an object's network policy admits to a port.
@@ -155,10 +124,9 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
         let is_wanted = |object: &Value| object["kind"] == "NetworkPolicy" && object["metadata"]["name"] == name;
         documents(text).into_iter().find(is_wanted).unwrap_or_else(|| panic!("no policy {name}"))
     };
-    for text in [bases("stub"), chart("stub")] {
-        assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [from(&["monitoring"])]);
-        assert_eq!(admitted(&policy(&text, "signpost"), "dns-udp"), [Value::Null], "queries come from everywhere");
-    }
+    let text = chart("stub");
+    assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [from(&["monitoring"])]);
+    assert_eq!(admitted(&policy(&text, "signpost"), "dns-udp"), [Value::Null], "queries come from everywhere");
     let configured = |namespace: &str| {
         let value = format!("networkPolicy.monitoringNamespace={namespace}");
         let text = try_chart("stub", &["--set", &value]).unwrap_or_else(|output| panic!("{output}"));
@@ -176,7 +144,7 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn no_shipped_account_may_change_the_configuration() {
-    for (mode, text) in MODES.into_iter().flat_map(|mode| [(mode, bases(mode)), (mode, chart(mode))]) {
+    for (mode, text) in MODES.map(|mode| (mode, chart(mode))) {
         let objects = documents(&text);
         assert!(objects.iter().all(|object| object["kind"] != "ConfigMap"), "{mode}: {text}");
         let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
@@ -230,8 +198,8 @@ fn federation_base() -> String {
     run("kubectl", &["kustomize", "config/federation/api"], "").unwrap_or_else(|output| panic!("{output}"))
 }
 
-/// Returns the objects of the federation by kind and name, without the same intended differences as in
-/// [`comparable`].
+/// Returns the objects of the federation by kind and name, without the chart's labels and the hashes by which a changed
+/// configuration replaces the Pods.
 fn comparable_federation(text: &str) -> BTreeMap<(String, String), Value> {
     let objects = documents(text);
     let mut json = Value::from(objects.clone()).to_string();
@@ -340,11 +308,6 @@ fn helm_lint_accepts_the_chart_and_versions_match() {
     )
     .expect("YAML");
     assert_eq!(chart["appVersion"], env!("CARGO_PKG_VERSION"));
-    for mode in MODES {
-        let file = fs::read_to_string(project_path(&format!("config/deploy/{mode}/kustomization.yaml")))
-            .expect("the file exists");
-        assert!(file.contains(&format!("newTag: {}\n", env!("CARGO_PKG_VERSION"))), "{mode}: {file}");
-    }
 }
 
 #[test]
@@ -437,36 +400,6 @@ fn values_end_up_in_the_deployed_objects() {
     assert_eq!(kinds(&["--set", "rbac.create=false"]), BTreeSet::from(without));
 }
 
-#[test]
-#[ignore = "needs the test bed: run `make test`"]
-fn a_real_api_server_accepts_the_chart_and_creates_pods() {
-    let cluster = Cluster::start("charted");
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let both: Vec<String> = MODES
-        .map(|mode| {
-            let file = folder.path().join(mode);
-            fs::write(&file, chart(mode)).expect("the directory is writable");
-            file.display().to_string()
-        })
-        .to_vec();
-    for file in &both {
-        // The API server validates each field and rejects unknown ones.
-        cluster.kubectl(&["apply", "--server-side", "--validate=strict", "--force-conflicts", "--filename", file]);
-    }
-    let pods = |mode: &str| {
-        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={mode}");
-        let words = ["-n", "signpost", "get", "pods", "--selector", &selector, "-o", "name"];
-        cluster.kubectl(&words).lines().count()
-    };
-    let label = "jsonpath={.metadata.labels.pod-security\\.kubernetes\\.io/enforce}";
-    assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "-o", label]), "restricted");
-    for mode in MODES {
-        wait_for("the Pods", DEADLINE, || check_equal(pods(mode), 2));
-    }
-    let policy = "jsonpath={.spec.externalTrafficPolicy}";
-    assert_eq!(cluster.kubectl(&["-n", "signpost", "get", "service", "signpost-public", "-o", policy]), "Local");
-}
-
 /// Runs the README's commands: installation, an upgrade that replaces the Pods, and complete removal.
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
@@ -506,7 +439,10 @@ fn helm_installs_upgrades_and_removes_the_chart() {
     assert_eq!(generation(), first, "an upgrade without changes must not replace the Pods");
     shell(&format!("helm upgrade signpost {example} --set config.limits.lameDuck=6s"));
     assert_ne!(generation(), first, "a changed configuration must replace the Pods");
-    shell("helm uninstall --namespace signpost outside signpost");
+    shell("helm uninstall --namespace signpost outside");
+    // The first release keeps its objects.
+    cluster.kubectl(&["-n", "signpost", "get", "serviceaccount/signpost-pod", "role/signpost", "service/signpost"]);
+    shell("helm uninstall --namespace signpost signpost");
     let kinds = "deployments,services,roles,rolebindings,serviceaccounts,configmaps,secrets,poddisruptionbudgets,networkpolicies";
     let left = cluster.kubectl(&["-n", "signpost", "get", kinds, "-o", "name"]);
     // Kubernetes creates this ConfigMap in every namespace.

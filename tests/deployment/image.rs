@@ -23,7 +23,7 @@ use signpost_testkit::{check_equal, free_port, loopback, wait_for};
 use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// User ID in the image, as in config/deploy.
+/// User ID in the image, as in the chart.
 const USER: u32 = 65532;
 /// Loopback address that no other test uses, for a name server on port 53.
 const RESOLVER: &str = "127.53.7.11";
@@ -180,7 +180,7 @@ fn the_program_runs_in_an_image_without_other_files() {
     assert!(ended.success(), "{ended}: {}", process.log());
 }
 
-/// Checks the files of the image, and the metadata on which config/deploy relies.
+/// Checks the files of the image, and the metadata on which the chart relies.
 fn check_contents(image: &Image) {
     assert_eq!(image.config["User"], format!("{USER}:{USER}"));
     assert_eq!(image.config["Entrypoint"], json!(["/signpost"]));

@@ -13,23 +13,13 @@ use signpost_testkit::repository;
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get};
 use signpost_testkit::{check_equal, wait_for};
 
+use crate::chart::{MODES, chart, decoded, documents};
+
 /// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(90);
-const VARIANTS: [&str; 2] = ["stub", "public"];
 
 fn root() -> &'static Path {
     repository()
-}
-
-fn variant_path(variant: &str) -> String {
-    root().join("config/deploy").join(variant).display().to_string()
-}
-
-/// Returns all objects of a variant.
-fn rendered(cluster: &Cluster, variant: &str) -> Vec<Value> {
-    let text = cluster.kubectl(&["create", "--dry-run=client", "-o", "json", "-k", &variant_path(variant)]);
-    let documents = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-    documents.map(|document| document.expect("JSON")).collect()
 }
 
 fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
@@ -41,17 +31,17 @@ fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
 
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
-fn a_real_api_server_accepts_the_manifests_and_creates_pods() {
+fn a_real_api_server_accepts_the_chart_and_creates_pods() {
     let cluster = Cluster::start("deployed");
-    for variant in VARIANTS {
-        // Users copy one directory, and nothing around it.
-        let copy = tempfile::tempdir().expect("a temporary directory");
-        let copied = Command::new("cp").args(["-r", &variant_path(variant)]).arg(copy.path()).status();
-        assert!(copied.is_ok_and(|status| status.success()));
-        cluster.kubectl(&["apply", "-k", &copy.path().join(variant).display().to_string()]);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let file = |mode: &str| folder.path().join(mode).display().to_string();
+    for mode in MODES {
+        fs::write(file(mode), chart(mode)).expect("the directory is writable");
+        // The API server validates each field and rejects unknown ones.
+        cluster.kubectl(&["apply", "--server-side", "--validate=strict", "--force-conflicts", "-f", &file(mode)]);
     }
-    let pods = |variant: &str| {
-        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={variant}");
+    let pods = |mode: &str| {
+        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={mode}");
         let words = ["-n", "signpost", "get", "pods", "--selector", &selector, "-o", "json"];
         let list: Value = serde_json::from_str(&cluster.kubectl(&words)).expect("JSON");
         list["items"].as_array().expect("a list").clone()
@@ -59,18 +49,17 @@ fn a_real_api_server_accepts_the_manifests_and_creates_pods() {
     // The namespace enforces the profile `restricted`, so that the API server rejects less hardened Pods.
     let label = "jsonpath={.metadata.labels.pod-security\\.kubernetes\\.io/enforce}";
     assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "-o", label]), "restricted");
-    for variant in VARIANTS {
-        wait_for("the variant's Pods", DEADLINE, || check_equal(pods(variant).len(), 2));
+    for mode in MODES {
+        wait_for("the mode's Pods", DEADLINE, || check_equal(pods(mode).len(), 2));
     }
     let unhardened = "apiVersion: v1\nkind: Pod\nmetadata: {name: unhardened, namespace: signpost}\nspec: {containers: [{name: a, image: a}]}\n";
     let refused = cluster.try_apply(unhardened).expect_err("the Pod violates the profile");
     assert!(refused.contains("violates PodSecurity \"restricted:latest\""), "{refused}");
-    // Applying the manifests again changes nothing, and the objects of the variants select different Pods.
-    for variant in VARIANTS {
-        cluster.kubectl(&["apply", "-k", &variant_path(variant)]);
+    // Applying the manifests again changes nothing, and the objects of the modes select different Pods.
+    for mode in MODES {
         // `kubectl diff` fails if anything differs.
-        assert_eq!(cluster.kubectl(&["diff", "-k", &variant_path(variant)]), "");
-        let objects = rendered(&cluster, variant);
+        assert_eq!(cluster.kubectl(&["diff", "--server-side", "-f", &file(mode)]), "");
+        let objects = documents(&chart(mode));
         let budget = of_kind(&objects, "PodDisruptionBudget");
         let selector = &budget["spec"]["selector"]["matchLabels"];
         for (object, labels) in [
@@ -81,34 +70,10 @@ fn a_real_api_server_accepts_the_manifests_and_creates_pods() {
             assert_eq!(object.pointer(labels), Some(selector), "{}", object["kind"]);
         }
     }
-    // This Secret with the kubeconfigs of other clusters is created as in the README.
-    let file = format!("--from-file=tokyo={}", cluster.kubeconfig().display());
-    cluster.kubectl(&["--namespace", "signpost", "create", "secret", "generic", "signpost-kubeconfigs", &file]);
     let service = cluster.kubectl(&["-n", "signpost", "get", "service", "signpost-public", "-o", "json"]);
     let service: Value = serde_json::from_str(&service).expect("JSON");
     assert_eq!(service["spec"]["externalTrafficPolicy"], "Local");
     assert_eq!(service["spec"]["ports"].as_array().map(Vec::len), Some(2), "UDP and TCP");
-
-    // As in docs/deployment.md, the removal of one variant leaves all objects that other instances use.
-    let instances = |variant: &str| variant_path(variant) + "/instances";
-    let names = |kinds: &str| cluster.kubectl(&["-n", "signpost", "get", kinds, "-o", "name"]);
-    // The configuration is a Secret of the instances.
-    let shared = || {
-        let all = names("serviceaccounts,secrets,roles,rolebindings");
-        all.lines()
-            .filter(|name| !name.starts_with("secret/signpost-config"))
-            .map(|name| name.to_owned() + "\n")
-            .collect::<String>()
-    };
-    let before = shared();
-    assert!(before.contains("serviceaccount/signpost-voter") && before.contains("secret/signpost-kubeconfigs"));
-    cluster.kubectl(&["delete", "-k", &instances("stub")]);
-    assert_eq!(shared(), before);
-    let left = names("deployments,services,poddisruptionbudgets,networkpolicies");
-    assert!(left.lines().count() == 4 && left.lines().all(|name| name.ends_with("/signpost-public")), "{left}");
-    cluster.kubectl(&["delete", "-k", &instances("public")]);
-    cluster.kubectl(&["delete", "--ignore-not-found", "-k", root().join("config/rbac").to_str().expect("UTF-8")]);
-    assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "--ignore-not-found", "-o", "name"]), "");
 }
 
 /// Returns the account's permissions without those of every account: resources or paths, names, verbs.
@@ -144,7 +109,7 @@ const READ_RIGHTS: [&str; 15] = [
 #[ignore = "needs the test bed: run `make test`"]
 fn the_accounts_have_only_the_necessary_permissions() {
     let cluster = Cluster::start("rights");
-    cluster.kubectl(&["apply", "-k", &variant_path("stub")]);
+    cluster.apply(&chart("stub"));
     let reads = READ_RIGHTS;
     let own = ["configmaps [] [] [list watch]", "leases.coordination.k8s.io [] [] [list watch]"];
     let voter =
@@ -273,23 +238,17 @@ fn the_manifests_of_the_federation_are_consistent() {
     }
 }
 
-#[test]
-fn the_copies_in_the_variants_are_equal() {
-    let read = |path: &str| fs::read_to_string(root().join("config").join(path)).expect("the file exists");
-    for variant in VARIANTS {
-        assert!(read(&format!("deploy/{variant}/rbac.yaml")) == read("rbac/rbac.yaml"), "copy rbac.yaml to {variant}");
-    }
-    for file in ["deployment.yaml", "disruption.yaml", "network.yaml"] {
-        let [stub, public] = VARIANTS.map(|variant| read(&format!("deploy/{variant}/instances/{file}")));
-        assert!(stub == public, "make the same change in {file} of both variants");
-    }
-}
-
 /// The shipped configurations must be valid, and their paths and ports must match those of the Pods.
 #[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn the_shipped_configurations_match_the_pods() {
-    for variant in VARIANTS {
-        let config = root().join("config/deploy").join(variant).join("instances/signpost.yaml");
+    for mode in MODES {
+        let (objects, folder) = (documents(&chart(mode)), tempfile::tempdir().expect("a temporary directory"));
+        let secret = of_kind(&objects, "Secret");
+        for file in secret["data"].as_object().expect("files").keys() {
+            fs::write(folder.path().join(file), decoded(secret, file)).expect("the directory is writable");
+        }
+        let config = folder.path().join("signpost.yaml");
         let checked = Command::new(env!("CARGO_BIN_EXE_signpost"))
             .args(["check", "--config"])
             .arg(&config)
@@ -298,14 +257,11 @@ fn the_shipped_configurations_match_the_pods() {
         // Outside of a Pod, the in-cluster credentials are missing. No other problem is allowed.
         let output = String::from_utf8_lossy(&checked.stdout).into_owned() + &String::from_utf8_lossy(&checked.stderr);
         let problems: Vec<&str> = output.lines().filter(|line| line.starts_with("problem: ")).collect();
-        assert!(problems.len() == 1 && problems[0].contains("cluster-1: not in a pod"), "{variant}: {output}");
-        assert!(!output.contains("warning: "), "{variant}: {output}");
+        assert!(problems.len() == 1 && problems[0].contains("cluster-1: not in a pod"), "{mode}: {output}");
+        assert!(!output.contains("warning: "), "{mode}: {output}");
         let config: Value =
             serde_saphyr::from_str(&fs::read_to_string(&config).expect("the file exists")).expect("YAML");
-        let base = root().join("config/deploy").join(variant).join("instances/deployment.yaml");
-        let deployment: Value =
-            serde_saphyr::from_str(&fs::read_to_string(base).expect("the file exists")).expect("YAML");
-        let pod = &deployment["spec"]["template"]["spec"];
+        let pod = &of_kind(&objects, "Deployment")["spec"]["template"]["spec"];
         let container = &pod["containers"][0];
         let ports: BTreeMap<&str, u64> = container["ports"]
             .as_array()

@@ -65,7 +65,7 @@ const ENTRIES: &[Entry] = &[
         file: "Makefile",
         evidence: &["\nimage: static ", "\n\t$(BUILDER) build --target ready --tag $(IMAGE) .\n"],
     },
-    // Helm needs a cluster in which `kubectl apply -k` has not created the same objects.
+    // Helm needs a cluster in which `kubectl apply` has not created the same objects.
     Entry { command: "kubectl create namespace signpost", file: "tests/deployment/chart.rs", evidence: HELM },
     Entry {
         command: "kubectl label namespace signpost pod-security.kubernetes.io/enforce=restricted",
@@ -76,17 +76,6 @@ const ENTRIES: &[Entry] = &[
         command: "helm install signpost config/helm/signpost --namespace signpost --values config/helm/example.yaml",
         file: "tests/deployment/chart.rs",
         evidence: HELM,
-    },
-    // The following pages need the objects that these commands delete.
-    Entry {
-        command: "kubectl delete -k config/deploy/stub/instances",
-        file: "tests/deployment/manifests.rs",
-        evidence: &["\"delete\", \"-k\", &instances(\"stub\")"],
-    },
-    Entry {
-        command: "kubectl delete --ignore-not-found -k config/rbac",
-        file: "tests/deployment/manifests.rs",
-        evidence: &["\"-k\", root().join(\"config/rbac\")"],
     },
     // `make test` runs shorter versions of the following two.
     Entry {

@@ -119,8 +119,11 @@ const DNSSEC: &[Step] = &[
 ];
 
 const DEPLOYMENT: &[Step] = &[
-    Step::command("kubectl apply -k config/deploy/stub")
-        .check_output(|_, output| contains(output, "deployment.apps/signpost created")),
+    Step::command(
+        "helm template signpost config/helm/signpost --namespace signpost --values config/helm/example.yaml \
+         --set namespace.create=true | kubectl apply -f -",
+    )
+    .check_output(|_, output| contains(output, "deployment.apps/signpost created")),
     // The clusters of the test have no nodes, so the Deployment has no running pod.
     Step::command("kubectl --namespace signpost port-forward deployment/signpost 8055")
         .run_as("kubectl --namespace signpost get deployment/signpost --output yaml")

@@ -55,7 +55,7 @@ impl Environment {
     pub fn start() -> Environment {
         let logs = tempfile::tempdir().expect("a temporary directory");
         let (clusters, machine) = thread::scope(|scope| {
-            let machine = scope.spawn(|| Machine::start(repository(), &kubectl()));
+            let machine = scope.spawn(|| Machine::start(repository(), &programs()));
             (Cluster::start_all(&["berlin", "oregon"]), machine.join().expect("a running machine"))
         });
         for (cluster, address) in clusters.iter().zip(INGRESS) {
@@ -78,11 +78,11 @@ impl Environment {
     }
 }
 
-/// Returns the kubectl of the test bed, unless the host has one that the machine sees anyway.
-fn kubectl() -> Vec<PathBuf> {
+/// Returns the programs of the test bed that the machine needs: Helm, and kubectl unless the host has it.
+fn programs() -> Vec<PathBuf> {
     let assets = env::var_os("KUBEBUILDER_ASSETS").map(PathBuf::from);
     let paths = assets.into_iter().chain([testbed_directory()]).map(|directory| directory.join("kubectl"));
-    paths.filter(|path| path.is_file()).take(1).collect()
+    paths.filter(|path| path.is_file()).take(1).chain([testbed_directory().join("helm")]).collect()
 }
 
 /// Makes the API servers reachable from the machine, and writes the kubeconfig of its administrator. The

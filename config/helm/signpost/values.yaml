@@ -1,5 +1,5 @@
 # Only `config` is required. config/helm/example.yaml is a complete example, and
-# values.schema.json contains the valid values. The objects have the same names as those of config/deploy, so
+# values.schema.json contains the valid values. The names of the objects depend only on the mode, so
 # a namespace can contain only one release of each mode.
 
 # Clients of the instances:

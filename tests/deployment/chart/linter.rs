@@ -1,10 +1,10 @@
-//! Findings of kube-score in the chart and in the Kustomize bases.
+//! Findings of kube-score in the charts and in the Kustomize base of the federation.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{MODES, bases, chart, documents, federation_base, federation_chart, run};
+use super::{MODES, chart, documents, federation_base, federation_chart, run};
 
 /// Accepted findings of the linter by kind, check and text. The comments state the reasons.
 const EXCEPTIONS: [(&str, &str, &str); 3] = [
@@ -59,7 +59,6 @@ fn the_linter_finds_only_the_accepted_exceptions() {
         EXCEPTIONS.iter().map(|&(kind, check, text)| (kind.to_owned(), check.to_owned(), text.to_owned())).collect();
     for mode in MODES {
         // Equality also detects exceptions that are not needed.
-        assert_eq!(findings(&bases(mode)), exceptions, "config/deploy/{mode}");
         assert_eq!(findings(&chart(mode)), exceptions, "config/helm/signpost, {mode}");
     }
     // The same exceptions apply to all Deployments and to the StatefulSet of etcd.

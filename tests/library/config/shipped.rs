@@ -120,9 +120,8 @@ fn the_demo_configuration_is_valid() {
 fn the_shipped_zone_files_fit_a_zone_of_any_name() {
     const DEMO_ZONE_FILE: &str = "my-federation.my-domain.com.zone";
     let apex = signpost_core::names::Name::parse("fed.example.net").expect("a name");
-    let deployed = ["stub", "public"].map(|variant| format!("config/deploy/{variant}/instances/{DEMO_ZONE_FILE}"));
     let shipped = ["clusterset.local.zone", "example.com.zone", DEMO_ZONE_FILE].map(|file| format!("zones/{file}"));
-    for file in deployed.iter().chain(&shipped) {
+    for file in &shipped {
         let path = repository().join(file);
         let zone = signpost::config::load_zone(&path, &apex).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(zone.warnings, [], "{file}");

@@ -1,5 +1,5 @@
 {{/*
-Object names do not depend on the release. They are the same as with Kustomize, because the documentation and
+Object names do not depend on the release, because the documentation and
 `signpost kubeconfig` use them.
 */}}
 {{- define "signpost.name" -}}
