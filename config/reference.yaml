@@ -490,8 +490,11 @@ clusterSecrets:
 # Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges (docs/certificates.md). Only signed
 # changes of TXT records at _acme-challenge.NAME are accepted. All instances need the same keys. Each stores its
 # updates in `cluster`, or in memory if all clusters are read from manifests. Default: null, which
-# means that updates get NOTIMP.
+# means that no updates are accepted.
 acme:
+  # Required. Address for the updates, over UDP and TCP. Use a private network, because it has no limits for connections
+  # and responses. A change needs a restart.
+  listen: 127.0.0.1:8054
   # Required. TSIG keys: 1 to 64. Give each client its own, because a key can delete all values that it has stored.
   keys:
     - # Required. Name of the key: letters, digits, hyphens and dots.

@@ -1,12 +1,13 @@
 //! Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges. docs/certificates.md has the rules.
 //!
-//! The thread that receives an update verifies it (`message`), and rejects it at once or queues it. A task then writes the
+//! Updates arrive on an address of their own (`server`). The handler verifies an update (`message`), writes the
 //! signed message to a ConfigMap of this instance's cluster (`storage`), and only then replies. All instances read these
 //! ConfigMaps and verify the messages again, so write access to a cluster does not suffice to obtain a certificate. The
 //! records follow from all updates that have not expired (`log`).
 
 mod log;
 mod message;
+mod server;
 mod storage;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hickory_proto::op::{Message, OpCode, ResponseCode};
+use hickory_proto::rr::RecordType;
+use hickory_proto::rr::rdata::tsig::TsigError;
 use jiff::Timestamp;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::index::ObjectKey;
@@ -22,12 +25,13 @@ use signpost_core::model::{ClusterId, Label, View, ViewRule};
 use signpost_core::table::{ChallengePublisher, TableReader};
 use signpost_core::wire::MAX_UDP_PAYLOAD;
 use signpost_kube::shorten;
-use tokio::sync::mpsc;
-use tokio::time::timeout_at;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use self::log::{LoggedUpdate, UpdateLog};
-use self::message::{Rejection, Request, UpdateResult};
+use self::message::{ClientMessage, Rejection, UpdateResult};
+pub use self::server::AcmeSockets;
 use self::storage::Storage;
 use crate::config::SharedConfig;
 use crate::mailbox::Mailbox;
@@ -44,33 +48,33 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Data of the ConfigMaps with updates that have changed, by cluster and name.
 pub type StoredUpdates = Mailbox<BTreeMap<(ClusterId, ObjectKey), BTreeMap<String, String>>>;
 
-/// Receiver of dynamic updates, which all listeners share.
+/// Function that returns the status of the source that watches a cluster.
+type SourceLookup = Box<dyn Fn(&Label) -> Option<Arc<SourceStatus>> + Send + Sync>;
+
+/// Receiver of dynamic updates, and publisher of their challenges.
 pub struct Acme {
     config: SharedConfig,
     reader: TableReader,
-    queue: mpsc::Sender<QueuedUpdate>,
+    source: SourceLookup,
+    log: Mutex<UpdateLog>,
+    /// Writer to the cluster. Its lock also keeps two updates from passing the checks for replays and limits together.
+    storage: tokio::sync::Mutex<Storage>,
+    /// Permits to wait for `storage`.
+    queue: Semaphore,
     results: Arc<Counters<UpdateResult>>,
     /// Unix time in seconds of the last log line for each result. Anybody can send updates, and must not flood the log.
     logged_at: [AtomicI64; UpdateResult::LABELS.len()],
 }
 
-/// Verified update that waits for its write.
-struct QueuedUpdate {
-    request: Request,
-    update: LoggedUpdate,
-    deadline: tokio::time::Instant,
-    reply: Box<dyn FnOnce(Vec<u8>) + Send>,
-}
-
-/// Task that stores the updates and publishes the challenges.
-pub struct AcmeTask {
-    acme: Arc<Acme>,
-    queue: mpsc::Receiver<QueuedUpdate>,
-}
-
 impl Acme {
-    pub fn new(config: SharedConfig, reader: TableReader, metrics: &Metrics) -> (Arc<Acme>, AcmeTask) {
-        let ((queue, receiver), results) = (mpsc::channel(MAX_QUEUED), Arc::<Counters<UpdateResult>>::default());
+    pub fn new(
+        config: SharedConfig,
+        reader: TableReader,
+        publisher: ChallengePublisher,
+        source: SourceLookup,
+        metrics: &Metrics,
+    ) -> Acme {
+        let results = Arc::<Counters<UpdateResult>>::default();
         let (scraped, scraped_config) = (results.clone(), config.clone());
         metrics.add_source(move |scrape| {
             if scraped_config.load().config.acme.is_some() {
@@ -82,36 +86,64 @@ impl Acme {
                 );
             }
         });
-        let acme = Arc::new(Acme { config, reader, queue, results, logged_at: Default::default() });
-        (acme.clone(), AcmeTask { acme, queue: receiver })
+        let (log, queue) = (Mutex::new(UpdateLog::new(config.load_full(), publisher)), Semaphore::new(MAX_QUEUED));
+        Acme { config, reader, source, log, storage: Default::default(), queue, results, logged_at: Default::default() }
     }
 
-    /// Handles a message for which the responder has returned [`ResponseAction::Update`]. Returns the response, or `None` if
-    /// `reply` gets it later. This function does not wait.
-    pub fn receive(&self, octets: &[u8], reply: impl FnOnce(Vec<u8>) + Send + 'static) -> Option<Vec<u8>> {
-        let (active, now) = (self.config.load(), Timestamp::now());
-        let (request, signature) = Request::verify(octets, &active.config);
-        let update = match signature.and_then(|()| request.check_time(now)) {
-            Ok(()) if request.message.metadata.op_code == OpCode::Query => return Some(self.answer_query(&request)),
-            Ok(()) => LoggedUpdate::new(&request, octets, now.as_millisecond(), &active),
-            Err(rejection) => Err(rejection),
-        };
-        let queued = update.and_then(|update| match self.queue.try_reserve() {
-            Ok(permit) => Ok((permit, update)),
-            Err(_) => Err(UpdateResult::Failed.because("too many updates are waiting")),
-        });
-        match queued {
-            Ok((permit, update)) => {
-                let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
-                permit.send(QueuedUpdate { request, update, deadline, reply: Box::new(reply) });
-                None
-            }
-            Err(rejection) => Some(self.reject(&request, &rejection)),
+    /// Publishes the updates that arrive at `sockets`, and those that the clusters have `stored`. Ends if a socket fails.
+    pub async fn run(self, sockets: Option<AcmeSockets>, stored: Arc<StoredUpdates>) {
+        let acme = Arc::new(self);
+        let Some(sockets) = sockets else { return acme.follow(&stored).await };
+        tokio::select! {
+            () = acme.follow(&stored) => {}
+            () = sockets.serve(acme.clone()) => {}
         }
     }
 
-    /// Returns the signed answer to the SOA query with which nsupdate finds the zone of a name.
-    fn answer_query(&self, request: &Request) -> Vec<u8> {
+    /// Returns the unsigned response to `request`, which was decoded from `octets`, and the error for its TSIG record.
+    async fn respond(
+        &self,
+        request: &ClientMessage,
+        signature: Result<(), Rejection>,
+        octets: &[u8],
+    ) -> (Message, Option<TsigError>) {
+        let is_query = request.message.metadata.op_code == OpCode::Query;
+        let result = match signature.and_then(|()| request.check_time(Timestamp::now())) {
+            // nsupdate signs its queries, and certbot does not.
+            Ok(()) | Err(Rejection { result: UpdateResult::Unsigned, .. }) if is_query => {
+                return (self.answer_query(request), None);
+            }
+            Ok(()) => self.store(request, octets).await,
+            Err(rejection) => Err(rejection),
+        };
+        let Err(rejection) = result else { return request.respond(UpdateResult::Stored) };
+        self.report(request, &rejection);
+        request.respond(rejection.result)
+    }
+
+    /// Writes an update with a valid signature to the cluster, and then publishes its challenges.
+    async fn store(&self, request: &ClientMessage, octets: &[u8]) -> Result<(), Rejection> {
+        let update = LoggedUpdate::new(request, octets, Timestamp::now().as_millisecond(), &self.config.load())?;
+        let _permit =
+            self.queue.try_acquire().map_err(|_| UpdateResult::Failed.because("too many updates are waiting"))?;
+        let write = async {
+            let mut storage = self.storage.lock().await;
+            self.log().admit(&update)?;
+            storage.write(&update, &self.config.load_full().config, &self.source).await?;
+            info!(key = update.key, changes = update.describe(), "dynamic update stored");
+            self.results.increment(UpdateResult::Stored);
+            self.log().update(self.config.load_full(), [update]);
+            Ok(())
+        };
+        let timed_out = |_| UpdateResult::Failed.because("the API server did not respond in time");
+        timeout(STORE_TIMEOUT, write).await.map_err(timed_out)?
+    }
+
+    /// Answers the SOA query with which a client finds the zone of a name. Other queries are refused.
+    fn answer_query(&self, request: &ClientMessage) -> Message {
+        if request.message.queries.iter().any(|query| query.query_type() != RecordType::SOA) {
+            return request.response(ResponseCode::Refused);
+        }
         let mut unsigned = request.message.clone();
         unsigned.signature = None;
         let mut buffer = unsigned.to_vec().unwrap_or_default();
@@ -121,18 +153,13 @@ impl Acme {
         let client = Client { address: [0; 4].into(), policy, transport: Transport::Udp, keepalive: 0 };
         let answer = match self.reader.with(|table| Responder::new(0).answer(table, client, &mut buffer, length)) {
             ResponseAction::Send { length, .. } => Message::from_vec(&buffer[..length.into()]).ok(),
-            ResponseAction::Drop(_) | ResponseAction::Update => None,
+            ResponseAction::Drop(_) => None,
         };
-        request.sign(answer.unwrap_or_else(|| request.response(ResponseCode::FormErr)), None)
+        answer.unwrap_or_else(|| request.response(ResponseCode::FormErr))
     }
 
-    /// Counts and logs a rejection, and returns its response.
-    fn reject(&self, request: &Request, rejection: &Rejection) -> Vec<u8> {
-        self.report(request, rejection);
-        request.respond(rejection.result)
-    }
-
-    fn report(&self, request: &Request, Rejection { result, reason }: &Rejection) {
+    /// Counts and logs a rejection.
+    fn report(&self, request: &ClientMessage, Rejection { result, reason }: &Rejection) {
         self.results.increment(*result);
         let now = Timestamp::now().as_second();
         if self.logged_at[result.index()].swap(now, Relaxed) != now {
@@ -144,65 +171,30 @@ impl Acme {
             );
         }
     }
-}
 
-impl AcmeTask {
-    /// Runs forever. `source` returns the status of the source that watches a cluster.
-    pub async fn run(
-        self,
-        publisher: ChallengePublisher,
-        stored: Arc<StoredUpdates>,
-        source: impl Fn(&Label) -> Option<Arc<SourceStatus>>,
-    ) {
-        let AcmeTask { acme, mut queue } = self;
-        let log = Mutex::new(UpdateLog::new(acme.config.load_full(), publisher));
-        let write = async {
-            let mut storage = Storage::default();
-            while let Some(QueuedUpdate { request, update, deadline, reply }) = queue.recv().await {
-                let (config, admitted) = (acme.config.load().config.clone(), lock(&log).admit(&update));
-                let store = async {
-                    admitted?;
-                    storage.write(&update, &config, &source).await
-                };
-                let timed_out = |_| Err(UpdateResult::Failed.because("the API server did not respond in time"));
-                match timeout_at(deadline, store).await.unwrap_or_else(timed_out) {
-                    Ok(()) => {
-                        info!(key = update.key, changes = update.describe(), "dynamic update stored");
-                        acme.results.increment(UpdateResult::Stored);
-                        lock(&log).update(acme.config.load_full(), [update]);
-                        reply(request.respond(UpdateResult::Stored));
-                    }
-                    Err(rejection) => reply(acme.reject(&request, &rejection)),
-                }
-            }
-        };
-        let read = async {
-            loop {
-                let objects = tokio::time::timeout(CHECK_INTERVAL, stored.take()).await.unwrap_or_default();
-                let (active, mut updates) = (acme.config.load_full(), Vec::new());
-                for ((cluster, object), data) in objects {
-                    for (received, octets) in storage::decode(&data) {
-                        match LoggedUpdate::verify(&octets, received, &active) {
-                            Ok(update) => updates.push(update),
-                            Err((request, Rejection { reason, .. })) => {
-                                let cluster = active
-                                    .config
-                                    .clusters
-                                    .get(cluster.index())
-                                    .map_or("", |cluster| cluster.name.as_str());
-                                let reason = format!("in the ConfigMap {object} of the cluster {cluster}: {reason}");
-                                acme.report(&request, &UpdateResult::InvalidCopy.because(reason));
-                            }
+    /// Verifies and publishes the updates in the ConfigMaps of all clusters, and removes expired ones. Runs forever.
+    async fn follow(&self, stored: &StoredUpdates) {
+        loop {
+            let objects = timeout(CHECK_INTERVAL, stored.take()).await.unwrap_or_default();
+            let (active, mut updates) = (self.config.load_full(), Vec::new());
+            for ((cluster, object), data) in objects {
+                for (received, octets) in storage::decode(&data) {
+                    match LoggedUpdate::verify(&octets, received, &active) {
+                        Ok(update) => updates.push(update),
+                        Err((request, Rejection { reason, .. })) => {
+                            let cluster =
+                                active.config.clusters.get(cluster.index()).map_or("", |cluster| cluster.name.as_str());
+                            let reason = format!("in the ConfigMap {object} of the cluster {cluster}: {reason}");
+                            self.report(&request, &UpdateResult::InvalidCopy.because(reason));
                         }
                     }
                 }
-                lock(&log).update(active, updates);
             }
-        };
-        tokio::join!(write, read);
+            self.log().update(active, updates);
+        }
     }
-}
 
-fn lock(log: &Mutex<UpdateLog>) -> MutexGuard<'_, UpdateLog> {
-    log.lock().unwrap_or_else(PoisonError::into_inner)
+    fn log(&self) -> MutexGuard<'_, UpdateLog> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

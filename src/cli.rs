@@ -436,9 +436,9 @@ fn start_logging(format: LogFormat, filter: &str) -> Result<(), String> {
     let filter: EnvFilter = filter.parse().map_err(|error| format!("--log {filter}: {error}"))?;
     // kube_client logs undecodable response bodies in full, and one error without the cluster's name for
     // each attempt while an API server is down. Signpost's own warnings name cluster and object, once for
-    // each outage.
+    // each outage. hickory_server logs every request without a limit.
     let mut filter = filter;
-    for directive in ["kube_client=off", "kube_runtime=off"] {
+    for directive in ["kube_client=off", "kube_runtime=off", "hickory_server=error"] {
         filter = filter.add_directive(directive.parse().map_err(|error| format!("{directive}: {error}"))?);
     }
     // A line that cannot be written, for example because the disk is full, is lost. Reporting that on stderr

@@ -48,14 +48,14 @@ use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::acme::Acme;
+use crate::acme::{Acme, AcmeSockets};
 use crate::admin::{self, AdminLimits, AdminState, Readiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::{
     self, ActivatedSockets, ActivationError, BindError, BoundListener, CertificateError, Certificates, Resources,
-    RunningListener, Updates,
+    RunningListener,
 };
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
@@ -192,6 +192,7 @@ impl Daemon {
         let prepared = prepare_sources(&config, |_| true).await?;
         let secrets = prepare_secrets(&config, None).await?;
         check_listeners(&config, &activated)?;
+        let acme_sockets = AcmeSockets::bind(&config).await.map_err(DaemonError::Bind)?;
         let metrics = Metrics::new();
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
@@ -201,11 +202,9 @@ impl Daemon {
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
         publisher.set_geo_map(geo_map);
         let active = ActiveConfig { config: config.clone(), zones }.share();
-        let ((acme, acme_task), challenges) =
-            (Acme::new(active.clone(), reader.clone(), &metrics), publisher.challenge_publisher());
-        let (query_log_handle, updates) = (Some(query_log.clone()), Some(Updates::new(acme)));
+        let challenges = publisher.challenge_publisher();
         let resources =
-            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: query_log_handle, updates };
+            Resources { reader: reader.clone(), metrics: metrics.clone(), query_log: Some(query_log.clone()) };
         let xdp = XdpService::start(resources.clone()).map_err(DaemonError::Xdp)?;
         let labels = metrics.clone();
         publisher.label_zones(move |zone| labels.zone_label(zone));
@@ -215,7 +214,8 @@ impl Daemon {
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let status = driver_status.clone();
-        let acme_task = acme_task.run(challenges, status.acme_updates.clone(), move |cluster| status.source(cluster));
+        let source = Box::new(move |cluster: &_| status.source(cluster));
+        let acme = Acme::new(active.clone(), reader.clone(), challenges, source, &metrics);
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
             config: active,
@@ -234,7 +234,7 @@ impl Daemon {
         let mut tasks = Tasks::default();
         sources.start(&mut tasks, prepared, &config, driver.handles());
         let stopped_driver = start_driver(&mut tasks, driver, queue);
-        tasks.start_endless(TaskName::Acme, acme_task);
+        tasks.start_endless(TaskName::Acme, acme.run(acme_sockets, driver_status.acme_updates.clone()));
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
         start_writer(&mut tasks, &origin, inputs);

@@ -14,8 +14,8 @@
 //! | [`snapshot`] | saves cluster data on disk, for a start while an API server is down |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
-//! | [`acme`] | verifies and stores the dynamic updates with which ACME clients answer their challenges |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
+//! | [`acme`] | receives, verifies and stores the dynamic updates with which ACME clients answer their challenges |
 //! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
 //! | [`publish`] | writes the names as DNSEndpoint objects for ExternalDNS (`signpost publish`) |

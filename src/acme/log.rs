@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use signpost_core::names::Name;
 use signpost_core::table::{ChallengePublisher, Challenges};
 
-use super::message::{Change, Rejection, Request, UpdateResult};
+use super::message::{Change, ClientMessage, Rejection, UpdateResult};
 use crate::config::ActiveConfig;
 
 /// Seconds for which an update counts, from the time of its signature.
@@ -37,7 +37,7 @@ pub struct LoggedUpdate {
 impl LoggedUpdate {
     /// Checks the changes of a `request` with a valid signature, which was decoded from `octets`.
     pub fn new(
-        request: &Request,
+        request: &ClientMessage,
         octets: &[u8],
         received_at: i64,
         active: &ActiveConfig,
@@ -52,8 +52,8 @@ impl LoggedUpdate {
         octets: &[u8],
         received_at: i64,
         active: &ActiveConfig,
-    ) -> Result<LoggedUpdate, (Box<Request>, Rejection)> {
-        let (request, signature) = Request::verify(octets, &active.config);
+    ) -> Result<LoggedUpdate, (Box<ClientMessage>, Rejection)> {
+        let (request, signature) = ClientMessage::verify(octets, &active.config);
         let update = signature.and_then(|()| LoggedUpdate::new(&request, octets, received_at, active));
         update.map_err(|rejection| (Box::new(request), rejection))
     }

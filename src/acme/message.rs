@@ -81,17 +81,15 @@ pub enum Change {
 }
 
 /// Decoded message.
-pub struct Request {
+pub struct ClientMessage {
     pub message: Message,
-    /// Length of the message in octets.
-    length: usize,
     /// Key that has signed the message; `None` unless the signature is valid.
     signer: Option<(AcmeKey, TSigner)>,
 }
 
-impl Request {
+impl ClientMessage {
     /// Decodes a message, and verifies its signature but not its time. The request is also needed for an error response.
-    pub fn verify(octets: &[u8], config: &Config) -> (Request, Result<(), Rejection>) {
+    pub fn verify(octets: &[u8], config: &Config) -> (ClientMessage, Result<(), Rejection>) {
         let decoded = match octets.len() <= MAX_MESSAGE {
             true => Message::from_vec(octets).map_err(|error| UpdateResult::Malformed.because(error)),
             false => Err(UpdateResult::Limit.because(format!("the message is longer than {MAX_MESSAGE} octets"))),
@@ -101,7 +99,7 @@ impl Request {
             Ok(message) => (message.clone(), find_signer(&message, octets, config)),
             Err(rejection) => (Message::response(id, OpCode::Update), Err(rejection)),
         };
-        (Request { message, length: octets.len(), signer: signer.as_ref().ok().cloned() }, signer.map(drop))
+        (ClientMessage { message, signer: signer.as_ref().ok().cloned() }, signer.map(drop))
     }
 
     /// Returns the name of the key in the signature, which may be invalid. It is empty without a signature.
@@ -168,8 +166,8 @@ impl Request {
         message.authorities.iter().map(change).collect()
     }
 
-    /// Returns the response for a result. If the request has a valid signature, the response has one too.
-    pub fn respond(&self, result: UpdateResult) -> Vec<u8> {
+    /// Returns the unsigned response for a result, and the error for its TSIG record.
+    pub fn respond(&self, result: UpdateResult) -> (Message, Option<TsigError>) {
         let (code, error) = match result {
             UpdateResult::Stored => (ResponseCode::NoError, None),
             UpdateResult::Malformed => (ResponseCode::FormErr, None),
@@ -181,44 +179,34 @@ impl Request {
             UpdateResult::OutsideZone => (ResponseCode::NotZone, None),
             UpdateResult::Failed | UpdateResult::InvalidCopy => (ResponseCode::ServFail, None),
         };
-        let response = self.sign(self.response(code), error);
-        // These responses have no rate limit, so a forged source address must not amplify traffic.
-        match self.signer.is_some() || response.len() <= self.length {
-            true => response,
-            false => Message::error_msg(self.message.metadata.id, self.message.metadata.op_code, code)
-                .to_vec()
-                .unwrap_or_default(),
-        }
+        (self.response(code), error)
     }
 
     /// Returns an unsigned response without records.
     pub fn response(&self, code: ResponseCode) -> Message {
         let mut response = Message::error_msg(self.message.metadata.id, self.message.metadata.op_code, code);
-        response.queries.extend(self.message.queries.first().cloned());
         response.edns = self.message.edns.as_ref().map(|_| Edns::new());
         response
     }
 
-    /// Encodes a response with the TSIG record that RFC 8945 section 5.3 requires. It has no MAC if that of the request is
-    /// invalid.
-    pub fn sign(&self, mut response: Message, error: Option<TsigError>) -> Vec<u8> {
-        if let Some(Record { name, data: request, .. }) =
-            self.message.signature().filter(|_| self.signer.is_some() || error.is_some())
-        {
-            let now = Timestamp::now().as_second().unsigned_abs();
-            // The time of the request lets a client with a wrong clock verify the response (section 5.2.3).
-            let (time, other) = match error {
-                Some(TsigError::BadTime) => (request.time, now.to_be_bytes()[2..].to_vec()),
-                _ => (now, Vec::new()),
-            };
-            let tsig =
-                TSIG::new(request.algorithm.clone(), time, MAX_FUDGE, Vec::new(), response.metadata.id, error, other);
-            let mac = self.signer.as_ref().and_then(|(_, signer)| {
-                signer.sign(&signer.encode_response_tbs(&request.mac, &response.to_vec().ok()?, &tsig).ok()?).ok()
-            });
-            response.set_signature(Box::new(make_tsig_record(name.clone(), tsig.set_mac(mac.unwrap_or_default()))));
-        }
-        response.to_vec().unwrap_or_default()
+    /// Returns the TSIG record that RFC 8945 section 5.3 requires for an encoded response, if any. It has no MAC if that of
+    /// the request is invalid.
+    pub fn sign(&self, response: &[u8], error: Option<TsigError>) -> Option<Record<TSIG>> {
+        let Record { name, data: request, .. } =
+            self.message.signature().filter(|_| self.signer.is_some() || error.is_some())?;
+        let now = Timestamp::now().as_second().unsigned_abs();
+        // The time of the request lets a client with a wrong clock verify the response (section 5.2.3).
+        let (time, other) = match error {
+            Some(TsigError::BadTime) => (request.time, now.to_be_bytes()[2..].to_vec()),
+            _ => (now, Vec::new()),
+        };
+        let tsig =
+            TSIG::new(request.algorithm.clone(), time, MAX_FUDGE, Vec::new(), self.message.metadata.id, error, other);
+        let mac = self
+            .signer
+            .as_ref()
+            .and_then(|(_, signer)| signer.sign(&signer.encode_response_tbs(&request.mac, response, &tsig).ok()?).ok());
+        Some(make_tsig_record(name.clone(), tsig.set_mac(mac.unwrap_or_default())))
     }
 }
 

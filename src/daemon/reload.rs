@@ -277,8 +277,10 @@ impl Daemon {
 /// Returns the configuration keys that changed but only take effect after a restart.
 fn keys_for_next_start(old: &Config, new: &Config) -> Vec<&'static str> {
     let destination = |config: &Config| config.publish.clone().map(|publish| (publish.source, publish.namespace));
+    let acme_address = |config: &Config| config.acme.as_ref().map(|acme| acme.listen);
     let keys = [
         ("publish", new.is_publishing && destination(old) != destination(new)),
+        ("acme.listen", acme_address(old) != acme_address(new)),
         ("admin.address", old.admin != new.admin),
         ("limits.tcpConnections", old.limits.tcp_connections != new.limits.tcp_connections),
         (

@@ -5,7 +5,6 @@
 //! [`AnswerHandler::answer`] between receiving and sending.
 
 use std::hint::cold_path;
-use std::net::SocketAddr;
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::model::ListenerPolicy;
@@ -15,7 +14,7 @@ use signpost_core::wire::batch::{BATCH, DatagramBatch};
 use crate::metrics::{LabelSet, UdpCounters};
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};
 use crate::net::rate_limit::RateLimiter;
-use crate::net::{Updates, unix_time};
+use crate::net::unix_time;
 use crate::query_log::Sampler;
 
 /// Handler that answers queries from the answer table.
@@ -30,15 +29,13 @@ pub struct AnswerHandler {
     sampler: Option<Sampler>,
     /// Trusted proxies, whose datagrams start with a PROXY protocol header; `None`: the listener has no proxies.
     proxies: Option<DatagramProxies>,
-    /// Receiver of dynamic updates, and the address of the listener; `None`: updates are dropped.
-    updates: Option<(Updates, SocketAddr)>,
 }
 
 impl AnswerHandler {
     pub fn new(policy: ListenerPolicy, reader: TableReader, seed: u64, counters: UdpCounters) -> AnswerHandler {
         let responder = Responder::with_slots(seed, BATCH);
         let limiter = (!policy.view.is_internal()).then(|| RateLimiter::for_process(seed));
-        AnswerHandler { policy, reader, responder, limiter, counters, sampler: None, proxies: None, updates: None }
+        AnswerHandler { policy, reader, responder, limiter, counters, sampler: None, proxies: None }
     }
 
     /// Enables the query log, unless `sampler` is `None`.
@@ -51,14 +48,9 @@ impl AnswerHandler {
         AnswerHandler { proxies: proxies.map(DatagramProxies::new), ..self }
     }
 
-    /// Passes the dynamic updates that arrive at `listener` to `updates`.
-    pub fn with_updates(self, updates: Option<Updates>, listener: SocketAddr) -> AnswerHandler {
-        AnswerHandler { updates: updates.map(|updates| (updates, listener)), ..self }
-    }
-
     /// Writes each answer over its query and queues it. Queries cause no allocation, lock or system call.
     pub fn answer(&mut self, batch: &mut impl DatagramBatch) {
-        let AnswerHandler { policy, reader, responder, limiter, counters, sampler, proxies, updates } = self;
+        let AnswerHandler { policy, reader, responder, limiter, counters, sampler, proxies } = self;
         if let Some(proxies) = proxies {
             proxies.remove_headers(batch, counters);
         }
@@ -97,17 +89,6 @@ impl AnswerHandler {
                     ResponseAction::Drop(cause) => {
                         cold_path();
                         counters.count_drop(cause);
-                    }
-                    ResponseAction::Update => {
-                        cold_path();
-                        if let Some((updates, listener)) = updates {
-                            updates.receive(
-                                batch,
-                                index,
-                                *listener,
-                                proxies.as_ref().and_then(|all| all.sender(index)),
-                            );
-                        }
                     }
                 }
             }

@@ -152,17 +152,15 @@ impl Session {
     }
 
     /// Returns the response to a query of at most [`MAX_QUERY`] octets.
-    async fn answer(&self, query: &[u8]) -> Result<Vec<u8>, CloseReason> {
+    fn answer(&self, query: &[u8]) -> Result<Vec<u8>, CloseReason> {
         let (service, start) = (&*self.service, Instant::now());
         let response = service.responders.with_responder(|pooled| {
             pooled.responder.set_time(unix_time());
             match pooled.answer(service, self.peer, self.cluster.as_ref(), query) {
-                ResponseAction::Send { length, .. } => Ok(Some(pooled.buffer[..usize::from(length)].to_vec())),
+                ResponseAction::Send { length, .. } => Ok(pooled.buffer[..usize::from(length)].to_vec()),
                 ResponseAction::Drop(_) => Err(CloseReason::NotAQuery),
-                ResponseAction::Update => Ok(None),
             }
-        });
-        let Some(response) = response? else { return service.answer_update(query).await };
+        })?;
         service.metrics.tcp().record_duration(service.protocol, 1, start.elapsed());
         Ok(response)
     }

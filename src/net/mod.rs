@@ -11,7 +11,6 @@ pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod tcp;
 pub mod udp;
-mod updates;
 mod xdp;
 
 use std::io;
@@ -32,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::activation::{ActivatedSockets, ActivationError};
 pub use self::encrypted::{CertificateError, Certificates};
-pub use self::updates::Updates;
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::datagram::AnswerHandler;
@@ -54,8 +52,6 @@ pub struct Resources {
     pub metrics: Arc<Metrics>,
     /// Log that receives a sample of the queries; `None`: no query is logged.
     pub query_log: Option<Arc<QueryLog>>,
-    /// Receiver of dynamic updates. It is needed if a zone accepts them.
-    pub updates: Option<Updates>,
 }
 
 impl Resources {
@@ -65,8 +61,7 @@ impl Resources {
             AnswerHandler::new(listener.policy, self.reader.clone(), random_seed()?, self.metrics.udp_worker());
         let seed = random_seed()?;
         let sampler = self.query_log.as_ref().map(|log| log.sampler(seed));
-        let handler = handler.with_sampler(sampler).with_proxies(Proxies::new(&listener.proxies));
-        Ok(handler.with_updates(self.updates.clone(), listener.address))
+        Ok(handler.with_sampler(sampler).with_proxies(Proxies::new(&listener.proxies)))
     }
 }
 
@@ -236,20 +231,16 @@ impl BoundListener {
     pub fn serve(self, resources: &Resources, connections: Connections, stop: CancellationToken) -> RunningListener {
         let BoundListener { listener, udp, acceptor, is_activated, timing, certificates } = self;
         let (address, protocol, workers) = (listener.address, listener.protocol(), udp.len());
-        let (mut tasks, mut sockets) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
         // Queries in the sockets of systemd wait for the next process. The workers therefore answer until the last
         // connection has ended.
         let stop_workers = if is_activated { CancellationToken::new() } else { stop.child_token() };
         for (number, socket) in udp.into_iter().enumerate() {
             let handler = resources.datagram_handler(&listener);
             let worker = handler.and_then(|handler| WorkerThread::start(socket, handler, number, workers));
-            sockets.extend(worker.iter().map(|worker| worker.stopper.socket()));
             let stop = stop_workers.clone();
             let task = async move { worker?.supervise(stop).await };
             tasks.spawn(TaskExit::of(format!("udp {address} worker {number}"), task));
-        }
-        if let Some((updates, socket)) = resources.updates.as_ref().zip(sockets.first()) {
-            updates.add_socket(address, socket);
         }
         let service = random_seed().map(|seed| tcp::TcpService {
             protocol,
@@ -262,7 +253,6 @@ impl BoundListener {
             metrics: resources.metrics.clone(),
             responders: ResponderPool::new(resources.reader.clone(), seed, resources.query_log.clone()),
             is_activated,
-            acme: resources.updates.as_ref().map(|updates| updates.acme.clone()),
         });
         resources.metrics.tcp().add_protocol(protocol);
         tasks.spawn(TaskExit::of(format!("{} {address}", protocol.label()), async move {

@@ -92,11 +92,6 @@ impl DatagramProxies {
         }
     }
 
-    /// Returns the proxy that has sent the datagram at `index`, if any.
-    pub fn sender(&self, index: usize) -> Option<SocketAddr> {
-        self.replaced.iter().find(|(replaced, _)| *replaced == index).map(|(_, proxy)| *proxy)
-    }
-
     /// Sets each datagram's source back from the client's address to the proxy's, so that the answer goes to the proxy.
     pub fn restore_sources(&mut self, batch: &mut impl DatagramBatch) {
         for (index, proxy) in self.replaced.drain(..) {

@@ -12,7 +12,6 @@ use std::time::Duration;
 use signpost_core::model::{ListenerPolicy, View, ViewRule};
 use signpost_core::settings::{Limits, Protocol, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::connection::TcpConnection;
 use self::responders::PooledResponder;
 pub use self::responders::ResponderPool;
-use crate::acme::Acme;
 use crate::metrics::{CloseReason, Metrics};
 use crate::net::connections::{ClientKey, ConnectionPermit, Connections};
 use crate::net::encrypted::{Certificates, Identity};
@@ -83,8 +81,6 @@ pub struct TcpService {
     pub responders: ResponderPool,
     /// True if the listening socket belongs to systemd. Open connections then finish their queries on stop.
     pub is_activated: bool,
-    /// Receiver of dynamic updates.
-    pub acme: Option<Arc<Acme>>,
 }
 
 impl TcpService {
@@ -108,15 +104,6 @@ impl TcpService {
             self.metrics.tcp().count_client_limit_close();
         }
         permit
-    }
-
-    /// Waits until a dynamic update is stored or rejected, and returns the response.
-    pub(super) async fn answer_update(&self, message: &[u8]) -> Result<Vec<u8>, CloseReason> {
-        let (acme, (reply, later)) = (self.acme.as_ref().ok_or(CloseReason::NotAQuery)?, oneshot::channel());
-        match acme.receive(message, |response| drop(reply.send(response))) {
-            Some(response) => Ok(response),
-            None => later.await.map_err(|_| CloseReason::Shutdown),
-        }
     }
 }
 

@@ -73,7 +73,7 @@ fn serve_table(
     stop: CancellationToken,
 ) -> TestListener {
     let metrics = Metrics::new();
-    let resources = Resources { reader, metrics: Arc::clone(&metrics), query_log: None, updates: None };
+    let resources = Resources { reader, metrics: Arc::clone(&metrics), query_log: None };
     let address = bound.address();
     let serving = bound.serve(&resources, connections.clone(), stop.clone());
     TestListener { address, metrics, connections, stop, serving }

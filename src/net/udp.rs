@@ -41,10 +41,6 @@ impl Stopper {
         self.stopping.store(true, Ordering::Release);
         self.socket.wake_worker();
     }
-
-    pub fn socket(&self) -> Arc<Socket> {
-        Arc::clone(&self.socket)
-    }
 }
 
 impl Drop for Stopper {

@@ -13,6 +13,7 @@ use signpost_testkit::{check_equal, loopback, wait_for};
 const KEYS: [&str; 2] = ["first", "second"];
 /// Addresses of the instances.
 const SERVERS: [&str; 2] = ["127.0.9.1", "127.0.9.2"];
+const UPDATE_PORT: u16 = 8054;
 
 /// Two clusters, and a network from which they are reachable.
 struct Federation {
@@ -44,7 +45,8 @@ impl Federation {
                 self.sandbox.path(name).display()
             )
         };
-        setup.sections = format!("cluster: cluster-{}\nacme: {{keys: [{}]}}\n", own + 1, KEYS.map(key).join(", "));
+        let acme = format!("{{listen: '{}:{UPDATE_PORT}', keys: [{}]}}", SERVERS[own], KEYS.map(key).join(", "));
+        setup.sections = format!("cluster: cluster-{}\nacme: {acme}\n", own + 1);
         let external = format!("{}:53", SERVERS[own]).parse().expect("an address");
         let ports = Ports { external, internal: loopback(5_300 + own as u16), admin: loopback(5_310 + own as u16) };
         let instance = Signpost::spawn(&setup, ports, Some(&self.sandbox.namespace));
@@ -56,7 +58,7 @@ impl Federation {
 
     /// Runs one command of nsupdate with the first key. Without `zone`, nsupdate starts with a signed SOA query.
     fn nsupdate(&self, server: usize, options: &str, command: &str) -> Result<String, String> {
-        let script = format!("server {}\nupdate {command}\nsend", SERVERS[server]);
+        let script = format!("server {} {UPDATE_PORT}\nupdate {command}\nsend", SERVERS[server]);
         self.sandbox.shell(&format!("echo '{script}' | nsupdate {options} -k first.key"))
     }
 
@@ -91,7 +93,8 @@ fn two_clients_obtain_certificates_for_the_same_name_through_different_instances
     let obtain = |n: usize| {
         let secret = sandbox.shell(&format!("grep -o '[A-Za-z0-9+/]*=' {}.key", KEYS[n])).expect("the secret");
         let command = format!(
-            "RFC2136_NAMESERVER={} RFC2136_TSIG_KEY={key} RFC2136_TSIG_SECRET={secret} RFC2136_TSIG_ALGORITHM=hmac-sha256 \
+            "RFC2136_NAMESERVER={}:{UPDATE_PORT} \
+             RFC2136_TSIG_KEY={key} RFC2136_TSIG_SECRET={secret} RFC2136_TSIG_ALGORITHM=hmac-sha256 \
              {lego} --path {key} --domains {host} --domains '*.{host}' --dns.resolvers {RESOLVER} run",
             SERVERS[n],
             key = KEYS[n]

@@ -8,7 +8,6 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::tsig::{TsigAlgorithm, TsigError};
 use hickory_proto::rr::rdata::{A, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType, TSigner};
-use signpost_core::wire::LOCAL_PROXY_HEADER;
 use signpost_testkit::dig::Dig;
 use signpost_testkit::signpost::{MemberSource, START_TIMEOUT, Setup, Signpost, ZONE, http_get, metric};
 use signpost_testkit::{check_equal, free_port, loopback, wait_for};
@@ -19,6 +18,8 @@ const CHALLENGE: &str = "_acme-challenge.cart.shop";
 
 struct Server {
     signpost: Signpost,
+    /// Value of `acme.listen`.
+    listen: SocketAddr,
     directory: TempDir,
 }
 
@@ -71,15 +72,16 @@ impl Server {
         fs::write(&file, BASE64_STANDARD.encode(SECRET)).expect("the directory is writable");
         let mut setup = Setup::new(vec![MemberSource::Manifests(directory.path().to_owned())]);
         let key = |name| format!("{{name: {name}, secretFile: '{}', suffixes: [shop.{ZONE}]}}", file.display());
-        setup.sections = format!("acme: {{keys: [{}, {}]}}\n", key("a"), key("b"));
+        let listen = loopback(free_port());
+        setup.sections = format!("acme: {{listen: '{listen}', keys: [{}, {}]}}\n", key("a"), key("b"));
         setup.records =
             "_acme-challenge.static.shop TXT fixed\nchild.shop NS ns.example.net.\n*.any.shop A 192.0.2.1\n".to_owned();
-        Server { signpost: Signpost::start(&setup), directory }
+        Server { signpost: Signpost::start(&setup), listen, directory }
     }
 
     /// Returns the response code and the TSIG error for a message.
     fn send(&self, message: &Message) -> (ResponseCode, Option<TsigError>) {
-        let response = exchange(&connect(self.signpost.ports.external), &message.to_vec().expect("a valid message"));
+        let response = exchange(&connect(self.listen), &message.to_vec().expect("a valid message"));
         (response.metadata.response_code, response.signature().and_then(|signature| signature.data.error))
     }
 
@@ -201,7 +203,7 @@ fn a_key_has_a_limited_number_of_updates() {
 #[test]
 fn mutated_updates_change_nothing() {
     let server = Server::start();
-    let socket = connect(server.signpost.ports.external);
+    let socket = connect(server.listen);
     let message = signed(update([add(CHALLENGE, "value")]), "a", SECRET, 0);
     let octets = message.to_vec().expect("a valid message");
     let mut marker = Message::new(!message.metadata.id, MessageType::Query, OpCode::Query);
@@ -218,25 +220,30 @@ fn mutated_updates_change_nothing() {
         let mut response = [0; 2048];
         while socket.recv(&mut response).map(|_| response[..2] != marker[..2]).expect("a response") {}
     }
-    // Updates are stored in their order, so this one comes after all mutants. One of those would make it a replay.
+    // A stored mutant would make this update a replay.
     assert_eq!((server.send(&message).0, server.count("stored")), (ResponseCode::NoError, Some(1.0)));
 }
 
 #[test]
-fn responses_come_from_the_queried_address_and_go_to_the_proxy() {
+fn listeners_accept_no_updates_and_the_address_for_updates_answers_only_soa_queries() {
     let server = Server::start();
-    let (wildcard, proxied) = (free_port(), loopback(free_port()));
-    let listeners = format!(
-        "- {{addresses: ['0.0.0.0:{wildcard}']}}\n- {{addresses: ['{proxied}'], proxyProtocol: [127.0.0.0/8]}}\n"
-    );
-    server.reload_with("listeners:\n", &format!("listeners:\n{listeners}"));
-    // The header names the client 192.0.2.1:53.
-    let header = [&LOCAL_PROXY_HEADER[..12], &[0x21, 0x12, 0, 12, 192, 0, 2, 1, 192, 0, 2, 2, 0, 53, 0, 53]].concat();
-    for (address, header) in [(SocketAddr::from(([127, 0, 0, 9], wildcard)), Vec::new()), (proxied, header)] {
-        let message = signed(update([add(CHALLENGE, "1")]), "a", SECRET, 0).to_vec().expect("a valid message");
-        assert_eq!(
-            exchange(&connect(address), &[header, message].concat()).metadata.response_code,
-            ResponseCode::NoError
-        );
-    }
+    let message = signed(update([add(CHALLENGE, "1")]), "a", SECRET, 0).to_vec().expect("a valid message");
+    let response = exchange(&connect(server.signpost.ports.external), &message);
+    assert_eq!((response.metadata.response_code, server.count("stored")), (ResponseCode::NotImp, Some(0.0)));
+    let query = |rtype| {
+        let mut query = Message::query();
+        query.add_query(Query::query(name("shop").base_name(), rtype));
+        let response = exchange(&connect(server.listen), &query.to_vec().expect("a valid message"));
+        (response.metadata.response_code, response.metadata.authoritative, response.answers.len())
+    };
+    assert_eq!(query(RecordType::SOA), (ResponseCode::NoError, true, 1));
+    assert_eq!(query(RecordType::NS), (ResponseCode::Refused, false, 0));
+}
+
+#[test]
+fn a_changed_address_needs_a_restart() {
+    let server = Server::start();
+    server.reload_with(&server.listen.to_string(), &loopback(free_port()).to_string());
+    wait_for("the warning", START_TIMEOUT, || check_equal(server.signpost.log().contains("acme.listen"), true));
+    assert_eq!(server.change("a", add(CHALLENGE, "1")), ResponseCode::NoError);
 }

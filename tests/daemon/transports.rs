@@ -298,10 +298,8 @@ fn a_proxy_header_precedes_the_handshake() {
 }
 
 #[test]
-fn a_connection_carries_many_queries_and_dynamic_updates() {
-    let (demo, addresses) =
-        demo(PUBLIC, &format!("acme: {{keys: [{{name: a, secretFile: tsig, suffixes: [{ZONE}]}}]}}\n"));
-    fs::write(demo.path().join("config/tsig"), "A".repeat(44)).unwrap();
+fn a_connection_carries_many_queries() {
+    let (demo, addresses) = demo(PUBLIC, "");
     let server = Server { signpost: DemoServer::start(demo, &[]), addresses };
     let mut update = Message::from_vec(&encode_query(0, ZONE, RecordType::SOA)).unwrap();
     update.metadata.op_code = OpCode::Update;
@@ -315,7 +313,7 @@ fn a_connection_carries_many_queries_and_dynamic_updates() {
             assert_eq!(client.exchange(&padded).unwrap().answers.len(), 2, "{transport}");
         }
         let response = client.exchange(&update.to_vec().unwrap()).unwrap();
-        assert_eq!(response.metadata.response_code, ResponseCode::Refused, "{transport}: an update needs a signature");
+        assert_eq!(response.metadata.response_code, ResponseCode::NotImp, "{transport}");
     }
     let result = server.connect("quic", "first", None).unwrap().exchange(&encode_query(1, SERVICE, RecordType::A));
     assert!(result.is_err(), "QUIC needs the message ID 0");

@@ -140,6 +140,26 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
     }
 }
 
+#[test]
+#[ignore = "needs the test bed: run `make test`"]
+fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
+    assert!(!chart("public").contains("acme"));
+    let objects = comparable(&try_chart("public", &["--set", "config.acme.keys[0].name=a"]).expect("valid values"));
+    let object = |kind: &str, name: &str| &objects[&(kind.to_owned(), name.to_owned())];
+    assert!(decoded(object("Secret", "signpost-config-public"), "signpost.yaml").contains("listen: 0.0.0.0:8054"));
+    assert!(!object("Service", "signpost-public").to_string().contains("acme"));
+    let service = &object("Service", "signpost-public-acme")["spec"];
+    assert_eq!(service["type"], "ClusterIP");
+    let ports = &object("Deployment", "signpost-public")["spec"]["template"]["spec"]["containers"][0]["ports"];
+    let clients = [json!([{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "cert-manager"}}}])];
+    for (n, protocol) in ["UDP", "TCP"].into_iter().enumerate() {
+        let name = service["ports"][n]["targetPort"].as_str().expect("a name");
+        let port = json!({"name": name, "containerPort": 8054, "protocol": protocol});
+        assert!(ports.as_array().expect("ports").contains(&port), "{ports}");
+        assert_eq!(admitted(object("NetworkPolicy", "signpost-public"), name), clients);
+    }
+}
+
 /// The accounts for votes and directives may write ConfigMaps, whose names RBAC cannot limit.
 #[test]
 #[ignore = "needs the test bed: run `make test`"]

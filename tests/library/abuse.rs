@@ -187,7 +187,7 @@ impl UdpServer {
                 buffer.truncate(usize::from(length));
                 Some((buffer, outcome))
             }
-            ResponseAction::Drop(_) | ResponseAction::Update => None,
+            ResponseAction::Drop(_) => None,
         }
     }
 

@@ -19,6 +19,7 @@ cluster: ""
 # Content of signpost.yaml, see config/reference.yaml. A change replaces the Pods. These keys have defaults
 # that match the Pods:
 #   listeners: port 8053. The view is external for the mode public, else that of the cluster with inCluster.
+#   acme.listen: port 8054, behind port 53 of the Service signpost-acme or signpost-public-acme.
 #   admin: port 8055, and the names of a Service with the name of the Deployment.
 #   limits.lameDuck: 5s for the mode stub, 15s for public.
 #   internalMode of each zone: nearest for the mode stub.
@@ -95,6 +96,8 @@ networkPolicy:
   create: true
   # Namespace of Prometheus, which may reach the admin port. "" admits none.
   monitoringNamespace: monitoring
+  # Namespaces of the ACME clients, which may reach the port for updates if `config` has the section acme.
+  acmeNamespaces: [cert-manager]
 
 # benches/RESULTS.md contains measurements of CPU and memory. A CPU limit would throttle bursts of queries.
 resources:

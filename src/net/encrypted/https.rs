@@ -68,7 +68,7 @@ pub(super) async fn serve(
 
 /// Sends the response to a request. Returns false if the request is not a DNS query.
 async fn respond(session: &Session, request: Request<RecvStream>, mut reply: SendResponse<Bytes>) -> bool {
-    let answer = async { session.answer(&read_query(request).await?).await.map_err(|_| StatusCode::BAD_REQUEST) };
+    let answer = async { session.answer(&read_query(request).await?).map_err(|_| StatusCode::BAD_REQUEST) };
     let (head, body) = match answer.await {
         Ok(answer) => {
             // The answer depends on the client, so shared caches must not store it.

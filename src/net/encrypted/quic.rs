@@ -145,7 +145,7 @@ async fn respond(session: &Session, mut request: RecvStream, mut reply: SendStre
     if !is_whole || !query.starts_with(&[0, 0]) || records::has_option(query, option::TCP_KEEPALIVE) {
         return Err(CloseReason::NotAQuery);
     }
-    let answer = session.answer(query).await?;
+    let answer = session.answer(query)?;
     // Dropping the stream ends it.
     Ok(reply.write_all(&[&(answer.len() as u16).to_be_bytes(), &answer[..]].concat()).await.is_ok())
 }

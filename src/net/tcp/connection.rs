@@ -130,10 +130,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
         loop {
             let answered = self.has_complete_message();
             if answered {
-                match self.answer_complete_messages() {
-                    Ok(None) => {}
-                    Ok(Some(update)) => Box::pin(self.answer_update(update)).await?,
-                    Err(_) => return Ok(CloseReason::NotAQuery),
+                if self.answer_complete_messages().is_err() {
+                    return Ok(CloseReason::NotAQuery);
                 }
                 self.write().await?;
                 self.permit.mark_active();
@@ -186,9 +184,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     /// Answers all complete messages of `input` into `output`, up to [`MAX_UNSENT`] octets. The function is
     /// not async, because the table's snapshot must not be held across an await.
     ///
-    /// Stops at a dynamic update, and returns it. Returns an error at a message that is not a query, because its sender
-    /// does not speak DNS.
-    fn answer_complete_messages(&mut self) -> Result<Option<Vec<u8>>, DropReason> {
+    /// Returns an error at a message that is not a query, because its sender does not speak DNS.
+    fn answer_complete_messages(&mut self) -> Result<(), DropReason> {
         let (input, output) = (&self.input, &mut self.output);
         let cluster = self.session.as_ref().and_then(|session| session.cluster.as_ref());
         let (mut read, mut answered) = (0, 0);
@@ -204,24 +201,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
                         output.extend_from_slice(&pooled.buffer[..usize::from(length)]);
                     }
                     ResponseAction::Drop(cause) => return Err(cause),
-                    ResponseAction::Update => return Ok(Some(message.to_vec())),
                 }
                 if output.len() >= MAX_UNSENT {
                     break;
                 }
             }
-            Ok(None)
+            Ok(())
         });
         self.input.drain(..read);
         self.answered = answered;
         result
-    }
-
-    /// Waits until a dynamic update is stored or rejected, and appends the response to `output`.
-    async fn answer_update(&mut self, message: Vec<u8>) -> Result<(), CloseReason> {
-        let response = self.service.answer_update(&message).await?;
-        self.output.extend((response.len() as u16).to_be_bytes().into_iter().chain(response));
-        Ok(())
     }
 
     /// Writes all of `output`, within the time-out.

@@ -67,7 +67,6 @@ impl PooledResponder {
                 }
             }
             ResponseAction::Drop(cause) => service.metrics.tcp().count_drop(*cause),
-            ResponseAction::Update => {}
         }
         action
     }

@@ -317,17 +317,6 @@ impl DatagramBatch for Batch {
         }
     }
 
-    fn reply_control(&self, index: usize) -> &[u8] {
-        assert!(index < self.received, "the index must refer to a received datagram");
-        let s = self.storage.as_ptr();
-        // SAFETY: `index` is within the arrays, all of which are initialised. The slice stays within one control buffer, and
-        // borrows it for as long as `self` is borrowed.
-        unsafe {
-            let length: usize = (*s).receive[index].msg_hdr.msg_controllen as _;
-            std::slice::from_raw_parts((&raw const (*s).controls[index]).cast(), length.min(size_of::<Control>()))
-        }
-    }
-
     fn discard(&mut self, index: usize) {
         assert!(index < self.received, "the index must refer to a received datagram");
         // SAFETY: as in `replace`.

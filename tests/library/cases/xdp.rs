@@ -87,14 +87,8 @@ fn check_endpoints(pair: &VethPair, reader: &TableReader, endpoints: &[Endpoint]
     let metrics = Metrics::new();
     let listeners: Vec<[Listener; 2]> =
         endpoints.iter().enumerate().map(|(n, endpoint)| endpoint.listeners(n)).collect();
-    let start = || {
-        XdpService::start(Resources {
-            reader: reader.clone(),
-            metrics: Arc::clone(&metrics),
-            query_log: None,
-            updates: None,
-        })
-    };
+    let start =
+        || XdpService::start(Resources { reader: reader.clone(), metrics: Arc::clone(&metrics), query_log: None });
     let mut service = pair.server.enter(start).expect("a new thread");
     service.configure(listeners.as_flattened());
     wait_for("the XDP program", DEADLINE, || check_equal(xdp_metric(&metrics, "queues"), 1));

@@ -36,7 +36,9 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     };
     let key =
         format!("{{name: cert-manager, secretFile: \"{config}/example.tsig\", suffixes: [shop.fed.my-domain.com]}}");
-    let sections = format!("health: {{quorum: majority}}\nqueryLog: {{}}\ncluster: cluster-2\nacme: {{keys: [{key}]}}");
+    let sections = format!(
+        "health: {{quorum: majority}}\nqueryLog: {{}}\ncluster: cluster-2\nacme: {{listen: '127.0.0.1:8054', keys: [{key}]}}"
+    );
     let (probing, unprobed) = (minimal(&sections), minimal(""));
     assert_eq!(unprobed.query_log, None);
     let registering = minimal(

@@ -83,6 +83,9 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- $addresses := list (ternary "0.0.0.0:8443" "0.0.0.0:8853" (eq . "https")) -}}
   {{- $_ := set $config "listeners" (append $config.listeners (dict "addresses" $addresses "transport" . "view" $view "tls" $files)) -}}
 {{- end -}}
+{{- with $config.acme -}}
+  {{- $_ := set . "listen" (default "0.0.0.0:8054" .listen) -}}
+{{- end -}}
 {{- if not (hasKey $config "admin") -}}
   {{- $name := include "signpost.name" . -}}
   {{- $full := printf "%s.%s" $name .Release.Namespace -}}

@@ -116,6 +116,14 @@ spec:
             - name: dns-tcp
               containerPort: 8053
               protocol: TCP
+            {{- if .Values.config.acme }}
+            - name: acme-udp
+              containerPort: 8054
+              protocol: UDP
+            - name: acme-tcp
+              containerPort: 8054
+              protocol: TCP
+            {{- end }}
             {{- end }}
             - name: admin
               containerPort: 8055

@@ -25,6 +25,19 @@ spec:
         {{- end }}
         - port: dns-tcp
           protocol: TCP
+    {{- if and .Values.config.acme .Values.networkPolicy.acmeNamespaces }}
+    - from:
+        {{- range .Values.networkPolicy.acmeNamespaces }}
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ . | quote }}
+        {{- end }}
+      ports:
+        - port: acme-udp
+          protocol: UDP
+        - port: acme-tcp
+          protocol: TCP
+    {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.monitoringNamespace }}
     - from:

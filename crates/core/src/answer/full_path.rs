@@ -50,9 +50,6 @@ impl Responder {
         if let Err(reason) = wire::parse(&buffer[..usize::from(slot.length)], query, request) {
             return ResponseAction::Drop(reason);
         }
-        if (request.opcode != 0 || query.qtype == rtype::SOA) && is_for_updates(table, request, buffer) {
-            return ResponseAction::Update;
-        }
         let (zone, hash) = if slot.stage == ReadStage::Received {
             slot.plain.edns = request.edns;
             slot.set_subnet();
@@ -108,16 +105,6 @@ impl Responder {
         // Answers have at most `MAX_TCP_MESSAGE` octets.
         ResponseAction::Send { length: builder.writer.finish() as u16, outcome }
     }
-}
-
-/// Reports whether the receiver of dynamic updates has to answer `message`, which is a SOA query or has another opcode.
-#[cold]
-fn is_for_updates(table: &PinnedTable<'_>, request: &RequestHeader, message: &[u8]) -> bool {
-    const QUERY: u8 = 0;
-    const UPDATE: u8 = 5;
-    // The only additional record that a query has beside OPT is its signature.
-    let is_signed = request.format_error.is_none() && wire::read_u16(message, 10) > u16::from(request.edns.is_some());
-    (request.opcode == UPDATE || request.opcode == QUERY && is_signed) && table.accepts_updates()
 }
 
 /// State for building one response on the general code path, which handles all queries that the fast path cannot.

@@ -15,9 +15,6 @@ pub enum ResponseAction {
         outcome: AnswerOutcome,
     },
     Drop(DropReason),
-    /// Pass the unchanged message to the receiver of dynamic updates. It is an update, or the signed SOA query that precedes
-    /// one. This only happens if a zone accepts updates.
-    Update,
 }
 
 const _: () = assert!(wire::MAX_TCP_MESSAGE <= u16::MAX as usize && size_of::<ResponseAction>() <= size_of::<u64>());

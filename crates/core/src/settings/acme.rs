@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::SocketAddr;
 
-use super::values::{earlier_use, is_not, pod_name, zone_name};
+use super::values::{earlier_use, is_not, pod_name, socket_address, zone_name};
 use super::{ClusterConfig, Key, Schema, ZoneConfig};
 use crate::model::{ClusterId, Label};
 use crate::names::Name;
@@ -14,6 +15,8 @@ pub const MAX_ACME_KEYS: usize = 64;
 /// Keys of the ACME clients, and the place where this instance stores their updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AcmeConfig {
+    /// Address for the updates, over UDP and TCP.
+    pub listen: SocketAddr,
     pub keys: Vec<AcmeKey>,
     /// Cluster to which this instance writes; `None`: no cluster has an API server, and updates stay in memory.
     pub own_cluster: Option<ClusterId>,
@@ -81,7 +84,8 @@ impl AcmeConfig {
             "the top-level key `cluster` must name the cluster that stores this instance's updates: one with an API \
              server that exports Services or votes",
         );
-        AcmeConfig { keys, own_cluster }
+        let listen = at.required("listen").parse(socket_address).unwrap_or(([0; 4], 0).into());
+        AcmeConfig { listen, keys, own_cluster }
     }
 
     /// Reports whether a key may store challenges in a zone.

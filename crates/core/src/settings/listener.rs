@@ -168,10 +168,15 @@ impl Listeners {
             return (None, Vec::new());
         }
         let address = at.key("address").parse(socket_address).unwrap_or((Ipv4Addr::LOCALHOST, port).into());
-        // DNS listeners set `IPV6_V6ONLY`. The admin interface does not, so `[::]` usually covers both families.
-        let is_dual_stack = address.is_ipv6() && address.ip().is_unspecified();
-        self.check_overlap(address, Protocol::Plain, is_dual_stack, &at.key("address"));
+        self.check_unused(address, &at.key("address"));
         (Some(address), at.key("hosts").values(64, "host names", admin_host))
+    }
+
+    /// Reports an error if a listener uses `address`, which is that of the admin interface or of ACME updates.
+    pub(super) fn check_unused(&self, address: SocketAddr, at: &Key<'_>) {
+        // Only DNS listeners set `IPV6_V6ONLY`, so `[::]` usually covers both families here.
+        let is_dual_stack = address.is_ipv6() && address.ip().is_unspecified();
+        self.check_overlap(address, Protocol::Plain, is_dual_stack, at);
     }
 }
 

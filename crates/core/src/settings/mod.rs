@@ -106,7 +106,7 @@ pub struct Config {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// Admin address of `signpost federate`, whose status this server shows; `None`: not shown.
     pub control_plane: Option<SocketAddr>,
-    /// Dynamic updates of ACME clients; `None`: they get NOTIMP.
+    /// Dynamic updates of ACME clients; `None`: disabled.
     pub acme: Option<AcmeConfig>,
     /// Destination of `signpost publish`. `signpost serve` ignores it.
     pub publish: Option<PublishConfig>,
@@ -295,6 +295,9 @@ impl Config {
 
         let listeners = Listeners::read(&at.key("listeners"), &names, of_pod.is_some());
         let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
+        if let Some(acme) = &acme {
+            listeners.check_unused(acme.listen, &at.key("acme").key("listen"));
+        }
         let state = at.key("state");
         let config = Config {
             path: at.document.path.to_owned(),

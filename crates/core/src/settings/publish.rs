@@ -45,6 +45,7 @@ impl Config {
     /// Turns the configuration into that of `signpost publish`, which has no listeners and publishes no aliases.
     pub fn for_publishing(mut self) -> Config {
         (self.is_publishing, self.listeners, self.exposed_listeners) = (true, Vec::new(), Vec::new());
+        self.acme = None;
         self.clusters.iter_mut().for_each(|cluster| cluster.acme = None);
         for zone in &mut self.zones {
             zone.hostnames = BalancerNameMode::Addresses;

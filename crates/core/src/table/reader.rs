@@ -311,11 +311,6 @@ impl PinnedTable<'_> {
         ClientContext { view, proximities, scope }
     }
 
-    /// Reports whether any zone accepts dynamic updates.
-    pub fn accepts_updates(&self) -> bool {
-        self.table.zones.iter().any(|zone| zone.accepts_updates)
-    }
-
     /// Returns the cache of signatures and the permitted rate of new ones. Call it only for a signed zone.
     #[inline]
     pub(crate) fn signatures(&self) -> (&Signatures, u32) {

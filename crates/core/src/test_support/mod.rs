@@ -154,7 +154,7 @@ impl TestServer {
                     buffer.truncate(usize::from(length));
                     Some((buffer, outcome))
                 }
-                ResponseAction::Drop(_) | ResponseAction::Update => None,
+                ResponseAction::Drop(_) => None,
             }
         });
         assert_eq!(answer, full_path_answer, "fast path and full path for {query:?}");

@@ -42,12 +42,6 @@ pub trait DatagramBatch {
     /// datagram has when the batch is sent.
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize);
 
-    /// Returns the control message (cmsg(3)) that gives the answer to an admitted datagram the right source address. It is
-    /// empty unless the listener has a wildcard address.
-    fn reply_control(&self, _index: usize) -> &[u8] {
-        &[]
-    }
-
     /// Drops a datagram, so that [`datagram`](Self::datagram) returns `None` for it.
     fn discard(&mut self, index: usize);
 

@@ -198,7 +198,6 @@ fn a_slot_keeps_no_state_of_an_earlier_query() {
         match action {
             ResponseAction::Send { length, outcome } => Ok((buffer[..usize::from(length)].to_vec(), outcome)),
             ResponseAction::Drop(reason) => Err(reason),
-            ResponseAction::Update => panic!("no zone accepts updates"),
         }
     };
     let mut distinct_answers = std::collections::BTreeSet::new();

@@ -186,7 +186,7 @@ fn mutated_packets_get_valid_answers_or_none() {
                     assert_eq!(buffer[3] & 0xF0, 0, "packet {n}: RA, Z, AD and CD");
                     rcodes[usize::from(buffer[3] & 0x0F)] += 1;
                 }
-                ResponseAction::Drop(_) | ResponseAction::Update => {
+                ResponseAction::Drop(_) => {
                     dropped += 1;
                     assert!(must_drop, "packet {n} gets an answer: {packet:?}");
                 }
