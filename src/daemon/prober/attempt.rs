@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Uri, Version};
 use hyper_util::rt::TokioIo;
+use prost::Message;
 use signpost_core::health::{Connection, Probe, ProbeTimeouts};
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -266,24 +267,17 @@ async fn check_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
     drive(connection, exchange).await
 }
 
-/// Encodes a `HealthCheckRequest`, whose field 1 is the service name. The gRPC frame begins with a
-/// compression flag and the length.
+/// Request of the gRPC health checking protocol.
+#[derive(Message)]
+struct HealthCheckRequest {
+    #[prost(string, tag = "1")]
+    service: String,
+}
+
+/// Encodes a request in a gRPC frame, which begins with a compression flag and the length.
 fn encode_health_request(service: &str) -> Bytes {
-    let mut message = Vec::new();
-    if !service.is_empty() {
-        message.push(1 << 3 | 2);
-        let mut length = service.len();
-        while length >= 0x80 {
-            message.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        message.push(length as u8);
-        message.extend_from_slice(service.as_bytes());
-    }
-    let mut framed = vec![0];
-    framed.extend_from_slice(&(message.len() as u32).to_be_bytes());
-    framed.extend_from_slice(&message);
-    framed.into()
+    let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
+    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat().into()
 }
 
 /// Reports whether a gRPC frame contains a `HealthCheckResponse` with the status `SERVING`: field 1 has the
