@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use signpost_core::control::TrackedDirective;
+use signpost_core::directives::TrackedDirective;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, HostName, Label, ServiceKey};
 use signpost_core::text::clip;

@@ -13,7 +13,6 @@ mod backlog;
 mod balancer_names;
 mod clusters;
 mod compilation;
-mod directives;
 mod event;
 mod health_monitor;
 mod load_reports;
@@ -41,8 +40,6 @@ pub use self::clusters::TrackedCluster;
 use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
-use self::directives::{DirectiveChanges, DirectiveEffect};
-pub use self::directives::{DirectiveTracker, TrackedDirective};
 pub use self::event::{
     Action, Change, ChangeKind, Event, NewSettings, ProbeUpdate, ProberCommand, RestoredCluster, VoteUpdate,
 };
@@ -55,6 +52,7 @@ use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 use self::vote_exchange::latency_reports;
 pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
+use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
 use crate::health::HealthMemory;
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,

@@ -22,6 +22,7 @@
 //! | [`latency`] | measures the round-trip times between clusters |
 //! | [`index`] | stores the objects of all clusters, and finds the services that an update changes |
 //! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
+//! | [`directives`] | computes the effects of operators' drains and other directives over time |
 //! | [`control`] | applies events to the index, the loads and the health, and writes the table |
 //! | [`routing`] | selects and orders the backends of a service for a client |
 //! | [`answer`] | encodes the response to a query (RFC 1034 section 4.3.2) |
@@ -37,6 +38,7 @@
 
 pub mod answer;
 pub mod control;
+pub mod directives;
 pub mod dnssec;
 pub mod health;
 pub mod index;

@@ -1,7 +1,8 @@
 //! Parts of an explanation that the record table does not contain: probes, directives, loads and contacts.
 
 use serde::{Deserialize, Serialize};
-use signpost_core::control::{HealthMonitor, TrackedDirective};
+use signpost_core::control::HealthMonitor;
+use signpost_core::directives::TrackedDirective;
 use signpost_core::health::Vote;
 use signpost_core::load::{LoadSource, LoadSubject};
 use signpost_core::model::votes::ProbedEndpoint;

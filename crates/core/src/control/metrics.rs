@@ -2,7 +2,8 @@
 
 use strum::VariantArray;
 
-use super::{Control, HealthMonitor, TrackedDirective};
+use super::{Control, HealthMonitor};
+use crate::directives::TrackedDirective;
 use crate::health::{IgnoreReason, StatusCounts};
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;

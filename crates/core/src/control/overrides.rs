@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
-use super::{BalancerNameTracker, DirectiveTracker, HealthMonitor, ReplicaIdentity};
+use super::{BalancerNameTracker, HealthMonitor, ReplicaIdentity};
+use crate::directives::DirectiveTracker;
 use crate::health;
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};

@@ -120,7 +120,7 @@ pub struct DirectiveChanges {
     /// Clusters whose gradual drain has advanced, so that a different share of answers lists other clusters first. The
     /// record table stores this share once per cluster, so no service's entry has to be rebuilt.
     pub shifted_clusters: Vec<ClusterId>,
-    /// True if directives were ignored, because the updated cluster has more than [`MAX_DIRECTIVES_PER_CLUSTER`].
+    /// True if directives were ignored, because the updated cluster has more than `MAX_DIRECTIVES_PER_CLUSTER`.
     pub exceeded_limit: bool,
 }
 
