@@ -27,7 +27,7 @@ const STEPS_PER_HOUR: u32 = 3_600 / STEP.as_secs() as u32;
 const WARM_UP_HOURS: u32 = 6;
 /// Number of short runs for each long one. They make the share of slow orders more precise.
 const SHORT_RUNS: u32 = 100;
-/// Share of the packets and heartbeats that are lost.
+/// Share of the packets and ballots that are lost.
 const LOSS: f64 = 0.02;
 
 /// Round-trip times in milliseconds between regions.

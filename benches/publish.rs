@@ -173,8 +173,7 @@ fn start_load_balancers() -> std::io::Result<Failures> {
 fn write_files(directory: &Path, names: u32, hub: &Cluster, admin: SocketAddr) -> std::io::Result<()> {
     for cluster in [1, 2] {
         let service = |number: u32| {
-            // The further addresses keep the share of failed ones below the limits for isolation and the circuit breaker.
-            let (probe, host) = if number <= 4 * u32::from(ROUNDS) { ("http", number) } else { ("tcp", 250) };
+            let (probe, host) = if number <= u32::from(ROUNDS) { ("http", number) } else { ("tcp", 250) };
             format!(
                 "---\napiVersion: v1\nkind: Service\n\
                  metadata: {{name: web-{number}, namespace: shop, annotations: {{signpost.dev/probe: {probe}}}}}\n\

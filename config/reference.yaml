@@ -372,12 +372,6 @@ health:
   #     Each instance writes its results to its own cluster, and reads those of all other instances from
   #     theirs.
   quorum: majority
-  # Only for majority: name of this instance, unique in its cluster. Default: null, which means the
-  # environment variable POD_NAME, else the host name. If POD_UID is set too, the votes are deleted together
-  # with the pod.
-  replica: null
-  # Only for majority. true: a voter may decide alone if there are no others. Default: false.
-  allowSingleVoter: false
   # Time between two probes of an address, which varies randomly by up to a tenth. 1s to 300s. Default: null,
   # which means 1s for up to 250 probed addresses, and longer for more, up to 5s.
   interval: null

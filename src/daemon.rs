@@ -3,6 +3,7 @@
 //! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
 //! its name.
 
+mod ballot_writer;
 mod driver;
 mod key_files;
 mod loaded_config;
@@ -18,7 +19,6 @@ mod snapshot_writer;
 mod source_threads;
 mod sources;
 mod tasks;
-mod vote_writer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -355,7 +355,7 @@ fn start_writer(tasks: &mut Tasks, origin: &ConfigOrigin, inputs: publish::Input
             let settings = inputs.server.config.load().config.publish.clone().expect("the section was required");
             inputs.server.readiness.set_pauses(vec!["starting".to_owned()]);
             tasks.start_fallible(TaskName::Publish, |stop| {
-                publish::run(inputs, settings, driver::instance_name(), stop)
+                publish::run(inputs, settings, ballot_writer::instance_name(), stop)
             });
         }
         ConfigOrigin::DryRun(_) => tasks.start_fallible(TaskName::Publish, |stop| {

@@ -10,15 +10,15 @@ use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject, ErrorReason,
 use tokio::time::Instant;
 
 use crate::source::access::{self, KubeContext};
+use crate::source::convert::CLUSTER_ANNOTATION;
 use crate::source::kube::collection;
-use crate::source::report::CLUSTER_ANNOTATION;
 
 /// Difference between the local clock and the API server's, in seconds, that causes a warning. Larger differences affect
 /// certificates and the start and end times of operator directives.
 const MAX_CLOCK_DIFFERENCE: f64 = 5.0;
-/// Maximum number of heartbeat Leases that are read from a cluster to detect swapped kubeconfigs.
+/// Maximum number of ballot Leases that are read from a cluster to detect swapped kubeconfigs.
 const MAX_LEASES: u32 = 50;
-/// Age above which a heartbeat Lease is ignored. Stopped or reconfigured instances leave their old Leases behind.
+/// Age above which a ballot Lease is ignored. Stopped or reconfigured instances leave their old Leases behind.
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 /// Outcome of a connectivity or permission check.
@@ -115,7 +115,7 @@ fn check_context_name(cluster: &ClusterConfig, clusters: &[ClusterConfig]) -> Op
     )))
 }
 
-/// Detects swapped kubeconfigs: warns if a current heartbeat Lease on this API server names a cluster other than `cluster`.
+/// Detects swapped kubeconfigs: warns if a current ballot Lease on this API server names a cluster other than `cluster`.
 /// Returns `None` if the Leases cannot be listed, because the permission check reports that.
 async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Finding> {
     let leases = collection(ObjectKind::Lease).in_namespace(cluster.vote_namespace.as_ref()?.as_str());
@@ -147,13 +147,12 @@ async fn list_first(api: &ApiClient, collection: Collection<'_>, limit: u32) -> 
 /// Checks whether enough clusters vote on health for a majority to remove a failed address from answers. Returns `None` if
 /// each instance decides alone, or if no cluster exports services.
 pub fn diagnose_voters(config: &Config) -> Option<Finding> {
-    let QuorumConfig::Majority(majority) = &config.health.as_ref()?.quorum else { return None };
+    config.health.as_ref().filter(|health| health.quorum == QuorumConfig::Majority)?;
     let has_services = |cluster: &&ClusterConfig| cluster.export != ExportRule::Nothing;
     config.clusters.iter().find(has_services)?;
     let voters = Voters {
         count: config.voters().len(),
         have_services: config.clusters.iter().filter(has_services).any(|cluster| cluster.vote_namespace.is_some()),
-        allow_single_voter: majority.allow_single_voter,
     };
     let count = count_of(voters.count, "voting cluster");
     let Some(WitnessAdvice { witnesses, benefit }) = voters.advice() else {
@@ -237,9 +236,9 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
 mod tests {
     use std::num::NonZeroU8;
 
-    use signpost_core::health::ProbeThresholds;
     use signpost_core::model::Label;
-    use signpost_core::settings::{HealthConfig, MajorityConfig};
+    use signpost_core::settings::HealthConfig;
+    use signpost_core::settings::ProbeThresholds;
 
     use super::*;
 
@@ -257,11 +256,6 @@ mod tests {
             config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum });
             diagnose_voters(&config).map(|finding| finding.text)
         };
-        let majority = || {
-            let majority =
-                MajorityConfig { own_cluster: None, namespace: namespace(), replica: None, allow_single_voter: false };
-            QuorumConfig::Majority(majority)
-        };
         let (all, none) = (ExportRule::All, ExportRule::Nothing);
         for (exports, part) in [
             (
@@ -276,10 +270,10 @@ mod tests {
                 "5 voting clusters can remove an address that is down, even while one is missing",
             ),
         ] {
-            let text = text(majority(), exports).expect("a majority decides");
+            let text = text(QuorumConfig::Majority, exports).expect("a majority decides");
             assert!(text.contains(part), "{exports:?}: {text}");
         }
-        assert_eq!(text(majority(), &[none, none]), None, "there are no addresses");
+        assert_eq!(text(QuorumConfig::Majority, &[none, none]), None, "there are no addresses");
         assert_eq!(text(QuorumConfig::Local, &[all, all]), None, "each instance decides alone");
     }
 }

@@ -30,7 +30,7 @@
 //! 2. Each task is awaited by the code that starts it. If a permanent task ends unexpectedly, `daemon` stops the
 //!    process with an error that names the task or its parent. A connection's task can fail alone.
 //! 3. Every queue and cache that clients or clusters can fill has a named limit. The channels of the prober
-//!    and of the vote reporter have none, because they carry only changes between tasks of this process.
+//!    have none, because they carry only changes between tasks of this process.
 
 pub mod acme;
 pub mod admin;

@@ -13,12 +13,11 @@
 //! {"gateway":{...}}
 //! {"route":{...}}
 //! {"directive":{...},"key":{...}}
-//! {"reached":["192.0.2.1:80",...]}
+//! {"health":[{"address":"192.0.2.1:80",...},...]}
 //! {"end":{"lines":10,"sha256":"..."}}
 //! ```
 //!
-//! Health verdicts are not stored, only the addresses that probes have reached. The last line has the checksum of all
-//! lines before it.
+//! The last line has the checksum of all lines before it.
 //!
 //! Unknown keys are ignored, so that upgrades and downgrades of Signpost both work. An incompatible change
 //! requires a new `format`. A snapshot is written to a temporary file that then replaces the old one, so a
@@ -34,10 +33,10 @@ use jiff::Timestamp;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use signpost_core::control::ResolvedHostnames;
+use signpost_core::health::SavedHealth;
 use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
-use signpost_core::model::votes::ProbedEndpoint;
 use signpost_core::model::{
     EndpointSlice, Gateway, Label, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
 };
@@ -82,8 +81,7 @@ pub struct ClusterSnapshot {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
-    pub reached_endpoints: Vec<String>,
+    pub health: Vec<SavedHealth>,
 }
 
 /// Reason why a snapshot cannot be used. Each message is worded to be printed after the file's name.
@@ -138,7 +136,7 @@ struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ObjectKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    reached: Vec<String>,
+    health: Vec<SavedHealth>,
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<SnapshotTrailer>,
 }
@@ -243,11 +241,10 @@ pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive) 
     push_line(out, &SnapshotLine { directive: Some(directive), key: Some(key), ..SnapshotLine::default() });
 }
 
-/// Appends a line with the endpoints that have answered a health probe at least once, if there are any.
-pub fn write_reached<'e>(out: &mut Vec<u8>, endpoints: impl Iterator<Item = &'e ProbedEndpoint>) {
-    let reached: Vec<String> = endpoints.map(ProbedEndpoint::to_text).collect();
-    if !reached.is_empty() {
-        push_line(out, &SnapshotLine { reached, ..SnapshotLine::default() });
+/// Appends a line with the health of the cluster's addresses, if there are any.
+pub fn write_health(out: &mut Vec<u8>, health: Vec<SavedHealth>) {
+    if !health.is_empty() {
+        push_line(out, &SnapshotLine { health, ..SnapshotLine::default() });
     }
 }
 
@@ -337,7 +334,7 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
         hostnames: ResolvedHostnames::new(),
         objects: Vec::new(),
         overdue: Vec::new(),
-        reached_endpoints: Vec::new(),
+        health: Vec::new(),
     };
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
@@ -380,7 +377,7 @@ impl ClusterSnapshot {
             directive,
             key,
             namespace,
-            reached,
+            health,
             end: _,
         } = line;
         self.hostnames.extend(hostnames);
@@ -397,7 +394,7 @@ impl ClusterSnapshot {
         self.objects.extend(gateway.map(Object::Gateway));
         self.objects.extend(route.map(Object::Route));
         self.objects.extend(namespace.map(Object::Namespace));
-        self.reached_endpoints.extend(reached);
+        self.health.extend(health);
         self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));
     }
 }

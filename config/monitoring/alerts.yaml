@@ -83,32 +83,18 @@ groups:
           summary: "{{ $labels.instance }} returns addresses that are down, because no others exist."
           runbook: docs/operations.md#signpostfailingopen
       - alert: SignpostAddressesSuspect
-        expr: signpost_health_endpoints{health="suspect"} > 0
+        expr: signpost_health_addresses{health="suspect"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has addresses that fail their probes but are not removed."
           runbook: docs/operations.md#signpostaddressessuspect
-      - alert: SignpostIsolated
-        expr: signpost_health_isolated == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} reaches so few clusters that it does not trust its own probes."
-          runbook: docs/operations.md#signpostisolated
-      - alert: SignpostBreakerHolds
-        expr: signpost_health_frozen == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "Too many addresses went down at once. {{ $labels.instance }} has stopped removing them."
-          runbook: docs/operations.md#signpostbreakerholds
       - alert: SignpostVoteNotCounted
-        expr: signpost_health_own_report_counted == 0
+        expr: signpost_health_own_ballot_counted == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot read back its own health report, so its vote is not counted."
+          summary: "{{ $labels.instance }} cannot read back its own ballot, so its vote is not counted."
           runbook: docs/operations.md#signpostvotenotcounted
       - alert: SignpostVoterMissing
         expr: signpost_health_voter_replicas == 0

@@ -26,9 +26,7 @@ tests:
         values: '0x30'
       - series: 'signpost_cluster_from_snapshot{instance="a",cluster="berlin"}'
         values: '1x30'
-      - series: 'signpost_health_endpoints{instance="a",health="suspect"}'
-        values: '0x9 1x20'
-      - series: 'signpost_health_frozen{instance="a"}'
+      - series: 'signpost_health_addresses{instance="a",health="suspect"}'
         values: '0x9 1x20'
       - series: 'signpost_cluster_secrets_rejected{instance="a",job="signpost",reason="forbidden"}'
         values: '0x9 1x20'
@@ -109,14 +107,6 @@ tests:
             exp_annotations:
               summary: "a serves berlin from a snapshot. It has not read the cluster since its start."
               runbook: docs/operations.md#signpostclusterfromsnapshot
-      - {eval_time: 9m, alertname: SignpostBreakerHolds, exp_alerts: []}
-      - eval_time: 15m
-        alertname: SignpostBreakerHolds
-        exp_alerts:
-          - exp_labels: {severity: critical, instance: a}
-            exp_annotations:
-              summary: Too many addresses went down at once. a has stopped removing them.
-              runbook: docs/operations.md#signpostbreakerholds
       - {eval_time: 9m, alertname: SignpostClusterSecretRejected, exp_alerts: []}
       - eval_time: 16m
         alertname: SignpostClusterSecretRejected

@@ -285,7 +285,7 @@ fn check_server(status: &ServerStatus) -> Vec<Finding> {
         findings.extend(cluster.problems.iter().map(|problem| Finding::warned(format!("{name}: {problem}"))));
     }
     findings.extend(status.problems.iter().map(|problem| Finding::warned(problem.clone())));
-    let has_warning = |h: &&HealthSummary| h.isolated || h.frozen || h.own_report_counted == Some(false);
+    let has_warning = |h: &&HealthSummary| h.own_ballot_counted == Some(false);
     if let Some(health) = status.health.as_ref().filter(has_warning) {
         findings.push(Finding::warned(format!("health: {health}")));
     }

@@ -23,10 +23,10 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub(super) use self::health_tasks::instance_name;
-use self::health_tasks::{HealthTasks, new_replica};
+use self::health_tasks::{HealthTasks, random_number};
 pub use self::status::DriverStatus;
 use self::status::PublishedCluster;
+use super::ballot_writer::instance_name;
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use super::wait_until;
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
@@ -84,8 +84,12 @@ impl Driver {
     /// `hash_seed` has to be random.
     pub fn new(started: Instant, publisher: Publisher, hash_seed: u64) -> (Driver, InspectorClient) {
         let config = publisher.config().clone();
-        let environment =
-            Environment { hash_seed, started: Timestamp::now() - started.elapsed(), replica: new_replica(&config) };
+        let environment = Environment {
+            hash_seed,
+            started: Timestamp::now() - started.elapsed(),
+            jitter_seed: random_number(),
+            instance: instance_name().into(),
+        };
         let (client, requests) = InspectorClient::new();
         let driver = Driver {
             control: Control::new(publisher, environment),
@@ -187,19 +191,7 @@ impl Driver {
     fn publish_metrics(&self) {
         let mut scrape = Scrape::default();
         signpost_core::control::write_metrics(&self.control, self.now(), &mut scrape);
-        self.health_tasks.write_probe_metrics(&mut scrape);
-        if let Some(health) = self.control.health().filter(|health| health.tracker().vote_counter().is_some()) {
-            self.health_tasks.write_report_metrics(&mut scrape);
-            let skipped: u64 = self.handles.iter().map(|handle| handle.status.reports().skipped()).sum();
-            let help = "Leases and health reports that were ignored: their cluster does not vote, or they \
-                        exceed a limit on number or size.";
-            scrape.counter(
-                "signpost_health_report_objects_rejected_total",
-                help,
-                &[],
-                health.rejected_objects() + skipped,
-            );
-        }
+        self.health_tasks.write_metrics(&mut scrape);
         if self.control.config().state_directory.is_some() {
             self.status.dirty_clusters.write_metrics(&mut scrape);
         }
@@ -231,12 +223,7 @@ impl Driver {
             if update.kind() == ObjectKind::Directive {
                 self.handle(Event::WallClock(Timestamp::now()));
             }
-            if update.kind().is_vote() {
-                let source = self.source(cluster).clone();
-                source.reports().receive(update, |update| self.handle(Event::ClusterUpdate(cluster, update)));
-            } else {
-                self.handle(Event::ClusterUpdate(cluster, update));
-            }
+            self.handle(Event::ClusterUpdate(cluster, update));
             count += 1;
         }
         count
@@ -258,8 +245,8 @@ impl Driver {
         self.handles = config.clusters_with_ids().map(handle).collect();
         self.handles.iter().zip(config.clusters_with_ids()).for_each(|(handle, (id, _))| handle.number.set(id));
         self.resolver = hostname_resolver(&config);
-        let replica = new_replica(&config);
-        self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map, replica })));
+        self.health_tasks.stop_writer();
+        self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map })));
         self.publish_clusters();
         self.control.publisher().geo_map_publisher()
     }
@@ -303,9 +290,9 @@ impl Driver {
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let ClusterSnapshot { header, hostnames, objects, overdue, reached_endpoints } = snapshot;
+        let ClusterSnapshot { header, hostnames, objects, overdue, health } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
-        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, reached_endpoints };
+        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, health };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
     }
@@ -319,17 +306,13 @@ impl Driver {
     fn perform(&mut self, action: Action) {
         match action {
             Action::Relist(cluster) => self.handles[cluster.index()].relist.notify_one(),
-            Action::RelistReports(cluster) => self.source(cluster).reports().request(),
-            Action::SelectReplicas(cluster, replicas) => self.source(cluster).reports().select(replicas),
             Action::Probe(command) => self.health_tasks.send_to_prober(command),
             Action::StopProber => self.health_tasks.stop_prober(),
-            Action::StartReporter(settings, replica) => {
-                let own = settings.majority.own_cluster.expect("an instance that votes has a cluster");
-                let source = Arc::clone(self.source(own));
-                self.health_tasks.start_reporter(*settings, replica, source);
+            Action::WriteBallot(ballot) => {
+                let config = self.control.config();
+                let own = config.own_voter().expect("only a voter has ballots");
+                self.health_tasks.write_ballot(ballot, config.cluster(own), &self.handles[own.index()].status);
             }
-            Action::WriteReport(update) => self.health_tasks.send_to_reporter(update),
-            Action::StopReporter => self.health_tasks.stop_reporter(),
             Action::Resolve(lookup) => {
                 let result = (self.resolver)(lookup.hostname.clone());
                 self.lookups.push(Box::pin(async move { Event::BalancerNameResolved(lookup, result.await) }));

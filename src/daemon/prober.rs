@@ -1,4 +1,4 @@
-//! Periodic probes of external addresses. The prober reports each change of a vote, and some round-trip times.
+//! Periodic probes of external addresses. The prober reports each change of a target's state, and some round-trip times.
 
 mod attempt;
 mod limits;
@@ -15,10 +15,9 @@ pub use attempt::ProbeFailure;
 use attempt::{ProbeOutcome, TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
-use signpost_core::control::{ProbeUpdate, ProberCommand};
 use signpost_core::health::{
-    AddressFamily, Connection, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval,
-    may_be_probed,
+    Handshake, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, ProbeUpdate, ProberCommand,
+    default_probe_interval, may_be_probed,
 };
 use signpost_core::metrics::Scrape;
 use signpost_core::model::Moment;
@@ -68,7 +67,7 @@ impl ProbeCounters {
         scrape.counter("signpost_probe_success_duration_seconds_total", help, &[], micros(&self.success_micros));
         let help = "Total duration of all delays of probes in seconds.";
         scrape.counter("signpost_probe_delay_duration_seconds_total", help, &[], micros(&self.delay_micros));
-        let help = "Seconds between two probes of one endpoint.";
+        let help = "Seconds between two TCP probes of one address.";
         scrape.gauge("signpost_probe_interval_seconds", help, &[], Duration::from_millis(self.interval.load(Relaxed)));
     }
 }
@@ -91,7 +90,7 @@ type RunningProbe = Pin<Box<dyn Future<Output = FinishedProbe> + Send>>;
 
 struct FinishedProbe {
     probe: Probe,
-    /// Cluster whose endpoint was probed. The running probe used a part of that cluster's concurrency limit.
+    /// Cluster whose address was probed. The running probe used a part of that cluster's concurrency limit.
     requester: Requester,
     outcome: ProbeOutcome,
     start: Instant,
@@ -99,15 +98,22 @@ struct FinishedProbe {
 }
 
 /// Recent probe results of one target, and the time of its next probe.
+#[derive(Default)]
 struct ScheduledProbe {
     history: ProbeHistory,
     /// Time at which the target's next probe is due; `None` while a probe is running.
     next_start: Option<Instant>,
-    /// Clusters that have an endpoint at this probe's target.
+    /// Clusters that have an address at this probe's target.
     requesters: Vec<Requester>,
     /// Number of rate limits, checked in a fixed order, in which the next probe has already reserved its turn. A probe that
     /// was delayed skips these limits when it is tried again.
     passed_limits: usize,
+}
+
+#[derive(Default)]
+struct TargetCounts {
+    all: usize,
+    by_address: HashMap<IpAddr, usize>,
 }
 
 /// Task that probes all targets.
@@ -121,8 +127,9 @@ pub struct Prober {
     /// Time at which the prober was created. Timestamps in the targets' probe histories are relative to it.
     started: Instant,
     probes: HashMap<Probe, ScheduledProbe>,
-    /// Number of probe targets per IP address. By default, targets that share an address are each probed less often.
-    targets_by_address: HashMap<IpAddr, usize>,
+    /// Numbers of targets, which determine the default intervals: for the shared TCP probes, and for the services' own probes.
+    /// They are separate, so that many names behind a gateway do not delay the detection of its failure.
+    counts: [TargetCounts; 2],
     /// Start time of the next probe, for each target without a running probe.
     schedule: BTreeSet<(Instant, Probe)>,
     running: FuturesUnordered<RunningProbe>,
@@ -150,7 +157,7 @@ impl Prober {
             max_running,
             started: Instant::now(),
             probes: HashMap::new(),
-            targets_by_address: HashMap::new(),
+            counts: Default::default(),
             schedule: BTreeSet::new(),
             running: FuturesUnordered::new(),
             limits: ProbeLimits::new(max_running),
@@ -193,32 +200,26 @@ impl Prober {
         match command {
             // The health monitor already excludes addresses that must not be probed. This check is a second
             // safeguard.
-            ProberCommand::Start(probe) if !may_be_probed(probe.address) => {}
-            ProberCommand::Start(probe) => {
+            ProberCommand::Start(probe, _) if !may_be_probed(probe.address) => {}
+            ProberCommand::Start(probe, cluster) => {
                 let at = Instant::now() + self.rules(&probe).interval * self.random.below(1024) / 1024;
-                if let Entry::Vacant(new) = self.probes.entry(probe.clone()) {
-                    *self.targets_by_address.entry(probe.address).or_default() += 1;
-                    new.insert(ScheduledProbe {
-                        history: ProbeHistory::default(),
-                        next_start: Some(at),
-                        requesters: vec![None],
-                        passed_limits: 0,
-                    });
-                    self.schedule.insert((at, probe));
-                }
-            }
-            ProberCommand::AddCluster(probe, cluster) => {
-                if let Some(ScheduledProbe { requesters, .. }) = self.probes.get_mut(&probe) {
-                    requesters.retain(|known| known.as_ref().is_some_and(|known| *known != cluster));
-                    // Clusters that no longer exist are only removed here.
-                    let excess = (requesters.len() + 1).saturating_sub(MAX_CLUSTERS);
-                    requesters.drain(..excess);
-                    requesters.push(Some(cluster));
-                }
+                let ScheduledProbe { requesters, .. } = self.probes.entry(probe).or_insert_with_key(|probe| {
+                    let counts = &mut self.counts[usize::from(probe.spec.is_some())];
+                    counts.all += 1;
+                    *counts.by_address.entry(probe.address).or_default() += 1;
+                    self.schedule.insert((at, probe.clone()));
+                    ScheduledProbe { next_start: Some(at), ..ScheduledProbe::default() }
+                });
+                requesters.retain(|known| *known != cluster);
+                // Clusters that no longer exist are only removed here.
+                requesters.drain(..(requesters.len() + 1).saturating_sub(MAX_CLUSTERS));
+                requesters.push(cluster);
             }
             ProberCommand::Stop(probe) => {
                 let Some(state) = self.probes.remove(&probe) else { return };
-                if let Entry::Occupied(mut targets) = self.targets_by_address.entry(probe.address) {
+                let counts = &mut self.counts[usize::from(probe.spec.is_some())];
+                counts.all -= 1;
+                if let Entry::Occupied(mut targets) = counts.by_address.entry(probe.address) {
                     *targets.get_mut() -= 1;
                     if *targets.get() == 0 {
                         targets.remove();
@@ -237,22 +238,19 @@ impl Prober {
                     self.schedule_probe(probe, rules);
                 }
             }
-            ProberCommand::ResetFailureRates(family) => {
-                let targets = self.probes.iter_mut().filter(|(probe, _)| AddressFamily::of(probe.address) == family);
-                targets.for_each(|(_, state)| state.history.reset_failure_rate());
-            }
             ProberCommand::Configure(config) => self.config = config,
         }
         // With too many targets, each is probed less often.
         let min_interval = Duration::from_secs_f64(self.probes.len() as f64 / f64::from(MAX_PROBES_PER_SECOND));
-        let interval = self.config.interval.unwrap_or_else(|| default_probe_interval(self.probes.len(), 1));
+        let interval = self.config.interval.unwrap_or_else(|| default_probe_interval(self.counts[0].all, 1));
         self.counters.interval.store(interval.max(min_interval).as_millis() as u64, Relaxed);
     }
 
     /// Returns the interval, timeout and thresholds of a target's probes. Rate limits can delay probes beyond the interval.
     fn rules(&self, probe: &Probe) -> ProbeRules {
-        let with_same_address = self.targets_by_address.get(&probe.address).copied().unwrap_or_default();
-        self.config.probe_rules(probe, default_probe_interval(self.probes.len(), with_same_address))
+        let TargetCounts { all, by_address } = &self.counts[usize::from(probe.spec.is_some())];
+        let with_same_address = by_address.get(&probe.address).copied().unwrap_or_default();
+        probe.rules(&self.config, default_probe_interval(*all, with_same_address))
     }
 
     /// Schedules the next probe of a target, unless an earlier one is scheduled.
@@ -310,12 +308,11 @@ impl Prober {
         }
     }
 
-    /// Records the result of a probe and schedules the next one. Returns an update if the result differs from the previous
-    /// one, or if this instance's vote on the target's health changed.
+    /// Records the result of a probe and schedules the next one. Returns an update if the target's state has changed.
     fn finish_probe(&mut self, finished: FinishedProbe) -> Option<ProbeUpdate> {
         let FinishedProbe { probe, requester, outcome: (connection, result), start, duration } = finished;
         self.limits.finish(&probe, &requester);
-        if let Connection::Established(time) = connection {
+        if let Handshake::Established(time) = connection {
             self.record_time(requester, probe.address, time, start);
         }
         match result {
@@ -345,9 +342,10 @@ impl Prober {
 mod tests {
     use std::num::{NonZeroU8, NonZeroU16};
 
-    use signpost_core::health::{Connection, ProbeState, ProbeThresholds, Vote};
+    use signpost_core::health::ProbeState;
     use signpost_core::model::Label;
     use signpost_core::model::probe_spec::ProbeSpec;
+    use signpost_core::settings::ProbeThresholds;
 
     use super::*;
 
@@ -365,13 +363,17 @@ mod tests {
             IpAddr::V6(a) => a.octets()[15],
         };
         Box::pin(std::future::ready(match last % 2 {
-            0 => (Connection::Established(Duration::ZERO), Ok(())),
-            _ => (Connection::Refused, Err(ProbeFailure::Unreachable)),
+            0 => (Handshake::Established(Duration::ZERO), Ok(())),
+            _ => (Handshake::Refused, Err(ProbeFailure::Unreachable)),
         }))
     }
 
     fn probe(address: &str) -> Probe {
         Probe { address: address.parse().unwrap(), port: NonZeroU16::new(80).unwrap(), spec: None }
+    }
+
+    fn start(probe: Probe) -> ProberCommand {
+        ProberCommand::Start(probe, Label::parse("a").unwrap())
     }
 
     struct RunningProber {
@@ -399,20 +401,13 @@ mod tests {
         let RunningProber { commands, mut updates, counters } = start_prober();
         let (reachable, unreachable) = (probe("192.0.2.2"), probe("2001:db8::1"));
         for probe in [reachable.clone(), unreachable.clone(), probe("127.0.0.1"), probe("169.254.169.254")] {
-            commands.send(ProberCommand::Start(probe)).unwrap();
+            commands.send(start(probe)).unwrap();
         }
-        let mut votes = HashMap::new();
-        while votes.len() < 2 {
-            let ProbeUpdate { probe, state: ProbeState { vote, failing, .. } } = next(&mut updates).await;
-            if vote == Vote::Abstain {
-                // The first failure is reported before the vote changes, because it may show that this
-                // instance is isolated.
-                assert_eq!((probe, failing), (unreachable.clone(), true));
-            } else {
-                votes.insert(probe, vote);
-            }
-        }
-        assert_eq!(votes, HashMap::from([(reachable, Vote::Up), (unreachable, Vote::Down)]));
+        let states = [next(&mut updates).await, next(&mut updates).await].map(|update| (update.probe, update.state));
+        assert_eq!(
+            HashMap::from(states),
+            HashMap::from([(reachable, ProbeState::Up), (unreachable, ProbeState::Rejected)])
+        );
         let failed = counters.failed.counter(ProbeFailure::Unreachable).load(Relaxed);
         assert!(counters.succeeded.load(Relaxed) >= 2 && failed >= 3);
     }
@@ -434,10 +429,8 @@ mod tests {
         assert_eq!((interval, Some(timeout)), (Duration::from_secs(300), CONFIG.timeout));
         assert_eq!(Some(prober.rules(&default).timeout), CONFIG.interval, "the timeout is at most the interval");
         assert_eq!(thresholds, ProbeThresholds { fall: NonZeroU8::MIN, ..CONFIG.thresholds });
-        commands.send(ProberCommand::Start(default.clone())).unwrap();
-        let votes =
-            [next(&mut updates).await, next(&mut updates).await].map(|update| (update.probe, update.state.vote));
-        assert_eq!(votes, [(default.clone(), Vote::Abstain), (default, Vote::Down)]);
+        commands.send(start(default.clone())).unwrap();
+        assert_eq!(next(&mut updates).await, ProbeUpdate { probe: default, state: ProbeState::Rejected });
     }
 
     #[test]
@@ -446,7 +439,7 @@ mod tests {
         let mut prober = Prober::new(config, Box::new(probe_even), Arc::default(), 1, 1);
         let targets = [80, 81, 82].map(|port| Probe { port: NonZeroU16::new(port).unwrap(), ..probe("192.0.2.2") });
         for target in targets.iter().chain(&targets).cloned().chain([probe("192.0.2.4")]) {
-            prober.apply_command(ProberCommand::Start(target));
+            prober.apply_command(start(target));
         }
         let seconds = |prober: &Prober| ["192.0.2.2", "192.0.2.4"].map(|a| prober.rules(&probe(a)).interval.as_secs());
         assert_eq!(seconds(&prober), [3, 1]);
@@ -459,15 +452,10 @@ mod tests {
         let RunningProber { commands, mut updates, .. } = start_prober();
         let config = HealthConfig { interval: Some(Duration::from_secs(86_400)), ..CONFIG };
         let target = probe("192.0.2.3");
-        for command in
-            [ProberCommand::Configure(config), ProberCommand::Start(target.clone()), ProberCommand::Hurry(target)]
-        {
+        for command in [ProberCommand::Configure(config), start(target.clone()), ProberCommand::Hurry(target)] {
             commands.send(command).unwrap();
         }
-        assert_eq!(
-            [next(&mut updates).await.state.vote, next(&mut updates).await.state.vote],
-            [Vote::Abstain, Vote::Down]
-        );
+        assert_eq!(next(&mut updates).await.state, ProbeState::Rejected);
     }
 
     #[tokio::test]
@@ -477,12 +465,11 @@ mod tests {
         let started = Instant::now();
         for port in 1..=TARGETS {
             let target = Probe { port: NonZeroU16::new(port).unwrap(), ..probe("192.0.2.2") };
-            commands.send(ProberCommand::Start(target.clone())).unwrap();
-            commands.send(ProberCommand::AddCluster(target, Label::parse("a").unwrap())).unwrap();
+            commands.send(start(target.clone())).unwrap();
         }
         // Every target gets its vote after two probes.
         for _ in 0..TARGETS {
-            assert_eq!(next(&mut updates).await.state.vote, Vote::Up);
+            assert_eq!(next(&mut updates).await.state, ProbeState::Up);
         }
         let (probes, seconds) = (counters.succeeded.load(Relaxed), started.elapsed().as_secs_f64());
         assert!(probes as f64 <= 60.0 * (seconds + 1.0), "{probes} probes in {seconds} s");
@@ -495,12 +482,13 @@ mod tests {
     #[tokio::test]
     async fn a_stopped_target_is_no_longer_probed() {
         let RunningProber { commands, mut updates, counters } = start_prober();
-        commands.send(ProberCommand::Start(probe("192.0.2.2"))).unwrap();
+        commands.send(start(probe("192.0.2.2"))).unwrap();
         next(&mut updates).await;
         commands.send(ProberCommand::Stop(probe("192.0.2.2"))).unwrap();
-        commands.send(ProberCommand::Start(probe("192.0.2.3"))).unwrap();
+        commands.send(start(probe("192.0.2.3"))).unwrap();
         next(&mut updates).await;
         let before = counters.succeeded.load(Relaxed);
+        commands.send(start(probe("192.0.2.5"))).unwrap();
         next(&mut updates).await;
         assert_eq!(counters.succeeded.load(Relaxed), before);
         drop(commands);

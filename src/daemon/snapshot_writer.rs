@@ -125,7 +125,7 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
         snapshot::write_directive(&mut lines, key.clone(), directive.clone());
     }
     if let Some(health) = state.control.health() {
-        snapshot::write_reached(&mut lines, health.tracker().reached_endpoints(&head.cluster));
+        snapshot::write_health(&mut lines, health.save(&head.cluster));
     }
     let mut host_kinds = config.cluster(cluster).kinds();
     host_kinds.retain(|kind| kind.is_for_hosts());

@@ -3,7 +3,7 @@
 //! An instance of `signpost serve` with incomplete data affects only the resolvers that ask it. The records at a provider
 //! affect all clients, so the rules here are stricter.
 
-use signpost_core::health::max_tolerated_losses;
+use signpost_core::health::HealthMonitor;
 use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::model::{ClusterId, Label, Moment};
 use signpost_core::settings::{ClusterConfig, ExportRule};
@@ -25,7 +25,7 @@ impl Knowledge {
     pub fn new(state: &Inspector<'_>) -> Knowledge {
         let (control, config) = (state.control, state.control.config());
         let mut knowledge = Knowledge { pauses: Vec::new(), unsynced: Vec::new(), complete_until: Some(state.now) };
-        let (mut clusters, mut lost) = (0, 0);
+        let (mut clusters, mut lost) = (0_usize, 0);
         for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
             let tracked = control.cluster(id);
             let knows_drains = tracked.has_listed_directives || !ObjectKind::Directive.is_read_from(cluster);
@@ -45,11 +45,12 @@ impl Knowledge {
         if config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed) {
             knowledge.pauses.push("clusterSecrets: not synced".to_owned());
         }
-        if lost > max_tolerated_losses(clusters) {
-            knowledge.pauses.push("isolated: too many API servers do not respond".to_owned());
+        // If half of the API servers seem to fail, or both of two, the network of this instance is the likely cause.
+        if 2 * lost >= clusters.max(1) && (lost, clusters) != (1, 2) {
+            knowledge.pauses.push("too many API servers do not respond".to_owned());
         }
-        if control.health().is_some_and(|health| health.tracker().is_isolated()) {
-            knowledge.pauses.push("isolated: probes fail in too many clusters".to_owned());
+        if control.health().is_some_and(HealthMonitor::has_only_failures) {
+            knowledge.pauses.push("no probed address works".to_owned());
         }
         knowledge
     }

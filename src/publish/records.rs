@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_service};
-use signpost_core::health::{EndpointStatus, Health};
 use signpost_core::location::aws_regions;
-use signpost_core::model::{FederatedKey, Label, View};
+use signpost_core::model::{FederatedKey, Health, Label, View};
 use signpost_core::names::Name;
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
@@ -29,7 +28,7 @@ const MAX_WEIGHT: u32 = 255;
 
 /// State that the object of a name should have.
 pub enum Desired {
-    /// `awaits_verdict` is true if an endpoint is listed as failing only because the stored object lists it.
+    /// `awaits_verdict` is true if an address is listed as failing only because the stored object lists it.
     Present { content: Content, awaits_verdict: bool },
     /// The name has no address in the data of this instance.
     Absent,
@@ -76,7 +75,7 @@ pub fn desired(
     };
     let unresolved =
         state.control.hostnames().without_addresses(&service.key).min_by_key(|(_, has_failed)| *has_failed);
-    let (failing, unconfirmed) = failing_endpoints(state, &service.key, &stored.failing);
+    let (failing, unconfirmed) = failing_addresses(state, &service.key, &stored.failing);
     let mut content = Content { failing, ..Content::default() };
     for (v4, _) in [true, false].into_iter().zip(service.families).filter(|(_, exists)| *exists) {
         let selected = select(&service, v4, &unconfirmed);
@@ -108,26 +107,26 @@ fn look_up(reader: &TableReader, name: &str) -> Option<ServiceExplanation> {
     })
 }
 
-/// Returns the endpoints of a service that fail their probes, and the addresses that only the record table takes for healthy.
+/// Returns the addresses of a service that fail their probes, and the IP addresses that only the record table takes for healthy.
 ///
-/// A process serves an endpoint that it has never reached, because a firewall may block the probes. After a restart, a
-/// dead load balancer would therefore return. So an endpoint that the object lists as failing (`stored`) stays
+/// A process serves an address that it has never reached, because a firewall may block the probes. After a restart, a
+/// dead load balancer would therefore return. So an address that the object lists as failing (`stored`) stays
 /// so until it is found up.
-fn failing_endpoints(
+fn failing_addresses(
     state: &Inspector<'_>,
     key: &FederatedKey,
     stored: &BTreeSet<String>,
 ) -> (BTreeSet<String>, Vec<IpAddr>) {
     let (control, mut failing, mut unconfirmed) = (state.control, BTreeSet::new(), Vec::new());
     let Some(health) = control.health() else { return (failing, unconfirmed) };
-    for endpoint in health.endpoints_of(key) {
-        let (tracker, text) = (health.tracker(), endpoint.host_port().to_string());
-        let is_unconfirmed = stored.contains(&text) && tracker.status(endpoint) == Some(EndpointStatus::Unknown);
+    for (address, probed) in health.addresses_of(key) {
+        let (text, is_up) = (address.host_port(), probed.health() == Health::Up);
+        let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0;
         let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
-        if is_unconfirmed && !control.config().find_cluster(&endpoint.cluster).is_some_and(is_forced) {
-            unconfirmed.extend(tracker.probes(endpoint).iter().map(|probe| probe.address));
+        if is_unconfirmed && !control.config().find_cluster(&address.cluster).is_some_and(is_forced) {
+            unconfirmed.extend(probed.probes.iter().map(|probe| probe.address));
         }
-        if is_unconfirmed || tracker.health(endpoint) >= Health::Suspect {
+        if is_unconfirmed || !is_up {
             failing.insert(text);
         }
     }

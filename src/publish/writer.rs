@@ -116,7 +116,7 @@ impl Status {
     fn write_metrics(&self, source: &SourceStatus, scrape: &mut Scrape) {
         let help = "1 while this instance holds the Lease and writes DNSEndpoints.";
         scrape.gauge("signpost_publish_leader", help, &[], self.may_write());
-        let help = "1 while this instance must not write, for example because it is not synced or is isolated.";
+        let help = "1 while this instance must not write, for example because it is not synced or reaches no address.";
         scrape.gauge("signpost_publish_paused", help, &[], !self.pauses.is_empty());
         scrape.gauge("signpost_publish_names", "DNSEndpoints of Signpost in the API server.", &[], self.objects);
         let help = "DNSEndpoints that this instance has created, changed or deleted.";

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use signpost_core::control::backend_shedding;
-use signpost_core::health::StatusCounts;
 use signpost_core::index::ObjectKey;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{
@@ -154,11 +153,10 @@ pub struct BackendSummary {
     pub inside: Vec<IpAddr>,
     /// Ready pods of a headless service. `None`: not headless.
     pub pods: Option<usize>,
-    /// Number of external endpoints that health checks consider up. `suspect`, `down` and `unknown` count the others.
+    /// Number of probed addresses that are up. `suspect` and `down` count the others.
     pub up: usize,
     pub suspect: usize,
     pub down: usize,
-    pub unknown: usize,
     /// Utilisation that the cluster reports for this backend, from 0 to 1.
     pub load: Option<f64>,
     /// Percentage of answers that list other clusters before this one, to take load off it.
@@ -299,13 +297,9 @@ fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary
 
 /// Returns the state of a service and of its backend in each cluster, or `None` if no cluster has it.
 fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&FederatedService>) -> Option<ServiceSummary> {
-    let health = state.control.health().map(|health| health.status_counts_of(key)).unwrap_or_default();
     let backends = service.map(|service| state.control.backends_in_view(service.clone(), false)).unwrap_or_default();
     let notes = notes::of_service(state, key, &backends, None);
-    let summary = |backend: &ClusterBackend| {
-        let sums = health.get(&state.control.config().cluster(backend.cluster).name);
-        summarize_backend(state, key, backend, sums.copied().unwrap_or_default(), &notes)
-    };
+    let summary = |backend: &ClusterBackend| summarize_backend(state, key, backend, &notes);
     // Ignored claims and Services that are not in the index have entries of their own.
     let without_backend = |note: &Note| {
         let (cluster, category) = (note.cluster?, note.category());
@@ -336,11 +330,22 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
     })
 }
 
+/// Returns the numbers of a backend's probed addresses that are up, suspect and down.
+fn count_verdicts(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> [usize; 3] {
+    let cluster = &state.control.config().cluster(backend.cluster).name;
+    let probed = state.control.health().into_iter().flat_map(|health| health.addresses_of(key));
+    let probed = Vec::from_iter(probed.filter(|(address, _)| address.cluster == *cluster));
+    let mut counts = [0; 3];
+    for probes in probed.chunk_by(|(one, _), (other, _)| (&one.host, one.port) == (&other.host, other.port)) {
+        counts[probes.iter().map(|(_, state)| state.health()).max().unwrap_or_default() as usize] += 1;
+    }
+    counts
+}
+
 fn summarize_backend(
     state: &Inspector<'_>,
     key: &FederatedKey,
     backend: &ClusterBackend,
-    sums: StatusCounts,
     notes: &[Note],
 ) -> BackendSummary {
     let (config, loads, now) = (state.control.config(), state.control.loads(), state.now);
@@ -365,7 +370,7 @@ fn summarize_backend(
             (Some(backend.pods.len()), addresses.take(MAX_POD_ADDRESSES).collect())
         }
     };
-    let not_down = sums.up + sums.unknown + sums.suspect;
+    let [up, suspect, down] = count_verdicts(state, key, backend);
     // An address that only clients inside clusters get is no problem.
     let missing = notes::find(notes, backend.cluster, &[Category::NotExported, Category::NoAddress]);
     let missing =
@@ -373,11 +378,11 @@ fn summarize_backend(
     let has_no_address = addresses.is_empty() && (missing.is_some() || inside.is_empty());
     let backend_state = match effect.forced_up {
         _ if missing.is_some_and(|note| note.category() == Category::NotExported) => ServiceState::NotExported,
-        false if sums.down > 0 && not_down == 0 => ServiceState::Down,
+        false if down > 0 && up + suspect == 0 => ServiceState::Down,
         _ if !backend.ready => ServiceState::NotReady,
         _ if matches!(missing, Some(Note { reason: Reason::Withheld { .. }, .. })) => ServiceState::Withheld,
         _ if has_no_address => ServiceState::NotReady,
-        false if sums.down + sums.suspect > 0 => ServiceState::Suspect,
+        false if down + suspect > 0 => ServiceState::Suspect,
         _ if state.control.cluster(backend.cluster).is_mass_unready => ServiceState::Suspect,
         _ if shed.overloaded => ServiceState::Overloaded,
         _ if effect.drained => ServiceState::Drained,
@@ -397,10 +402,9 @@ fn summarize_backend(
         ready: backend.ready,
         addresses,
         inside,
-        up: sums.up,
-        suspect: sums.suspect,
-        down: sums.down,
-        unknown: sums.unknown,
+        up,
+        suspect,
+        down,
         load: load.or_else(|| loads.load(&whole, now).map(|load| load.fraction())),
         shed_percent: percent(shed.fraction),
     }

@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use signpost_core::control::HealthMonitor;
-use signpost_core::health::{EndpointStatus, HealthTracker, KeptReason, StatusCounts, VoterStatus};
+use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
 use signpost_core::index::ObjectKind;
 use signpost_core::load::LoadSubject;
-use signpost_core::model::votes::ProbedEndpoint;
-use signpost_core::model::{ClusterId, Label, Reason, count_of};
+use signpost_core::model::health::ProbedAddress;
+use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};
 use signpost_core::settings::{Listener, Schema, ZoneConfig};
 use signpost_kube::Expiry;
 
@@ -22,7 +21,7 @@ use super::{Inspector, age, ago, columns, describe_address, describe_view, notes
 const ROUTE_KINDS: [ObjectKind; 4] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
 
-/// Status of the server and its clusters, verdicts on probed endpoints, and directives.
+/// Status of the server and its clusters, verdicts on probed addresses, and directives.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServerStatus {
@@ -102,7 +101,7 @@ pub struct ClusterStatus {
     /// Facts that need no action but can explain missing names, each in one sentence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Signpost instances that vote on endpoint health for this cluster. `None`: the cluster does not vote.
+    /// Signpost instances that vote on health for this cluster. `None`: the cluster does not vote.
     pub voter: Option<VoterReplicas>,
     /// Round-trip times that were measured from this cluster, by the name of the other cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -120,31 +119,25 @@ pub enum SyncState {
     NotSynced,
 }
 
-/// Numbers of a cluster's Signpost instances: those whose health votes are counted, and those whose votes are ignored.
+/// Instances of a cluster whose ballots count.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterReplicas {
     pub counted: u64,
-    pub ignored: u64,
-    /// Age of the newest heartbeat of the cluster's Signpost instances. `None`: no heartbeat was received.
-    pub heartbeat_age_seconds: Option<f64>,
+    /// Age of the newest of these ballots.
+    pub ballot_age_seconds: Option<f64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthSummary {
-    /// Rule for deciding that an endpoint is down: `local` (this instance alone) or `majority` (of voting clusters).
+    /// Rule for deciding that an address is down: `local` (this instance alone) or `majority` (of voting clusters).
     pub quorum: String,
     pub up: u64,
-    pub unknown: u64,
     pub suspect: u64,
     pub down: u64,
-    /// True if so many probes fail that this instance assumes it is cut off. It then removes no address from answers.
-    pub isolated: bool,
-    /// True if too many endpoints failed at once, so that the circuit breaker has paused their removal from answers.
-    pub frozen: bool,
     /// True if other clusters count this instance's health votes. `None`: it decides alone, without voting.
-    pub own_report_counted: Option<bool>,
+    pub own_ballot_counted: Option<bool>,
 }
 
 impl ServerStatus {
@@ -253,7 +246,7 @@ impl ClusterStatus {
         let (services, slices) = state.control.index().counts(id);
         let from_snapshot = state.control.cluster(id).snapshot_time();
         let coordinates = cluster.region.as_ref().and_then(|region| config.location.coordinates(region));
-        let failures = state.control.health().map(|health| ClusterFailures::new(health.tracker(), &cluster.name));
+        let failures = state.control.health().map(|health| ClusterFailures::new(health, &cluster.name));
         let ClusterFailures { has_failed, problems, note } = failures.unwrap_or_default();
         // Many clusters only have Ingresses, so the lack of the Gateway API is no problem.
         let missing = state.source(id).missing_kinds(cluster).into_iter();
@@ -294,9 +287,8 @@ impl ClusterStatus {
                 .collect(),
             notes: strings(not_installed).into_iter().chain(note).chain(strings(lasting)).collect(),
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
-                counted: voter.counted as u64,
-                ignored: voter.ignored.iter().sum::<usize>() as u64,
-                heartbeat_age_seconds: state.seconds_since(voter.last_heartbeat),
+                counted: voter.ballots as u64,
+                ballot_age_seconds: state.seconds_since(voter.last_ballot),
             }),
             round_trip_milliseconds: times.map(|(to, time)| (state.cluster_name(to), time.milliseconds())).collect(),
         }
@@ -328,10 +320,7 @@ impl ClusterStatus {
             state += flag;
         }
         let location = self.region.iter().chain(&self.availability_zones).cloned().collect::<Vec<_>>();
-        let voters = self.voter.as_ref().map(|voter| match voter.ignored {
-            0 => voter.counted.to_string(),
-            ignored => format!("{} ({ignored} ignored)", voter.counted),
-        });
+        let voters = self.voter.as_ref().map(|voter| voter.counted.to_string());
         [
             self.name.clone(),
             state,
@@ -347,31 +336,25 @@ impl ClusterStatus {
 
 impl HealthSummary {
     fn new(health: &HealthMonitor) -> HealthSummary {
-        let tracker = health.tracker();
-        let StatusCounts { up, unknown, suspect, down } = tracker.status_counts();
+        let [up, suspect, down] = health.counts();
         HealthSummary {
-            quorum: if tracker.vote_counter().is_some() { "majority" } else { "local" }.to_owned(),
+            quorum: if health.voters().is_empty() { "local" } else { "majority" }.to_owned(),
             up: up as u64,
-            unknown: unknown as u64,
             suspect: suspect as u64,
             down: down as u64,
-            isolated: tracker.is_isolated(),
-            frozen: tracker.is_frozen(),
-            own_report_counted: health.is_own_report_counted(),
+            own_ballot_counted: health.is_own_ballot_counted(),
         }
     }
 }
 
 impl fmt::Display for HealthSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HealthSummary { quorum, up, unknown, suspect, down, .. } = self;
-        write!(f, "{up} up, {suspect} suspect, {down} down, {unknown} unknown (quorum: {quorum})")?;
-        let notes = [
-            (self.isolated, "probes fail in too many clusters at once, so this instance does not vote"),
-            (self.frozen, "too many addresses failed at once, so their removal is paused"),
-            (self.own_report_counted == Some(false), "other clusters ignore the reports of this instance"),
-        ];
-        notes.iter().filter(|(on, _)| *on).try_for_each(|(_, note)| write!(f, "; {note}"))
+        let HealthSummary { quorum, up, suspect, down, .. } = self;
+        write!(f, "{up} up, {suspect} suspect, {down} down (quorum: {quorum})")?;
+        match self.own_ballot_counted {
+            Some(false) => write!(f, "; other instances do not get the votes of this one"),
+            Some(true) | None => Ok(()),
+        }
     }
 }
 
@@ -387,49 +370,70 @@ struct ClusterFailures {
 }
 
 impl ClusterFailures {
-    fn new(tracker: &HealthTracker, cluster: &Label) -> ClusterFailures {
-        // First endpoint and number of endpoints by reason. `None`: they are removed.
+    fn new(health: &HealthMonitor, cluster: &Label) -> ClusterFailures {
+        // First address and number of addresses by reason. `None`: they are removed.
         let mut groups = BTreeMap::new();
         let mut total = 0;
-        for endpoint in tracker.endpoints().filter(|endpoint| endpoint.cluster == *cluster) {
+        // A service's own probe has no result while it waits for the shared one.
+        let is_paused = |address: &ProbedAddress, state: &AddressState| {
+            address.service.is_some() && state.result.is_none() && state.health() == Health::Up
+        };
+        for (address, state) in
+            health.addresses().filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state))
+        {
             total += 1;
-            let reason = tracker.kept_reason(endpoint);
-            if reason.is_some() || tracker.status(endpoint) == Some(EndpointStatus::Down) {
-                groups.entry(reason).or_insert((endpoint, 0)).1 += 1;
+            let reason = KeptReason::of(state, health);
+            if reason.is_some() || state.health() == Health::Down {
+                groups.entry(reason).or_insert((address, 0)).1 += 1;
             }
         }
         let count = |reason| groups.get(&Some(reason)).map_or(0, |(_, count)| *count);
         let failing: usize = groups.values().map(|(_, count)| count).sum();
         let has_failed = failing == total && count(KeptReason::Reached) == 0 && count(KeptReason::NeverReached) < total;
-        let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedEndpoint, usize))| {
+        let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedAddress, usize))| {
             let first = first.host_port();
             let subject = match count {
                 1 => format!("{first} fails and is"),
                 _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
             };
-            format!("{subject} {}", reason.map_or_else(|| "removed from answers".to_owned(), describe_kept))
+            format!("{subject} {}", reason.map_or_else(|| "removed from answers".to_owned(), KeptReason::describe))
         };
         let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
         ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }
     }
 }
 
-/// Describes how a failing address is ranked in answers, and why it is not removed from them.
-pub(super) fn describe_kept(reason: KeptReason) -> String {
-    let because = match reason {
-        KeptReason::NeverReached => {
-            return "served as usual, because no probe has ever succeeded: a firewall may block the probes".to_owned();
+/// Reason why an address stays in the answers although the probes of this instance fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum KeptReason {
+    NeverReached,
+    Reached,
+    TooFewVotes { down: usize, needed: usize },
+}
+
+impl KeptReason {
+    /// Returns `None` if the address works or is removed.
+    pub(super) fn of(state: &AddressState, health: &HealthMonitor) -> Option<KeptReason> {
+        let if_up = if state.was_reached { KeptReason::Reached } else { KeptReason::NeverReached };
+        match state.health() {
+            Health::Up => state.fails_here().then_some(if_up),
+            Health::Suspect => Some(KeptReason::TooFewVotes { down: state.tally.down, needed: health.votes_needed() }),
+            Health::Down => None,
         }
-        KeptReason::Reached => {
-            return "still served, after equally near addresses, because probes from other places succeed".to_owned();
+    }
+
+    pub(super) fn describe(self) -> String {
+        match self {
+            KeptReason::NeverReached => {
+                "served as usual, because no probe has ever succeeded: a firewall may block the probes".to_owned()
+            }
+            KeptReason::Reached => "served as usual, because probes from other places succeed".to_owned(),
+            KeptReason::TooFewVotes { down, needed } => format!(
+                "listed after all working addresses; not removed, because it has only {down} of the {needed} votes that a \
+                 removal needs"
+            ),
         }
-        KeptReason::CircuitBreaker => "too many addresses failed at once (circuit breaker)".to_owned(),
-        KeptReason::Isolation => "probes fail in too many clusters at once".to_owned(),
-        KeptReason::TooFewVotes { down, needed } => {
-            format!("it has only {down} of the {needed} votes that a removal needs")
-        }
-    };
-    format!("listed after all working addresses; not removed, because {because}")
+    }
 }
 
 #[cfg(test)]

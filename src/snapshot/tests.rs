@@ -44,7 +44,6 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         ingress: vec![address("192.0.2.1"), address("2001:db8::1")],
         hostnames: vec!["lb.example".into()],
         sticky: true,
-        ip_mode_proxy: true,
         overrides: AnnotationOverrides { weight: Some(7), ttl: Some(60), load: Load::new(0.75).ok() },
         probe: Some(Arc::new(ProbeSpec::parse("https path=/healthz port=http", &ports).unwrap())),
         ports: ports.clone(),
@@ -113,7 +112,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
         hostnames: ResolvedHostnames::new(),
         objects,
         overdue: vec![key("n/empty")],
-        reached_endpoints: Vec::new(),
+        health: Vec::new(),
     }
 }
 

@@ -17,6 +17,7 @@ pub use self::load_balancers::{MAX_HOSTNAMES, MAX_INGRESS};
 pub use self::routes::MAX_PARENTS;
 pub use self::services::MAX_CLUSTER_IPS;
 pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS};
+pub use self::votes::{CLUSTER_ANNOTATION, ballot_annotations};
 pub use super::problem::Fault;
 use super::raw::{self, JsonObject, RawKind};
 
@@ -84,8 +85,7 @@ pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig
         ObjectKind::ServiceImport => json.decode().map(|raw| conversion.run(raw, mcs::service_import)),
         ObjectKind::ServiceLoad => json.decode().map(|raw| conversion.run(raw, loads::service_load)),
         ObjectKind::ClusterLoad => json.decode().map(|raw| conversion.run(raw, loads::cluster_load)),
-        ObjectKind::Lease => json.decode().map(|raw| conversion.run(raw, votes::heartbeat)),
-        ObjectKind::HealthReport => json.decode().map(|raw| conversion.run(raw, votes::health_report)),
+        ObjectKind::Lease => json.decode().map(|raw| conversion.run(raw, votes::ballot)),
         ObjectKind::Directive => json.decode().map(|raw| conversion.run(raw, directives::directive)),
         ObjectKind::AcmeUpdates => json.decode().map(|raw| conversion.run(raw, acme::updates)),
         ObjectKind::Gateway | ObjectKind::ListenerSet => {

@@ -20,7 +20,6 @@ use super::{Feed, access, convert};
 mod cluster;
 mod nodes;
 mod store;
-mod vote_list;
 
 /// Maximum number of namespaces that are listed and watched separately, which only requires permissions in
 /// these namespaces. With more namespaces, the whole cluster is listed and the objects are filtered.

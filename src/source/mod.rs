@@ -12,8 +12,6 @@
 //! | [`access`] | clients for the API servers that the configuration names |
 //! | [`kube`] | source that lists and watches an API server |
 //! | [`places`] | regions and zones of clusters, found on their nodes |
-//! | [`report`] | format of vote reports |
-//! | [`report_flow`] | limits for vote reports on their way to the votes' counter |
 //! | [`directive`] | format of operators' directives |
 //! | [`secrets`] | clusters that are registered by Secrets |
 //! | [`status`] | status of a source, for metrics and snapshots |
@@ -37,8 +35,6 @@ pub mod manifests;
 pub mod places;
 pub mod problem;
 pub mod raw;
-pub mod report;
-pub mod report_flow;
 pub mod secrets;
 pub mod status;
 

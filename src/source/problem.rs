@@ -114,13 +114,6 @@ impl Fault {
     pub const INVALID_LOAD: Fault = fault(Load, "is not a number from 0 to 1; the load is unknown");
     pub const INVALID_VALIDITY: Fault =
         fault(Load, "is not a whole number of seconds from 5 to 3600; the load is unknown");
-
-    // Vote reports and heartbeats. The voter abstains.
-    pub const NOT_HEX: Fault = fault(Vote, "is not a number of 16 lower-case hexadecimal digits");
-    pub const NOT_AN_ENDPOINT: Fault = fault(Vote, "is not an address or host name with a port");
-    pub const DUPLICATE_ENDPOINT: Fault = fault(Vote, "is listed twice");
-    pub const NOT_A_REPORT_NAME: Fault = fault(Name, "is not REPLICA.SHARD with a shard from 0 to 31");
-    pub const INVALID_GENERATIONS: Fault = fault(Vote, "is not a comma-separated list of 1 to 32 generation numbers");
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use signpost_kube::{ApiClient, ApiConnection, Expiry, ReflectorActivity};
 use strum::VariantArray;
 
 use super::conditions::Conditions;
-use super::report_flow::ReportFlow;
 
 /// Status of the source that reads one cluster. The module `index` decides whether the cluster has synced.
 #[derive(Debug)]
@@ -34,7 +33,6 @@ pub struct SourceStatus {
     sync_point: Mutex<SyncPoint>,
     /// Cluster UID and resourceVersions saved by an earlier process. The first source that starts takes them.
     restored: Mutex<Option<SyncPoint>>,
-    reports: ReportFlow,
     /// Ends of the credentials for the API server, the earliest first.
     expiries: Mutex<Vec<Expiry>>,
 }
@@ -64,14 +62,8 @@ impl SourceStatus {
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
             restored: Mutex::default(),
-            reports: ReportFlow::default(),
             expiries: Mutex::default(),
         }
-    }
-
-    /// Returns the flow control for the health vote reports that are read from this cluster.
-    pub fn reports(&self) -> &ReportFlow {
-        &self.reports
     }
 
     /// Returns when the tokens and certificates for the API server expire, the earliest first.

@@ -183,11 +183,11 @@ fn without_a_server_the_cluster_is_identified_by_other_means() {
 #[ignore = "needs the test bed: run `make test`"]
 fn swapped_kubeconfigs_get_no_votes_and_are_diagnosed() {
     let test = TestClusters::new();
-    let health = |replica: &str| format!("cluster: cluster-1\nhealth: {{quorum: majority, replica: {replica}}}\n");
+    let health = "cluster: cluster-1\nhealth: {quorum: majority}\n";
     let state = test.state_section();
-    let right = Signpost::start(&test.setup([0, 1], User::Voter, &(health("right") + &state)));
+    let right = Signpost::start(&test.setup([0, 1], User::Voter, &format!("{health}{state}")).with_pod_name("right"));
     test.wait_for_snapshots();
-    wait_for("the heartbeat", DEADLINE, || check_equal(test.have("lease/right"), [true, false]));
+    wait_for("the ballot", DEADLINE, || check_equal(test.have("lease/right"), [true, false]));
     let (_, output) = right.run_with_status(&["diagnose"]);
     assert!(!output.contains("FAILED  cluster") && !output.contains("WARNED  cluster"), "{output}");
 
@@ -225,7 +225,8 @@ fn swapped_kubeconfigs_get_no_votes_and_are_diagnosed() {
     }
 
     right.stop();
-    let swapped = Signpost::start(&test.setup([1, 0], User::Voter, &(health("swapped") + &state)));
+    let swapped =
+        Signpost::start(&test.setup([1, 0], User::Voter, &format!("{health}{state}")).with_pod_name("swapped"));
     wait_for("the refused write", DEADLINE, || {
         let log = fs::read_to_string(swapped.log_file()).map_err(|error| error.to_string())?;
         let is_refusal =

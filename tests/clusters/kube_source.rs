@@ -290,12 +290,11 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     let voter = directory.path().join("voter.kubeconfig");
     cluster.write_account_kubeconfig(&voter, &["--account=signpost-voter"]);
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(voter)]);
-    setup.sections =
-        "cluster: cluster-1\nhealth: {quorum: majority, replica: one, allowSingleVoter: true}\n".to_owned();
+    setup.sections = "cluster: cluster-1\nhealth: {quorum: majority}\n".to_owned();
     let signpost = Signpost::start(&setup);
-    wait_for("its own vote report, read back", DEADLINE, || {
+    wait_for("its own ballot, read back", DEADLINE, || {
         let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|e| e.to_string())?;
-        if metrics.contains("\nsignpost_health_own_report_counted 1\n") { Ok(()) } else { Err(metrics) }
+        if metrics.contains("\nsignpost_health_own_ballot_counted 1\n") { Ok(()) } else { Err(metrics) }
     });
     let log = signpost.log();
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");

@@ -87,7 +87,7 @@ fn lose_all_clusters_and_start_without_one<'p>(provider: &'p Provider, writer: &
     next.wait_for_metric("signpost_publish_paused", 1);
     wait_for("a reason for the pause", DEADLINE, || check_equal(next.get("/readyz")?.trim(), "oregon: not synced"));
     next.wait_for_metric("signpost_publish_leader", 1);
-    assert!(writer.get("/readyz").is_ok_and(|reasons| reasons.contains("isolated")), "{:?}", writer.get("/readyz"));
+    assert!(writer.get("/readyz").is_ok_and(|reasons| reasons.contains("API servers")), "{:?}", writer.get("/readyz"));
     assert_eq!(writer.metric("signpost_publish_writes_total"), writes);
     next.wait_for_metric("signpost_publish_names_held{reason=\"unsynced\"}", 6);
     provider.wait_for_answer(SHOP, "A", BOTH);

@@ -127,13 +127,6 @@ impl HealthTestBed {
             self.answered_clusters().and_then(|answered| check_equal(answered, expected.clone()))
         });
     }
-
-    fn expect_log(&self, text: &str) {
-        wait_for(text, REMOVAL_TIMEOUT, || match self.signpost.log() {
-            log if log.contains(text) => Ok(()),
-            log => self.signpost.check_running().and(Err(log)),
-        });
-    }
 }
 
 #[test]
@@ -160,15 +153,9 @@ fn an_unreachable_backend_is_omitted_until_it_returns() {
         check_equal(test_bed.answered_clusters()?, BTreeSet::from([1, 3]))
     });
 
-    // If probes fail in two of three clusters, this instance is more likely to be cut off itself.
     test_bed.kill(3);
-    test_bed.expect_log("may have lost its network and stops voting");
-    test_bed.expect_clusters("only the working cluster is nearest", REMOVAL_TIMEOUT, &[1]);
-    assert_holds("the third cluster is not removed", Duration::from_secs(4), || {
-        check_equal(third_octets(&test_bed.dig(internal, "web.n")?), BTreeSet::from([0, 3]))
-    });
+    test_bed.expect_clusters("only the working cluster", REMOVAL_TIMEOUT, &[1]);
     test_bed.start(3);
-    test_bed.expect_log("probes reach enough clusters, voting again");
     test_bed.start(2);
     test_bed.expect_clusters("all clusters return", RETURN_TIMEOUT, &[1, 2, 3]);
 }
@@ -208,9 +195,9 @@ fn services_behind_one_address_can_have_their_own_probes() {
     let voted = || {
         let explained = test_bed.signpost.http_get_in(&test_bed.namespace, &format!("/explain?name=shop.n.{ZONE}"))?;
         let up = explained.matches("\"vote\": \"up\"").count();
-        if up == 3 { Ok(explained) } else { Err(explained) }
+        if up == 6 { Ok(explained) } else { Err(explained) }
     };
-    let explained = wait_for("a vote on each cluster", REMOVAL_TIMEOUT, voted);
+    let explained = wait_for("votes from the TCP and HTTP probes of each cluster", REMOVAL_TIMEOUT, voted);
     assert!(explained.contains("http path=/live status=200-299 host=shop-2.example.com"), "{explained}");
     set(2, "shop", "503 Service Unavailable");
     expect("the second cluster is omitted", REMOVAL_TIMEOUT, "shop.n", &[1, 3]);
@@ -252,11 +239,33 @@ fn answers_fail_open_with_a_short_ttl_if_all_backends_are_down() {
     });
     let metrics = test_bed.signpost.http_get_in(&test_bed.namespace, "/metrics").expect("metrics");
     let value = |name: &str| metric(&metrics, name);
-    assert_eq!(value("signpost_health_endpoints{health=\"down\"}"), Some(3.0), "{metrics}");
+    assert_eq!(value("signpost_health_addresses{health=\"down\"}"), Some(3.0), "{metrics}");
     let failed_open = value("signpost_answers_failed_open_total{transport=\"udp\",view=\"external\"}");
     assert!(failed_open.is_some_and(|count| count >= 1.0), "{metrics}");
-    assert_eq!(value("signpost_health_isolated"), Some(0.0));
     assert!(value("signpost_probes_total{result=\"unreachable\"}").is_some_and(|count| count >= 6.0), "{metrics}");
     test_bed.start(1);
     test_bed.expect_clusters("only the restarted cluster", RETURN_TIMEOUT, &[1]);
+}
+
+#[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
+fn an_instance_without_ipv6_omits_the_ipv6_address_of_a_dead_cluster() {
+    let mut test_bed = HealthTestBed::new("health: {quorum: local}\n", &[]);
+    let ipv6 = |cluster: &usize| format!("2606:4700::{cluster}");
+    for cluster in 1..=3 {
+        let both = format!("ingress: [{{ip: '{}'}}, ", ipv6(&cluster));
+        let file = test_bed.directory.path().join(format!("cluster-{cluster}/dual.yaml"));
+        fs::write(file, service("dual", cluster, PORT).replace("ingress: [", &both)).expect("the folder is ours");
+    }
+    let check = |test_bed: &HealthTestBed, clusters: &[usize]| {
+        let dig = Dig::in_namespace(&test_bed.namespace, test_bed.signpost.ports.external);
+        let answered = dig.addresses(&format!("dual.n.{ZONE}"), "AAAA")?;
+        check_equal(BTreeSet::from_iter(answered.iter().map(ToString::to_string)), clusters.iter().map(ipv6).collect())
+    };
+    wait_for("failed probes over IPv6, without effect", START_TIMEOUT, || {
+        let explained = test_bed.signpost.http_get_in(&test_bed.namespace, &format!("/explain?name=dual.n.{ZONE}"))?;
+        check_equal(explained.matches("a firewall may block").count(), 3).and(check(&test_bed, &[1, 2, 3]))
+    });
+    test_bed.kill(2);
+    wait_for("the second cluster is omitted", REMOVAL_TIMEOUT, || check(&test_bed, &[1, 3]));
 }

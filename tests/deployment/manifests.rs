@@ -152,7 +152,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
     // Without a region in the configuration, Signpost must read the nodes.
     setup.clusters[0].region = String::new();
     setup.sections = format!(
-        "cluster: cluster-1\nhealth: {{quorum: majority, replica: one, allowSingleVoter: true}}\nstate: {{directory: '{}'}}\n",
+        "cluster: cluster-1\nhealth: {{quorum: majority}}\nstate: {{directory: '{}'}}\n",
         folder.path().join("state").display()
     );
     let signpost = Signpost::start(&setup);
@@ -160,9 +160,9 @@ fn the_accounts_have_only_the_necessary_permissions() {
     wait_for("an answer", DEADLINE, || {
         check_equal(dig.addresses(&format!("cart.default.{ZONE}"), "A")?, vec![[104, 16, 1, 1].into()])
     });
-    wait_for("its own vote report, read back", DEADLINE, || {
+    wait_for("its own ballot, read back", DEADLINE, || {
         let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|error| error.to_string())?;
-        if metrics.contains("\nsignpost_health_own_report_counted 1\n") { Ok(()) } else { Err(metrics) }
+        if metrics.contains("\nsignpost_health_own_ballot_counted 1\n") { Ok(()) } else { Err(metrics) }
     });
     let (status, output) = signpost.run_with_status(&["diagnose"]);
     assert!(status.success() && !output.contains("FAILED  cluster") && !output.contains("WARNED  cluster"), "{output}");

@@ -380,7 +380,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
 
     let region = |name: &str| Region(name.into());
     let expected = LocationConfig {
-        latency: LatencyConfig { own_cluster: config.location.latency.own_cluster, ..Default::default() },
+        latency: LatencyConfig::default(),
         regions: [(region("lab"), Coordinates::new(1.5, -2.0).unwrap())].into(),
         distances: [((region("lab"), region("r1")), 7)].into(),
         places: vec![

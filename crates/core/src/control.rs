@@ -14,14 +14,12 @@ mod balancer_names;
 mod clusters;
 mod compilation;
 mod event;
-mod health_monitor;
 mod load_reports;
 mod metrics;
 mod notes;
 mod overrides;
 mod own_targets;
 mod unsynced;
-mod vote_exchange;
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
@@ -40,20 +38,15 @@ pub use self::clusters::TrackedCluster;
 use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
-pub use self::event::{
-    Action, Change, ChangeKind, Event, NewSettings, ProbeUpdate, ProberCommand, RestoredCluster, VoteUpdate,
-};
-pub use self::health_monitor::HealthMonitor;
+pub use self::event::{Action, Change, ChangeKind, Event, NewSettings, RestoredCluster};
 use self::load_reports::LoadReportChanges;
 pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
 pub use self::overrides::backend_shedding;
 use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
-use self::vote_exchange::latency_reports;
-pub use self::vote_exchange::{ReplicaIdentity, ReporterSettings};
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
-use crate::health::HealthMemory;
+use crate::health::{HealthEffects, HealthMonitor, SavedHealth};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
     SlicePolicy, Store, Update,
@@ -70,8 +63,8 @@ use crate::zonefile::ZoneData;
 
 /// Maximum number of different warnings about clusters or services that exceed a size limit.
 const MAX_LIMIT_WARNINGS: usize = 100;
-/// Freed memory is returned to the OS when a cluster's stored health votes shrink by this many bytes.
-const MIN_TRIMMED_SIZE: usize = 1 << 20;
+/// Maximum number of addresses that one event names in the recent changes. The rest is only counted.
+const MAX_NAMED_ADDRESSES: usize = 10;
 
 /// State of all clusters, and the only writer of the record table.
 pub struct Control {
@@ -79,7 +72,7 @@ pub struct Control {
     now: Moment,
     /// Last reading of the wall clock, and the monotonic time at which it was read.
     wall_clock: (Timestamp, Moment),
-    hash_seed: u64,
+    environment: Environment,
     index: Index,
     /// State of each configured cluster, by [`ClusterId`].
     clusters: Vec<TrackedCluster>,
@@ -101,23 +94,26 @@ pub struct Environment {
     pub hash_seed: u64,
     /// Wall-clock time of the start, from which every [`Moment`] counts.
     pub started: Timestamp,
-    pub replica: ReplicaIdentity,
+    /// Random number that varies the times of lookups.
+    pub jitter_seed: u64,
+    /// Name of this instance, which its ballots carry.
+    pub instance: Arc<str>,
 }
 
 impl Control {
     /// Creates the state machine, with the configuration that `publisher` holds. The first call of `handle` also returns
     /// the actions that are due at the start.
     pub fn new(publisher: Publisher, environment: Environment) -> Control {
-        let Environment { hash_seed, started, replica } = environment;
+        let Environment { hash_seed, started, jitter_seed, instance } = environment.clone();
         let config = publisher.config().clone();
         let mut control = Control {
             now: Moment::default(),
             wall_clock: (started, Moment::default()),
-            hash_seed,
+            environment,
             index: new_index(&config).with_hash_seed(hash_seed),
             clusters: config.clusters.iter().map(|_| TrackedCluster::default()).collect(),
             unsynced: UnsyncedSources::at_start(&config),
-            overrides: Overrides::new(&config, replica),
+            overrides: Overrides::new(&config, &instance, jitter_seed),
             latency: LatencyTracker::new(config.clone()),
             compilation: Compilation::default(),
             publisher,
@@ -137,8 +133,7 @@ impl Control {
             Event::Contact(cluster, last) => self.check_responsiveness(cluster, last),
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::ProbeResults(updates) => self.update_health(|health| {
-                let changed = updates.into_iter().flat_map(|update| health.apply_probe_update(update, now));
-                BTreeSet::from_iter(changed).into_iter().collect()
+                updates.iter().for_each(|update| health.apply_probe_update(update, now));
             }),
             Event::ProbeTimes(times) => self.apply_probe_times(times),
             Event::BalancerNameResolved(lookup, result) => {
@@ -148,7 +143,6 @@ impl Control {
             Event::SettingsChanged(settings) => self.reconfigure(*settings),
             Event::WallClock(time) => self.wall_clock = (time, now),
             Event::Timeout => {
-                self.update_health(|health| health.tick(now));
                 self.tick_index();
                 self.tick_loads();
                 self.tick_directives();
@@ -160,20 +154,15 @@ impl Control {
                 self.start_due_work();
             }
         }
-        self.actions.extend(self.overrides.health.iter_mut().flat_map(HealthMonitor::take_actions));
+        self.apply_health_effects();
         self.actions.extend(self.publisher.take_changes().map(Action::Publish));
         std::mem::take(&mut self.actions)
     }
 
-    /// Returns the health state (up or down decisions, probe results and votes) to hand over to the next process.
-    pub fn health_memory(&self, now: Moment) -> HealthMemory {
-        self.health().map(|health| health.tracker().memory(now)).unwrap_or_default()
-    }
-
-    /// Restores the health state that the previous process saved with [`health_memory`](Control::health_memory). Its
-    /// services need not be known yet. Answers change with the next [`Event::Compile`].
-    pub fn restore_health(&mut self, memory: HealthMemory, now: Moment) {
-        self.update_health(|health| health.restore(memory, now));
+    /// Restores the health of a cluster's addresses from its snapshot, before its services are known.
+    pub(crate) fn restore_health(&mut self, cluster: ClusterId, saved: Vec<SavedHealth>) {
+        let name = self.cluster_name(cluster).clone();
+        self.update_health(|health| health.restore(&name, saved));
     }
 
     /// Returns the time at which the next [`Event::Timeout`] is due.
@@ -189,15 +178,39 @@ impl Control {
     }
 
     fn start_due_work(&mut self) {
+        // Ballots must also be sent and expire while constant updates leave the driver no time for timeouts.
+        let now = self.now;
+        self.update_health(|health| health.tick(now));
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
         self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
         self.request_relists();
     }
 
-    /// Runs `update` on the health monitor, if any. The table entries of the services that it returns are rebuilt later.
-    fn update_health(&mut self, update: impl FnOnce(&mut HealthMonitor) -> Vec<FederatedKey>) {
-        let services = self.overrides.health.as_mut().map(update);
-        self.queue_services(services.unwrap_or_default(), None);
+    fn update_health(&mut self, update: impl FnOnce(&mut HealthMonitor)) {
+        if let Some(health) = &mut self.overrides.health {
+            update(health);
+        }
+    }
+
+    /// Turns the work that the health monitor has left into actions and rebuilds of table entries.
+    fn apply_health_effects(&mut self) {
+        let Some(health) = &mut self.overrides.health else { return };
+        let HealthEffects { commands, ballot, verdicts, services, unsaved_clusters } = health.take_effects();
+        self.actions.extend(commands.into_iter().map(Action::Probe).chain(ballot.map(Action::WriteBallot)));
+        let unsaved = unsaved_clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
+        self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
+        let change =
+            |cluster, service, text| Action::Notify(Change { kind: ChangeKind::Health, cluster, service, text });
+        let more = verdicts.len().saturating_sub(MAX_NAMED_ADDRESSES);
+        for (address, health) in verdicts.into_iter().take(MAX_NAMED_ADDRESSES) {
+            let text = format!("{} is {}", address.host_port(), health.label());
+            self.actions.push(change(Some(address.cluster), address.service, text));
+        }
+        if more > 0 {
+            let text = format!("the health of {} has also changed", count_of(more, "more address"));
+            self.actions.push(change(None, None, text));
+        }
+        self.queue_services(services.into_iter().collect(), None);
     }
 
     /// Adds an entry about a cluster to the list of recent changes.
@@ -231,7 +244,7 @@ impl Control {
         match kind.spec().store {
             Store::Index(_) => self.apply_to_index(cluster, update),
             Store::Loads => self.apply_load(cluster, update),
-            Store::Votes => self.apply_vote(cluster, update),
+            Store::Votes => self.apply_ballot(cluster, update),
             Store::Directives => self.apply_directive(cluster, update),
             Store::Acme => self.actions.push(Action::ReadAcmeUpdates(cluster, update)),
         }
@@ -325,19 +338,12 @@ impl Control {
         self.queue_services(services, None);
     }
 
-    fn apply_vote(&mut self, cluster: ClusterId, update: Update) {
-        let Some(health) = &mut self.overrides.health else { return };
-        let (_, size_before) = health.reporting_replicas(cluster, self.now);
-        let latency = latency_reports(&update);
-        let services = health.apply_vote_objects(cluster, update, self.now);
-        let (replicas, size) = health.reporting_replicas(cluster, self.now);
-        // The ages in a report are only true while its writer runs.
-        for (_, report) in latency.iter().filter(|(replica, _)| replicas.contains(replica)) {
-            self.latency.apply_report(cluster, report, self.now);
+    /// Counts a ballot that was just written. Lists say nothing about the age of ballots, and deleted ones expire.
+    fn apply_ballot(&mut self, cluster: ClusterId, update: Update) {
+        if let (Some(health), Update::Apply(Object::Ballot(ballot))) = (&mut self.overrides.health, update) {
+            self.latency.apply_report(cluster, &ballot.latency, self.now);
+            health.apply_ballot(&self.publisher.config().cluster(cluster).name, ballot, self.now);
         }
-        self.actions.push(Action::SelectReplicas(cluster, replicas));
-        self.compilation.trim_memory |= size + MIN_TRIMMED_SIZE <= size_before;
-        self.queue_services(services, None);
     }
 
     /// Adds a changed Service, route or Gateway to the change log, once its cluster is synced.
@@ -417,15 +423,14 @@ impl Control {
 impl Control {
     fn apply_probe_times(&mut self, times: Vec<(IpAddr, Duration)>) {
         let (Some(health), config) = (&self.overrides.health, self.publisher.config()) else { return };
-        let cluster = |address| Some(config.find_cluster(health.tracker().only_cluster_at(address)?)?.0);
+        let cluster = |address| Some(config.find_cluster(health.only_cluster_at(address)?)?.0);
         self.latency
             .apply_probes(times.into_iter().filter_map(|(address, time)| Some((cluster(address)?, time))), self.now);
     }
 
     fn tick_latency(&mut self) {
-        let report = self.latency.tick(self.now);
-        if let Some(report) = report.filter(|_| self.health().is_some_and(HealthMonitor::is_voter)) {
-            self.actions.push(Action::WriteReport(VoteUpdate::Latency(report)));
+        if let Some(report) = self.latency.tick(self.now) {
+            self.update_health(|health| health.set_latency(report));
         }
         if let Some(times) = self.latency.take_cluster_times() {
             let old = self.publisher.geo_map_publisher().order_clusters(self.publisher.config(), times);
@@ -533,8 +538,8 @@ impl Control {
     }
 
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, hostnames, objects, overdue, reached_endpoints } = snapshot;
-        self.restore_health(HealthMemory::of_reached(self.cluster_name(cluster).clone(), reached_endpoints), self.now);
+        let RestoredCluster { written, hostnames, objects, overdue, health } = snapshot;
+        self.restore_health(cluster, health);
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
@@ -772,7 +777,7 @@ impl Control {
 /// Change of the configuration. Clusters keep their state by name, because their IDs can change.
 impl Control {
     fn reconfigure(&mut self, settings: NewSettings) {
-        let NewSettings { config, zones, geo_map, replica } = settings;
+        let NewSettings { config, zones, geo_map } = settings;
         // Pending work and actions refer to clusters by their old IDs. The snapshots of all clusters are written again,
         // because the rules of a cluster may have changed.
         self.compile_all();
@@ -784,20 +789,21 @@ impl Control {
         let (old, now) = (self.config().clone(), self.now);
         let was_synced = |name: &Label| old.find_cluster(name).is_some_and(|(id, _)| self.index.is_synced(id));
         self.unsynced.reconfigure(&config, was_synced, now);
-        let mut index = new_index(&config).with_hash_seed(self.hash_seed);
+        let mut index = new_index(&config).with_hash_seed(self.environment.hash_seed);
         self.clusters = config.clusters_with_ids().map(|(id, _)| self.move_cluster(&config, id, &mut index)).collect();
         self.index = index;
-        self.overrides.reconfigure(&old, &config, replica, now);
+        self.overrides.reconfigure(&old, &config, &self.environment.instance, now);
         self.latency.reconfigure(config.clone());
-        // The heartbeats would otherwise repeat the last times forever.
-        if old.location.latency != config.location.latency {
-            self.actions.push(Action::WriteReport(VoteUpdate::Latency(Default::default())));
+        // The ballots would otherwise repeat the last times forever.
+        if (&old.location.latency, old.own_cluster) != (&config.location.latency, config.own_cluster) {
+            self.update_health(|health| health.set_latency(Default::default()));
         }
         if old.health.is_some() && config.health.is_none() {
-            self.actions.extend([Action::StopProber, Action::StopReporter]);
+            self.actions.push(Action::StopProber);
         }
         self.replace_table(config, &zones, geo_map);
         self.update_health(|health| health.remove_unused(now));
+        self.apply_health_effects();
         self.compile_all();
         self.forget_hostnames();
         let text = "a new configuration is in use".to_owned();
@@ -1015,16 +1021,6 @@ impl Control {
     /// Sets the health of an address. It applies to all table entries that are built from now on.
     pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::model::Health) {
         self.overrides.assumed_health.insert(address, health);
-    }
-
-    /// Replaces the size limits for health votes, so that a test can exceed them with little data.
-    #[cfg(test)]
-    pub fn set_report_limits(&mut self, limits: crate::health::ReportLimits) {
-        let health = self.overrides.health.as_mut().expect("the configuration has health checks");
-        health.tracker_mut().update_votes(self.now, |vote_counter| {
-            *vote_counter = vote_counter.clone().with_limits(limits);
-            Default::default()
-        });
     }
 
     /// Lists a cluster last in answers, as if most of its services had become unready at once.

@@ -1,6 +1,6 @@
 //! Round-trip times between the clusters, which the probes measure.
 //!
-//! An instance measures only from its own cluster. It sends the results with its heartbeats, and a report only counts
+//! An instance measures only from its own cluster. It sends the results with its ballots, and a report only counts
 //! for the cluster from which it was read. Readers check each time against the known distances.
 //! `docs/reference/latency.md` has the rules.
 
@@ -54,7 +54,7 @@ impl LatencyTracker {
         if config.measures_clusters() {
             self.between.pairs = old.between.pairs.into_iter().filter_map(renumbered).filter(is_possible).collect();
         }
-        if old.config.location.latency.own_cluster.and_then(new_id) == config.location.latency.own_cluster {
+        if old.config.own_cluster.and_then(new_id) == config.own_cluster {
             self.windows = old.windows.into_iter().filter_map(|(id, window)| Some((new_id(id)?, window))).collect();
         }
         self.impossible_times = old.impossible_times;
@@ -64,7 +64,7 @@ impl LatencyTracker {
     ///
     /// The median of a cluster's addresses is its sample, because a few of them may belong to a content delivery network.
     pub fn apply_probes(&mut self, times: impl Iterator<Item = (ClusterId, Duration)>, now: Moment) {
-        let Some(own) = self.config.location.latency.own_cluster.filter(|_| self.config.measures_clusters()) else {
+        let Some(own) = self.config.own_cluster.filter(|_| self.config.measures_clusters()) else {
             return;
         };
         let mut by_cluster = BTreeMap::<ClusterId, Vec<RoundTrip>>::new();
@@ -108,14 +108,14 @@ impl LatencyTracker {
         (!self.between.pairs.is_empty()).then_some(self.next_tick)
     }
 
-    /// Removes expired times. Returns the report for this instance's next heartbeat.
+    /// Removes expired times. Returns the report for this instance's next ballot.
     pub fn tick(&mut self, moment: Moment) -> Option<LatencyReport> {
         self.next_deadline().filter(|at| *at <= moment)?;
         self.next_tick = moment + TICK;
         let (now, before) = (seconds(moment), self.between.pairs.len());
         self.between.pairs.retain(|_, known| now - known.confirmed < clusters::LIFETIME);
         self.has_new_cluster_times |= self.between.pairs.len() < before;
-        Some(self.report(self.config.location.latency.own_cluster?, now))
+        Some(self.report(self.config.own_cluster?, now))
     }
 
     /// Returns the times from a cluster to the other clusters.
@@ -137,7 +137,7 @@ impl LatencyTracker {
     pub fn write_metrics(&self, scrape: &mut Scrape) {
         let name = |id| self.config.cluster(id).name.as_str();
         // Each instance exports only the times from its own cluster, so that the number of series does not grow as a square.
-        for (to, time) in self.config.location.latency.own_cluster.into_iter().flat_map(|own| self.between.from(own)) {
+        for (to, time) in self.config.own_cluster.into_iter().flat_map(|own| self.between.from(own)) {
             let help = "Round-trip time in use from the cluster of this instance to another cluster.";
             scrape.gauge("signpost_latency_round_trip_seconds", help, &[("cluster", name(to))], Duration::from(time));
         }

@@ -5,6 +5,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | [`defects`] | lets the simulator break rules on purpose |
 //! | [`memory`] | gives hints to the kernel, the processor and the allocator |
 //! | [`pacing`] | lets long-running work yield to queries |
 //! | [`random`] | generates random numbers from a seed |
@@ -17,12 +18,12 @@
 //! | [`dnssec`] | holds the keys of signed zones, caches signatures, and computes the spans of denials |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
-//! | [`health`] | decides from probes and votes which endpoints are up, suspect or down |
 //! | [`settings`] | defines the validated configuration |
 //! | [`latency`] | measures the round-trip times between clusters |
 //! | [`index`] | stores the objects of all clusters, and finds the services that an update changes |
 //! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
 //! | [`directives`] | computes the effects of operators' drains and other directives over time |
+//! | [`health`] | decides from probes and votes which addresses are up, suspect or down |
 //! | [`control`] | applies events to the index, the loads and the health, and writes the table |
 //! | [`routing`] | selects and orders the backends of a service for a client |
 //! | [`answer`] | encodes the response to a query (RFC 1034 section 4.3.2) |
@@ -38,6 +39,7 @@
 
 pub mod answer;
 pub mod control;
+pub mod defects;
 pub mod directives;
 pub mod dnssec;
 pub mod health;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::binding::{Alpn, HTTPS_PORT, HTTPS_SCHEME, ServiceBinding};
 pub use self::cookie_secrets::{CookieSecret, CookieSecrets};
+pub use self::health::Health;
 pub use self::host_name::{FederatedKey, FederatedKeyError, HostName, HostNameError};
 pub use self::label::{
     ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
@@ -28,6 +29,7 @@ pub use self::routes::{
 mod binding;
 mod cookie_secrets;
 pub mod directive;
+pub mod health;
 mod host_name;
 mod label;
 pub mod latency;
@@ -36,7 +38,6 @@ mod objects;
 pub mod probe_spec;
 mod routes;
 pub mod text;
-pub mod votes;
 
 /// Monotonic time since the start of the process. Most modules receive it as an argument and read no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -136,17 +137,6 @@ pub struct Port {
     pub name: Option<Label>,
     pub protocol: Protocol,
     pub number: NonZeroU16,
-}
-
-/// Health of an address, from the best to the worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Health {
-    #[default]
-    Up,
-    /// Listed after all addresses that are up. The answer modes `nearest` and `single` omit it if another address is up.
-    Suspect,
-    /// Omitted from answers, unless all addresses of the name are down.
-    Down,
 }
 
 /// Reachability of a Service from other clusters.
@@ -264,8 +254,6 @@ pub struct ClusterBackend {
     pub export_created_at: Option<u64>,
     /// True if the Service has `sessionAffinity: ClientIP`, see [`Service::sticky`].
     pub sticky: bool,
-    /// True if clients inside the cluster also connect through the load balancer, see [`Service::ip_mode_proxy`].
-    pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
     /// Settings for probes of the external addresses; `None`: the defaults.
     pub probe: Option<Arc<ProbeSpec>>,
@@ -294,7 +282,6 @@ impl ClusterBackend {
             exported: true,
             export_created_at: None,
             sticky: false,
-            ip_mode_proxy: false,
             overrides: AnnotationOverrides::default(),
             probe: None,
             bindings: Vec::new(),

@@ -126,6 +126,11 @@ impl Setup {
         }
     }
 
+    /// Sets the name under which the instance votes.
+    pub fn with_pod_name(self, name: &str) -> Setup {
+        Setup { command_prefix: vec!["/usr/bin/env".to_owned(), format!("POD_NAME={name}")], ..self }
+    }
+
     pub fn zone_file(&self) -> String {
         let mut text = format!("$ORIGIN {ZONE}.\n$TTL 3600\n@ SOA ns1 hostmaster 1 3600 600 86400 180\n");
         for (name, address) in &self.name_servers {

@@ -190,11 +190,9 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
             let user = if n == own { User::Voter } else { User::Reader };
             MemberSource::Kubeconfig(cluster.kubeconfig_through_as(tunnel.address, user))
         };
-        let mut setup = Setup::new((1..).zip(clusters.iter().zip(&tunnels)).map(source).collect());
-        let quorum = match options.decides_alone {
-            true => "local".to_owned(),
-            false => format!("majority, replica: r{own}"),
-        };
+        let mut setup = Setup::new((1..).zip(clusters.iter().zip(&tunnels)).map(source).collect())
+            .with_pod_name(&format!("r{own}"));
+        let quorum = if options.decides_alone { "local" } else { "majority" };
         let (health, state) = (options.health, self.state_directory(own));
         setup.sections = format!(
             "cluster: cluster-{own}\nhealth: {{quorum: {quorum}, {health}}}\nstate: {{directory: '{}'}}\n",
@@ -206,13 +204,11 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
 
     fn wait_until_healthy(&self, own: usize, options: VotingOptions<'_>) {
         let addresses = |clusters: usize| clusters as f64 * f64::from(1 + options.other_services);
-        self.wait_for_metric(own, "signpost_health_endpoints{health=\"up\"}", addresses(options.clusters));
         // A voter does not vote Up on its own cluster.
         let judged = options.clusters - usize::from(!options.decides_alone);
         self.wait_for_metric(own, "signpost_health_own_votes{vote=\"up\"}", addresses(judged));
         if !options.decides_alone {
             (1..=options.clusters).for_each(|cluster| self.wait_for_metric(own, &voter_metric(cluster), 1.0));
-            self.wait_for_metric(own, "signpost_health_own_report_counted", 1.0);
         }
     }
 

@@ -429,18 +429,16 @@ function showStatus() {
         ['Names', count(status.names), `${hostZones().length ? 'hosts, ' : ''}services and namespaces`],
         health
             ? [
-                  'Probed endpoints',
+                  'Probed addresses',
                   badge(health.down ? 'down' : health.suspect ? 'suspect' : 'healthy', `${count(health.up)} up`),
-                  `${count(health.down)} down, ${count(health.suspect)} suspect, ${count(health.unknown)} unknown`,
+                  `${count(health.down)} down, ${count(health.suspect)} suspect`,
               ]
-            : ['Probed endpoints', '–', 'probes are off'],
+            : ['Probed addresses', '–', 'probes are off'],
     ].map(fact => el('div', {}, el('dt', {}, fact[0]), el('dd.big', {}, fact[1]), el('dd.more', {}, fact[2])));
     patchChildren($('facts'), facts);
 
     const notices = status.notReady.map(reason => ['down', `Not ready: ${reason}`]);
-    if (health?.frozen) notices.push(['suspect', 'The circuit breaker has paused removals: too many endpoints failed at once.']);
-    if (health?.isolated) notices.push(['suspect', 'Probes fail in too many clusters at once, so this instance does not vote.']);
-    if (health?.ownReportCounted === false) notices.push(['suspect', 'Other clusters ignore the reports of this instance.']);
+    if (health?.ownBallotCounted === false) notices.push(['suspect', 'Other instances do not get the votes of this one.']);
     for (const cluster of clusters) {
         for (const state of [...(cluster.failed ? ['failed'] : []), cluster.state, ...(cluster.unresponsive ? ['unresponsive'] : [])]) {
             if (state !== 'synced') notices.push([state, `${cluster.name}: ${stateName(state)}. ${STATES[state]?.[1] ?? ''}`]);
@@ -783,7 +781,7 @@ function backendItem(backend) {
     const notes = [];
     if (backend.state !== 'healthy') notes.push(stateName(backend.state));
     if (backend.reason) notes.push(backend.reason);
-    const probed = backend.up + backend.suspect + backend.down + backend.unknown;
+    const probed = backend.up + backend.suspect + backend.down;
     if (backend.down || backend.suspect) {
         notes.push(
             `${[
@@ -1014,10 +1012,10 @@ function explanationNodes(explanation, summary) {
         nodes.push(
             el('h4', {}, 'Health'),
             table(
-                'Probed external endpoints',
-                ['Endpoint', 'Cluster', 'Verdict', 'Probe', 'Votes'],
-                service.health.map(({ endpoint, cluster, health, effect, probe, votes }) => [
-                    endpoint,
+                'Probed addresses',
+                ['Address', 'Cluster', 'Verdict', 'Probe', 'Votes'],
+                service.health.map(({ address, cluster, health, effect, probe, votes }) => [
+                    address,
                     cluster,
                     [badge(health === 'up' ? 'healthy' : health, health), effect ? el('small', {}, effect) : null],
                     probe,
@@ -1087,9 +1085,9 @@ function loadText({ cluster, load, source, expiresSeconds }) {
     return `${cluster}: ${percent(load)}, from ${source}${expiresSeconds === null ? '' : `, expires in ${age(expiresSeconds)}`}`;
 }
 
-function voteText({ cluster, vote, heartbeatAgeSeconds }) {
+function voteText({ cluster, vote, ballotAgeSeconds }) {
     if (cluster === null) return `this instance: ${vote}`;
-    return heartbeatAgeSeconds === null ? `${cluster}: no report` : `${cluster}: ${vote}, ${age(heartbeatAgeSeconds)} ago`;
+    return ballotAgeSeconds === null ? `${cluster}: ${vote}, no ballot` : `${cluster}: ${vote}, ${age(ballotAgeSeconds)} ago`;
 }
 
 // ---- explain form

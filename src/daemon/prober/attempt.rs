@@ -12,7 +12,7 @@ use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Uri, Version};
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use signpost_core::health::{Connection, Probe, ProbeTimeouts};
+use signpost_core::health::{Handshake, Probe, ProbeTimeouts};
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
@@ -84,7 +84,7 @@ impl TlsConnectors {
 }
 
 /// Outcome of a health probe: the result of the connection attempt, and the result of the whole probe.
-pub type ProbeOutcome = (Connection, Result<(), ProbeFailure>);
+pub type ProbeOutcome = (Handshake, Result<(), ProbeFailure>);
 
 /// Probes once, within the timeouts.
 pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeouts: ProbeTimeouts) -> ProbeOutcome {
@@ -94,12 +94,12 @@ pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeouts: Probe
         let stream = match timeout(limit, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                return (Connection::Refused, Err(ProbeFailure::Unreachable));
+                return (Handshake::Refused, Err(ProbeFailure::Unreachable));
             }
-            Ok(Err(_)) => return (Connection::NoResponse, Err(ProbeFailure::Unreachable)),
+            Ok(Err(_)) => return (Handshake::NoResponse, Err(ProbeFailure::Unreachable)),
             Err(_) => continue,
         };
-        let connection = Connection::Established(attempt_start.elapsed());
+        let connection = Handshake::Established(attempt_start.elapsed());
         // Closing with a reset avoids the TIME_WAIT state, in which hundreds of thousands of connections would
         // stay.
         let _ = stream.set_zero_linger();
@@ -112,7 +112,7 @@ pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeouts: Probe
         let result = Box::pin(timeout(remaining, check_over_tls(&connectors, stream, address, request))).await;
         return (connection, result.unwrap_or(Err(ProbeFailure::Timeout)));
     }
-    (Connection::NoResponse, Err(ProbeFailure::Timeout))
+    (Handshake::NoResponse, Err(ProbeFailure::Timeout))
 }
 
 /// Sends the request, after a TLS handshake if the request needs one.

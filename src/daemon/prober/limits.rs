@@ -105,8 +105,8 @@ fn domain(host: &str) -> &str {
     host.rmatch_indices('.').nth(1).map_or(host, |(dot, _)| &host[dot + 1..])
 }
 
-/// Cluster whose endpoint a probe checks, and whose share of the limits it uses; `None` until the prober knows it.
-pub type Requester = Option<Label>;
+/// Cluster whose address a probe checks, and whose share of the limits it uses.
+pub type Requester = Label;
 
 /// Postponement of a probe: the limit that it has hit, and the time of the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ impl ProbeLimits {
     ) -> Result<Requester, Delay> {
         for (n, limit) in ProbeLimit::ALL.into_iter().enumerate().skip(*passed) {
             let Some((destination, rate)) = limit.rate(probe) else { continue };
-            let until = self.rates.reserve(destination, rate, requesters, now);
+            let until = self.rates.reserve(destination, rate, requesters, probe.spec.is_none(), now);
             *passed = n + 1;
             if until > now {
                 return Err(Delay { limit, until });
@@ -160,14 +160,14 @@ impl ProbeLimits {
         let has_room = |requester: &&Requester| {
             self.running.has_room(requester, self.max_running)
                 && in_network.is_none_or(|running| running.has_room(requester, MAX_RUNNING_PER_NETWORK))
-                && (!sends_request(probe) || self.running_requests.has_room(requester, MAX_RUNNING_REQUESTS))
+                && (!probe.sends_request() || self.running_requests.has_room(requester, MAX_RUNNING_REQUESTS))
         };
         let Some(requester) = requesters.iter().find(has_room) else {
             return Err(Delay { limit: ProbeLimit::Running, until: now + RETRY_DELAY });
         };
         self.running.add(requester);
         self.running_by_network.entry(network).or_default().add(requester);
-        if sends_request(probe) {
+        if probe.sends_request() {
             self.running_requests.add(requester);
         }
         *passed = 0;
@@ -184,15 +184,10 @@ impl ProbeLimits {
                 self.running_by_network.remove(&network);
             }
         }
-        if sends_request(probe) {
+        if probe.sends_request() {
             self.running_requests.remove(requester);
         }
     }
-}
-
-/// Reports whether a probe sends a request after connecting.
-fn sends_request(probe: &Probe) -> bool {
-    probe.spec.as_ref().is_some_and(|spec| matches!(spec.method, ProbeMethod::Request(_)))
 }
 
 /// Number of running probes that share a limit, by cluster.
@@ -231,31 +226,41 @@ impl RunningProbes {
 
 /// Rate limiter for the probes to each destination, using the generic cell rate algorithm (ITU-T I.371). The clusters that
 /// probe a destination share its rate equally. A cluster that exceeds its share delays only its own probes.
+///
+/// A cluster has two queues, so that its shared TCP probes never wait behind the services' own probes.
 #[derive(Default)]
 struct RateLimiter {
-    /// For each destination: the clusters that probe it, each with the time at which its queue of probes will have drained.
-    destinations: HashMap<Destination, Vec<(Requester, Instant)>>,
+    /// For each destination: its queues by cluster and kind of probe, each with the time at which it will have drained.
+    destinations: HashMap<Destination, Vec<((Requester, bool), Instant)>>,
     /// Size of `destinations` at which the entries without recent or waiting probes are next removed.
     cleanup_size: usize,
 }
 
 impl RateLimiter {
     /// Returns the earliest time at which a probe may start, and reserves it. `rate` is the number of probes per second.
-    fn reserve(&mut self, destination: Destination, rate: u32, requesters: &[Requester], now: Instant) -> Instant {
+    fn reserve(
+        &mut self,
+        destination: Destination,
+        rate: u32,
+        requesters: &[Requester],
+        is_shared: bool,
+        now: Instant,
+    ) -> Instant {
         if self.destinations.len() >= self.cleanup_size.max(MIN_CLEANUP_SIZE) {
             self.destinations.retain(|_, queues| queues.iter().any(|(_, end)| *end > now));
             self.cleanup_size = 2 * self.destinations.len();
         }
         let queues = self.destinations.entry(destination).or_default();
         queues.retain(|(_, end)| *end > now);
-        let end =
-            |requester: &Requester| queues.iter().find(|(name, _)| name == requester).map_or(now, |(_, end)| *end);
+        let find =
+            |requester: &Requester| queues.iter().position(|((name, kind), _)| name == requester && *kind == is_shared);
+        let end = |requester| find(requester).map_or(now, |position| queues[position].1);
         // If several clusters ask for the probe, it uses the shortest queue.
         let Some((end, requester)) = requesters.iter().map(|requester| (end(requester), requester)).min() else {
             return now;
         };
-        let position = queues.iter().position(|(name, _)| name == requester).unwrap_or_else(|| {
-            queues.push((requester.clone(), now));
+        let position = find(requester).unwrap_or_else(|| {
+            queues.push(((requester.clone(), is_shared), now));
             queues.len() - 1
         });
         let gap = Duration::from_secs(1) * queues.len() as u32 / rate;

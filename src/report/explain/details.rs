@@ -1,23 +1,22 @@
 //! Parts of an explanation that the record table does not contain: probes, directives, loads and contacts.
 
 use serde::{Deserialize, Serialize};
-use signpost_core::control::HealthMonitor;
 use signpost_core::directives::TrackedDirective;
-use signpost_core::health::Vote;
+use signpost_core::health::{AddressState, HealthMonitor};
 use signpost_core::load::{LoadSource, LoadSubject};
-use signpost_core::model::votes::ProbedEndpoint;
+use signpost_core::model::health::{ProbedAddress, Vote};
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Moment};
 
 use crate::report::directives::DirectiveStatus;
-use crate::report::status::describe_kept;
+use crate::report::status::KeptReason;
 use crate::report::{Inspector, strings};
 
 /// Inputs to a service's answers besides its objects: probe results, operator directives, loads and API server contact.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceDetails {
-    /// Probed external endpoints.
+    /// Probed addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub health: Vec<EndpointHealth>,
+    pub health: Vec<AddressHealth>,
     /// Directives for this service or for a whole cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directives: Vec<DirectiveStatus>,
@@ -61,35 +60,35 @@ pub struct PublishedLoad {
     pub expires_seconds: Option<f64>,
 }
 
-/// Verdict on a probed external endpoint.
+/// Verdict on a probed external address.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct EndpointHealth {
+pub struct AddressHealth {
     pub cluster: String,
     /// `ADDRESS:PORT`, or `NAME:PORT` for a load balancer with a hostname.
-    pub endpoint: String,
+    pub address: String,
     /// Probe in the syntax of the annotation `signpost.dev/probe`.
     pub probe: String,
-    /// `up`, `unknown`, `suspect` or `down`.
+    /// `up`, `suspect` or `down`.
     pub health: String,
-    /// Sentence that says how answers rank this failing endpoint and why they still contain it. `None`: it works or is
+    /// Sentence that says how answers rank this failing address and why they still contain it. `None`: it works or is
     /// removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<String>,
-    /// Each voting cluster's vote on the health of this endpoint, ordered by cluster name.
+    /// Each voting cluster's vote on the health of this address, ordered by cluster name.
     pub votes: Vec<VoteStatus>,
 }
 
-/// Vote of a cluster on an endpoint.
+/// Vote of a cluster on an address.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoteStatus {
     /// Name of the voting cluster. `None`: the vote is this instance's own, and it decides alone.
     pub cluster: Option<String>,
-    /// `up`, `down` or `abstains`.
+    /// `up`, `down` or `abstain`.
     pub vote: String,
-    /// Time since the last change of the voter's heartbeat. `None`: no report was received.
-    pub heartbeat_age_seconds: Option<f64>,
+    /// Age of the voter's newest ballot. `None`: none counts.
+    pub ballot_age_seconds: Option<f64>,
 }
 
 impl ServiceDetails {
@@ -120,7 +119,7 @@ impl ServiceDetails {
             unready_ports: strings(unready_ports(id).flat_map(|port| &port.name)),
         });
         ServiceDetails {
-            health: control.health().map(|health| endpoint_health(health, service, now)).unwrap_or_default(),
+            health: control.health().map(|health| address_health(health, service, now)).unwrap_or_default(),
             directives: directives.map(|tracked| DirectiveStatus::new(state, &tracked)).collect(),
             loads: clusters().flat_map(|(id, _)| published_loads(state, id, service, backend_in(id))).collect(),
             contacts: contacts.collect(),
@@ -159,36 +158,21 @@ fn published_loads(
     subjects.chain([LoadSubject::Cluster(cluster)]).filter_map(published).collect()
 }
 
-/// Returns the endpoints of a service with their status and votes, as `signpost explain` shows them.
-fn endpoint_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) -> Vec<EndpointHealth> {
-    let label = |vote| match vote {
-        Vote::Up => "up",
-        Vote::Down => "down",
-        Vote::Abstain => "abstains",
+/// Returns the addresses of a service with their verdicts and votes, as `signpost explain` shows them.
+fn address_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) -> Vec<AddressHealth> {
+    let voters = health.voters();
+    let vote_status = |(n, vote): (usize, Vote)| VoteStatus {
+        cluster: voters.get(n).map(|voter| voter.cluster.to_string()),
+        vote: vote.label().to_owned(),
+        ballot_age_seconds: voters.get(n).and_then(|voter| voter.last_ballot).map(|at| (now - at).as_secs_f64()),
     };
-    let endpoint_health = |endpoint: &ProbedEndpoint| {
-        let votes = match health.tracker().vote_counter() {
-            Some(vote_counter) => vote_counter
-                .votes(endpoint)
-                .map(|(cluster, vote, last_heartbeat)| VoteStatus {
-                    cluster: Some(cluster.to_string()),
-                    vote: label(vote).to_owned(),
-                    heartbeat_age_seconds: last_heartbeat.map(|at| (now - at).as_secs_f64()),
-                })
-                .collect(),
-            None => {
-                let vote = label(health.tracker().own_vote(endpoint)).to_owned();
-                vec![VoteStatus { cluster: None, vote, heartbeat_age_seconds: None }]
-            }
-        };
-        Some(EndpointHealth {
-            cluster: endpoint.cluster.to_string(),
-            endpoint: endpoint.host_port().to_string(),
-            probe: health.tracker().probe_description(endpoint),
-            health: health.tracker().status(endpoint)?.label().to_owned(),
-            effect: health.tracker().kept_reason(endpoint).map(describe_kept),
-            votes,
-        })
+    let describe = |(address, state): (&ProbedAddress, &AddressState)| AddressHealth {
+        cluster: address.cluster.to_string(),
+        address: address.host_port(),
+        probe: state.probes.iter().find_map(|probe| probe.spec.as_ref()).map_or("tcp".to_owned(), ToString::to_string),
+        health: state.health().label().to_owned(),
+        effect: KeptReason::of(state, health).map(KeptReason::describe),
+        votes: health.votes(address).into_iter().enumerate().map(vote_status).collect(),
     };
-    health.endpoints_of(service).iter().filter_map(endpoint_health).collect()
+    health.addresses_of(service).map(describe).collect()
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use signpost_core::location::SUBNET_BITS;
 
-use super::details::{ClusterContact, EndpointHealth, PublishedLoad, ServiceDetails, VoteStatus};
+use super::details::{AddressHealth, ClusterContact, PublishedLoad, ServiceDetails, VoteStatus};
 use super::{
     AnswerText, CandidateOrigin, ClientLocation, ExplainedCandidate, ExplainedService, Explanation, UnexportedBackend,
 };
@@ -133,9 +133,9 @@ impl fmt::Display for ExplainedService {
         for directive in directives {
             writeln!(f, "directive  {directive}")?;
         }
-        for EndpointHealth { cluster, endpoint, probe, health, effect, votes } in health {
+        for AddressHealth { cluster, address, probe, health, effect, votes } in health {
             let votes: Vec<String> = votes.iter().map(ToString::to_string).collect();
-            writeln!(f, "health     {cluster} {endpoint}: {health} (probe {probe}; votes: {})", votes.join(", "))?;
+            writeln!(f, "health     {cluster} {address}: {health} (probe {probe}; votes: {})", votes.join(", "))?;
             effect.iter().try_for_each(|effect| writeln!(f, "           {effect}"))?;
         }
         writeln!(f)
@@ -176,10 +176,10 @@ impl fmt::Display for PublishedLoad {
 
 impl fmt::Display for VoteStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.cluster, self.heartbeat_age_seconds) {
+        match (&self.cluster, self.ballot_age_seconds) {
             (None, _) => write!(f, "this instance: {}", self.vote),
             (Some(cluster), Some(seconds)) => write!(f, "{cluster}: {}, {} ago", self.vote, age(seconds)),
-            (Some(cluster), None) => write!(f, "{cluster}: no report"),
+            (Some(cluster), None) => write!(f, "{cluster}: {}, no ballot", self.vote),
         }
     }
 }

@@ -111,11 +111,7 @@ fn the_table_shows_clusters_and_problems() {
             SyncState::FromSnapshot => vec!["cannot read Services: refused".to_owned()],
             SyncState::Synced | SyncState::NotSynced => vec![],
         },
-        voter: (state == SyncState::Synced).then_some(VoterReplicas {
-            counted: 2,
-            ignored: 1,
-            heartbeat_age_seconds: Some(1.0),
-        }),
+        voter: (state == SyncState::Synced).then_some(VoterReplicas { counted: 2, ballot_age_seconds: Some(1.0) }),
     };
     let mut status = ServerStatus {
         version: "1".to_owned(),
@@ -133,12 +129,9 @@ fn the_table_shows_clusters_and_problems() {
         health: Some(HealthSummary {
             quorum: "majority".to_owned(),
             up: 1,
-            unknown: 2,
             suspect: 3,
             down: 4,
-            isolated: false,
-            frozen: true,
-            own_report_counted: Some(false),
+            own_ballot_counted: Some(false),
         }),
         directives: vec![],
         federation: Some(ControlPlaneStatus::Unavailable("127.0.0.1:8056: refused".to_owned())),
@@ -148,16 +141,14 @@ fn the_table_shows_clusters_and_problems() {
 signpost 1, up 2 h, ready
 zones      z. (federation); 4 names of services and namespaces
 listeners  127.0.0.1:53 external
-health     1 up, 3 suspect, 4 down, 2 unknown (quorum: majority); too many addresses failed at once, so their \
-removal is paused; other clusters ignore the \
-                        reports of this instance
+health     1 up, 3 suspect, 4 down (quorum: majority); other instances do not get the votes of this one
 warning    the distance to a is unknown
 problem    a load balancer's host name cannot be resolved
 problem    bb: cannot read Services: refused
 latency    a: 71.5 ms to bb
 
 CLUSTER  STATE                                           LAST CONTACT  LOCATION  SERVICES  SLICES  VOTERS
-a        synced, failed                                  2 s ago       us-east   3         40      2 (1 ignored)
+a        synced, failed                                  2 s ago       us-east   3         40      2
 bb       from snapshot of 2026-01-01T00:00:00Z, drained  never         us-east   3         40      -
 c        not synced, its names are NXDOMAIN              never         us-east   3         40      -
 

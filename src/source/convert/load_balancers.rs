@@ -39,8 +39,6 @@ struct RawIngressEntry {
     ip: String,
     #[prost(string, tag = 2)]
     hostname: String,
-    #[prost(string, tag = 3)]
-    ip_mode: String,
 }
 
 impl RawStatus {
@@ -50,7 +48,7 @@ impl RawStatus {
         const PATH: &str = "status.loadBalancer.ingress";
         let entries = first_entries(PATH, &self.load_balancer.ingress, MAX_INGRESS, "entries", omitted);
         let mut addresses = GatewayAddresses::default();
-        for (i, RawIngressEntry { ip, hostname, .. }) in entries.iter().enumerate() {
+        for (i, RawIngressEntry { ip, hostname }) in entries.iter().enumerate() {
             if !ip.is_empty() {
                 let path = || format!("{PATH}[{i}].ip");
                 let address = address(path, ip)?;
@@ -62,12 +60,6 @@ impl RawStatus {
             }
         }
         Ok(addresses)
-    }
-
-    /// Reports whether `status.loadBalancer.ingress` has entries, and all (up to `MAX_INGRESS`) have `ipMode: Proxy`.
-    pub(super) fn is_proxy(&self) -> bool {
-        let entries = &self.load_balancer.ingress;
-        !entries.is_empty() && entries.iter().take(MAX_INGRESS).all(|entry| entry.ip_mode == "Proxy")
     }
 }
 

@@ -138,7 +138,6 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         has_selector: !spec.selector.is_empty(),
         exported,
         sticky: spec.session_affinity == "ClientIP",
-        ip_mode_proxy: exposure == Exposure::LoadBalancer && !is_annotated && status.is_proxy(),
         overrides,
         probe: probe.map(Arc::new),
     }))

@@ -1,56 +1,105 @@
-//! Heartbeats and reports of the Signpost replicas that vote on endpoint health. If one of its objects is invalid, a
-//! replica abstains.
+//! Ballots in the annotations of a Lease. `signpost.dev/ballot` has the parts as JSON:
+//!
+//! ```json
+//! [{"cluster":"berlin","family":"ipv4","shared":true,"vote":"up","exceptions":{"192.0.2.1:80":"down"}}]
+//! ```
+//!
+//! Unknown keys are ignored, so that later versions can add some.
 
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use signpost_core::index::Object;
-use signpost_core::model::Reason;
-use signpost_core::model::votes::{Heartbeat, HeartbeatContent, VoteReport};
+use signpost_core::model::health::{Ballot, BallotPart};
+use signpost_core::model::latency::LatencyReport;
+use signpost_core::model::{Label, Reason};
 
 use super::conversion::{Conversion, Unconverted};
-use crate::source::problem::Fault;
-use crate::source::raw::{RawConfigMap, RawMeta, RawObject};
-use crate::source::report;
+use crate::source::raw::{RawMeta, RawObject};
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ReportData {
-    #[serde(rename = "report.json")]
-    report: String,
+/// Annotation with the name of the cluster for which the instance means to vote. Only `signpost diagnose` reads it.
+pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
+
+/// Returns the annotations of the Lease for a ballot in `cluster`.
+pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> Value {
+    json!({
+        CLUSTER_ANNOTATION: cluster.as_str(),
+        "signpost.dev/ballot": json!(&*ballot.parts).to_string(),
+        "signpost.dev/latency": json!(&*ballot.latency).to_string(),
+    })
 }
 
-/// Converts the heartbeat Lease of a Signpost instance that votes on health. The heartbeat is in the annotations. The
-/// Lease's timestamps are ignored, because they come from another machine's clock.
-pub(super) fn heartbeat(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
-    let content = parse_heartbeat(&raw.metadata).map_err(|problem| conversion.omitted.push(problem)).ok();
+/// Converts the Lease of an instance. Its timestamps are ignored, because they come from another machine's clock.
+pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
+    let mut parts: Vec<BallotPart> = decode(&raw.metadata, "ballot")?;
+    parts.sort_by(|one, other| one.key().cmp(&other.key()));
     // Invalid times do not affect the votes.
-    let latency = raw.metadata.annotation("latency").and_then(|annotation| {
-        let omit = |problem: Reason| conversion.omitted.push(problem.within(&annotation.path()));
-        report::read_latency(&annotation.value).map_err(omit).ok().map(Into::into)
-    });
-    Ok(Object::Heartbeat(Heartbeat { replica: raw.metadata.name.as_str().into(), content, latency }))
+    let latency = decode::<LatencyReport>(&raw.metadata, "latency").map_err(|problem| conversion.omitted.push(problem));
+    let instance = raw.metadata.name.as_str().into();
+    Ok(Object::Ballot(Ballot { instance, parts: parts.into(), latency: latency.unwrap_or_default().into() }))
 }
 
-fn parse_heartbeat(metadata: &RawMeta) -> Result<HeartbeatContent, Reason> {
-    let text = |name: &str| metadata.annotation(name).map(|annotation| annotation.value).unwrap_or_default();
-    let path = |name: &str| format!("metadata.annotations[signpost.dev/{name}]");
-    let incarnation = report::parse_hex(&path("incarnation"), &text("incarnation"))?;
-    let sequence = report::parse_hex(&path("beat"), &text("beat"))?;
-    let list = text("generations");
-    let invalid = || Fault::INVALID_GENERATIONS.at(path("generations"), &list);
-    let generations: Result<Vec<u64>, _> = list.split(',').map(str::parse).collect();
-    let generations = generations.ok().filter(|list| list.len() <= VoteReport::MAX_SHARDS).ok_or_else(invalid)?;
-    Ok(HeartbeatContent { incarnation, sequence, generations })
+fn decode<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str) -> Result<T, Reason> {
+    let Some(annotation) = metadata.annotation(name) else { return Ok(T::default()) };
+    let decoded = match annotation.value.len() <= Ballot::MAX_SIZE {
+        true => serde_json::from_str(&annotation.value).map_err(|error| Reason::syntax(&error.to_string())),
+        false => Err(Reason::Limit { limit: Ballot::MAX_SIZE as u64, unit: "bytes" }),
+    };
+    decoded.map_err(|problem| problem.within(&annotation.path()))
 }
 
-/// Converts a ConfigMap with a Signpost instance's votes on endpoint health.
-pub(super) fn health_report(
-    raw: &RawConfigMap<ReportData>,
-    conversion: &mut Conversion<'_>,
-) -> Result<Object, Unconverted> {
-    let name = &raw.metadata.name;
-    let (replica, shard) =
-        VoteReport::parse_name(name).ok_or_else(|| Fault::NOT_A_REPORT_NAME.at("metadata.name", name))?;
-    let omit = |problem: Reason| conversion.omitted.push(problem.within(&format!("data[{}]", report::KEY)));
-    let content = report::read(&raw.data.report).map_err(omit).ok();
-    Ok(Object::Report(VoteReport { replica: replica.into(), shard, content }))
+#[cfg(test)]
+mod tests {
+    use signpost_core::health::summarize_votes;
+    use signpost_core::index::ObjectKind;
+    use signpost_core::model::health::{ProbedAddress, Vote};
+    use signpost_core::settings::ClusterConfig;
+    use signpost_core::test_support::label;
+    use signpost_kube::EncodedObject;
+
+    use super::*;
+    use crate::source::convert::{Converted, from_encoded};
+
+    fn read(annotations: Value) -> Result<Object, String> {
+        let lease = json!({"metadata": {"name": "r", "namespace": "signpost", "annotations": annotations}});
+        match from_encoded(
+            ObjectKind::Lease,
+            &EncodedObject::Json(lease.to_string().into()),
+            &ClusterConfig::named("a"),
+        ) {
+            Converted::Object { object, .. } => Ok(object),
+            Converted::Malformed { problem, .. } => Err(problem.to_string()),
+            Converted::NotExported(..) | Converted::Ignored(_) => panic!("the Lease was skipped"),
+        }
+    }
+
+    #[test]
+    fn a_ballot_loses_only_its_largest_parts_and_can_always_be_read() {
+        let address = |cluster, port| ProbedAddress::parse(label(cluster), &format!("192.0.2.1:{port}")).unwrap();
+        let of_dead_cluster = Vec::from_iter((1..5_000).map(|port| (address("dead", port), Vote::Down)));
+        let mut omissions = Vec::new();
+        for count in (2_430..2_490).step_by(2) {
+            let vote = |port| if port % 2 == 0 { Vote::Abstain } else { Vote::Up };
+            let mixed = Vec::from_iter((1..count).map(|port| (address("a", port), vote(port))));
+            let (parts, omitted) = summarize_votes(mixed.iter().chain(&of_dead_cluster).map(|(a, vote)| (a, *vote)));
+            assert_eq!(parts.last().map(|part| (part.vote, part.exceptions.len())), Some((Vote::Down, 0)));
+            let ballot = Ballot { instance: "r".into(), parts, latency: Default::default() };
+            assert_eq!(read(ballot_annotations(&ballot, &label("a"))), Ok(Object::Ballot(ballot)));
+            omissions.push(omitted);
+        }
+        assert_eq!([omissions.first(), omissions.last()], [Some(&0), Some(&1)], "{omissions:?}");
+    }
+
+    #[test]
+    fn invalid_ballots_are_rejected_with_a_reason() {
+        let valid = r#"[{"cluster":"b","family":"name","shared":true,"vote":"up","later":1}]"#;
+        assert!(read(json!({"signpost.dev/ballot": valid, "signpost.dev/latency": "{"})).is_ok());
+        for (text, expected) in [
+            (valid[..20].to_owned(), "EOF"),
+            (valid.replace("up", "maybe"), "unknown variant `maybe`"),
+            (valid.to_owned() + &" ".repeat(Ballot::MAX_SIZE), "limit of 32768 bytes"),
+        ] {
+            let problem = read(json!({"signpost.dev/ballot": text})).unwrap_err();
+            assert!(problem.contains(expected) && problem.contains("signpost.dev/ballot"), "{problem}");
+        }
+    }
 }

@@ -12,7 +12,6 @@ use signpost_kube::{ApiError, EncodedObject, ErrorReason, ReflectorStore, shorte
 use tracing::{debug, info, warn};
 
 use super::cluster::ClusterContext;
-use super::vote_list::{self, VoteList};
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted};
 use crate::source::raw::key_of;
@@ -37,7 +36,6 @@ pub struct KindList {
     /// Invalid objects, whose last valid versions stay in use.
     keep: Vec<ObjectKey>,
     conditions: Conditions,
-    votes: VoteList,
 }
 
 impl<'a> KindStore<'a> {
@@ -85,15 +83,6 @@ impl<'a> KindStore<'a> {
         }
     }
 
-    /// Returns the object's key if the object should be skipped instead of decoded. Only large ConfigMaps with health votes
-    /// are skipped, and only if the Signpost replica that wrote them is not known to be running.
-    fn skipped_report(&self, object: &EncodedObject) -> Option<ObjectKey> {
-        let key = if self.kind == ObjectKind::HealthReport { key_of(object) } else { None }?;
-        let is_skipped = !vote_list::is_read(self.status.reports(), Some(&key), object.bytes().len());
-        self.status.reports().count_skipped(usize::from(is_skipped));
-        is_skipped.then_some(key)
-    }
-
     /// Reports whether errors are logged at debug level only: for optional kinds that were never listed.
     fn logs_quietly(&self) -> bool {
         self.kind.spec().requirement == Requirement::Optional && !self.was_listed.load(Ordering::Relaxed)
@@ -128,28 +117,17 @@ impl ReflectorStore for KindStore<'_> {
         // The index applies the limit, because it knows which objects are already in use. It needs some more
         // objects than the limit for that, but an endless list must not fill the memory.
         let limit = match self.kind {
+            // A listed ballot may be of any age. A running instance writes the next one within seconds.
+            ObjectKind::Lease => 0,
             ObjectKind::AcmeUpdates => MAX_ACME_KEYS,
             _ => LIST_FACTOR * self.cluster.feed.limits.objects_per_cluster as usize,
         };
         if list.objects.len() + list.keep.len() >= limit {
             return Ok(());
         }
-        let reports = self.status.reports();
-        let is_report = self.kind == ObjectKind::HealthReport;
-        let is_selected = is_report && vote_list::is_selected(reports, key_of(raw).as_ref());
-        if is_report && !list.votes.has_space(is_selected) {
-            reports.count_skipped(1);
-            return Ok(());
-        }
         let converted = self.convert(raw);
         list.conditions.add(self.kind, &converted);
         match converted {
-            Converted::Object { object: object @ Object::Heartbeat(_), .. } => {
-                reports.count_skipped(list.votes.add_heartbeat(raw.resource_version().as_deref(), object));
-            }
-            Converted::Object { object, .. } if is_report && !list.votes.add_report(&object, is_selected) => {
-                reports.count_skipped(1);
-            }
             Converted::Object { object, .. } => list.objects.push(object),
             Converted::NotExported(..) | Converted::Ignored(_) => {}
             Converted::Malformed { key: None, problem: Reason::Syntax { message } } => return Err(message),
@@ -158,12 +136,7 @@ impl ReflectorStore for KindStore<'_> {
         Ok(())
     }
 
-    async fn complete(&self, list: &mut KindList) -> Result<(), ApiError> {
-        list.objects.extend(std::mem::take(&mut list.votes).into_heartbeats());
-        Ok(())
-    }
-
-    async fn replace(&self, KindList { objects, keep, mut conditions, .. }: KindList, _: &[String], is_resync: bool) {
+    async fn replace(&self, KindList { objects, keep, mut conditions }: KindList, _: &[String], is_resync: bool) {
         let (count, malformed) = (objects.len(), keep.len());
         self.status.conditions().replace(self.kind, &mut conditions);
         self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
@@ -176,7 +149,7 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     async fn store(&self, object: &EncodedObject) -> Result<(), ApiError> {
-        let converted = self.skipped_report(object).map_or_else(|| self.convert(object), Converted::Ignored);
+        let converted = self.convert(object);
         self.status.conditions().update(self.kind, &converted);
         match converted {
             Converted::Object { object, .. } => self.cluster.send(Update::Apply(object)).await,
@@ -194,13 +167,6 @@ impl ReflectorStore for KindStore<'_> {
         self.status.conditions().remove(self.kind, &key);
         self.cluster.send(Update::Delete(self.kind, key)).await;
         Ok(())
-    }
-
-    async fn wait_for_list_request(&self) {
-        if self.kind == ObjectKind::HealthReport {
-            return self.status.reports().wait_for_request().await;
-        }
-        std::future::pending().await
     }
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {

@@ -1,17 +1,18 @@
-//! A cluster that forges the reports of its instances.
+//! A cluster that forges the ballots of its instances.
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use signpost_testkit::cluster::Cluster;
 use signpost_testkit::dig::Dig;
 use signpost_testkit::signpost::{ZONE, metric};
 use signpost_testkit::{assert_holds, check_equal, wait_for};
 
-use super::{OTHER_PORT, TIMEOUT, TestInstance, WEB_PORT, address, service, three_voters, voter_metric};
+use super::{OTHER_PORT, TIMEOUT, TestInstance, address, service, three_voters, voter_metric};
 
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
-fn forged_reports_affect_only_the_vote_of_their_cluster() {
+fn forged_ballots_affect_only_the_vote_of_their_cluster() {
     let test = three_voters("forged");
     let forging_cluster = &test.clusters[2];
     // A service of the other two clusters. With session affinity, the order of its addresses is constant for
@@ -33,54 +34,29 @@ fn forged_reports_affect_only_the_vote_of_their_cluster() {
         }
         all => Err(all.join("\n")),
     });
-    // The report of the cluster's instance, with all votes changed to Down, in the name of eight replicas
-    // that do not exist.
-    let (lease, report, generations) = forge_report(forging_cluster);
-    let labels = lease["metadata"]["labels"].clone();
-    let replicas = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];
-    let forged_objects = |name: &str, sequence: u64| {
-        let mut lease = lease.clone();
-        lease["metadata"] = serde_json::json!({
-            "name": name, "namespace": "signpost", "labels": labels,
-            "annotations": {
-                "signpost.dev/incarnation": report["incarnation"], "signpost.dev/generations": generations,
-                "signpost.dev/beat": format!("{sequence:016x}"),
-            },
-        });
-        let map = serde_json::json!({
-            "apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"name": format!("{name}.0"), "namespace": "signpost", "labels": labels},
-            "data": {"report.json": report.to_string()},
-        });
-        [map, lease]
-    };
-    publish_hostile_objects(forging_cluster, &labels);
-    // The eight forged replicas are the first by name. Each count lasts 20 s, so they send heartbeats until all count.
+    let all_down =
+        [1, 2, 3].map(|n| json!({"cluster": format!("cluster-{n}"), "family": "ipv4", "shared": true, "vote": "down"}));
     let mut sequence = 0;
-    wait_for("the forged replicas to count", TIMEOUT, || {
+    let mut forge = || {
         sequence += 1;
-        let items: Vec<serde_json::Value> = replicas.iter().flat_map(|name| forged_objects(name, sequence)).collect();
-        forging_cluster.apply(&serde_json::json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        let items = Vec::from_iter((0..9).map(|n| lease(&format!("a{n}"), &json!(all_down).to_string(), sequence)));
+        forging_cluster.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+    };
+    publish_hostile_objects(forging_cluster);
+    wait_for("the forged ballots to count", TIMEOUT, || {
+        forge();
         check_equal(metric(&test.metrics(1)?, &voter_metric(3)), Some(8.0))
     });
-    assert_holds("one vote changes nothing", Duration::from_secs(10), || {
+    assert_holds("one vote changes nothing", Duration::from_secs(5), || {
+        forge();
         test.check_answers(&[1, 2, 3])?;
         check_equal(answers()?, before.clone())
     });
     let metrics = test.metrics(1).expect("metrics");
-    let skipped = |reason: &str| {
-        metric(&metrics, &format!("signpost_objects_skipped_total{{cluster=\"cluster-3\",reason=\"{reason}\"}}"))
-    };
-    assert!(skipped("syntax") >= Some(3.0) && skipped("version") >= Some(1.0), "{metrics}");
-    assert_eq!((metric(&metrics, &voter_metric(1)), metric(&metrics, &voter_metric(2))), (Some(1.0), Some(1.0)));
-    for name in replicas {
-        forging_cluster.kubectl(&["-n", "signpost", "delete", "lease", name]);
-        forging_cluster.kubectl(&["-n", "signpost", "delete", "configmap", &format!("{name}.0")]);
-    }
-    for n in 0..4 {
-        forging_cluster.kubectl(&["-n", "signpost", "delete", "configmap", &format!("malformed-{n}.0")]);
-    }
-    test.wait_for_metric(1, &voter_metric(3), 1.0);
+    let skipped = metric(&metrics, "signpost_objects_skipped_total{cluster=\"cluster-3\",reason=\"syntax\"}");
+    assert!(skipped >= Some(2.0) && metric(&metrics, "signpost_health_ballots_ignored_total") > Some(0.0), "{metrics}");
+    // The forged Leases stay, but nobody renews them.
+    (1..=3).for_each(|cluster| test.wait_for_metric(1, &voter_metric(cluster), 1.0));
 }
 
 fn publish_other_service(clusters: &[Cluster]) {
@@ -93,32 +69,18 @@ fn publish_other_service(clusters: &[Cluster]) {
     }
 }
 
-/// Returns the Lease of the third instance, its report with Down votes only, and the generations in the Lease.
-fn forge_report(forging_cluster: &Cluster) -> (serde_json::Value, serde_json::Value, String) {
-    let lease = forging_cluster.kubectl(&["-n", "signpost", "get", "lease", "r3", "-o", "json"]);
-    let report = forging_cluster.kubectl(&[
-        "-n",
-        "signpost",
-        "get",
-        "configmap",
-        "r3.0",
-        "-o",
-        "jsonpath={.data['report\\.json']}",
-    ]);
-    let mut report: serde_json::Value = serde_json::from_str(&report).expect("valid JSON");
-    let all: serde_json::Value = [1, 2, 3]
-        .map(|n| (format!("cluster-{n}"), serde_json::json!([format!("{}:{WEB_PORT}", address(n, 1))])))
-        .into_iter()
-        .collect();
-    (report["up"], report["down"]) = (serde_json::json!({}), all);
-    let lease: serde_json::Value = serde_json::from_str(&lease).expect("valid JSON");
-    let generations = lease["metadata"]["annotations"]["signpost.dev/generations"].as_str().expect("a text").to_owned();
-    report["generation"] = generations.parse::<u64>().expect("the report has one shard").into();
-    (lease, report, generations)
+fn lease(name: &str, ballot: &str, sequence: u32) -> Value {
+    json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {"leaseTransitions": sequence},
+        "metadata": {
+            "name": name, "namespace": "signpost",
+            "labels": {"signpost.dev/health": ""}, "annotations": {"signpost.dev/ballot": ballot},
+        },
+    })
 }
 
-/// Publishes Services and reports that must have no effect. `labels` are the labels of a report.
-fn publish_hostile_objects(forging_cluster: &Cluster, labels: &serde_json::Value) {
+/// Publishes Services and ballots that must have no effect.
+fn publish_hostile_objects(forging_cluster: &Cluster) {
     // A service with an address of another cluster, and a ClusterIP service with the name `rest`.
     forging_cluster.apply(&service("forged", "stolen", OTHER_PORT));
     forging_cluster.kubectl(&["-n", "forged", "label", "service", "stolen", "test=1"]);
@@ -128,13 +90,7 @@ fn publish_hostile_objects(forging_cluster: &Cluster, labels: &serde_json::Value
             .replace("type: LoadBalancer, allocateLoadBalancerNodePorts: false, ", ""),
     );
     forging_cluster.kubectl(&["-n", "forged", "label", "service", "rest", "test=1"]);
-    // Malformed reports, each of which is counted as skipped.
-    for (n, text) in ["", "{", "{\"version\":2}", "[]"].iter().enumerate() {
-        let map = serde_json::json!({
-            "apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"name": format!("malformed-{n}.0"), "namespace": "signpost", "labels": labels},
-            "data": {"report.json": text},
-        });
-        forging_cluster.apply(&map.to_string());
+    for (n, text) in ["{", "[{}]"].iter().enumerate() {
+        forging_cluster.apply(&lease(&format!("malformed-{n}"), text, 0).to_string());
     }
 }

@@ -2,9 +2,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use signpost_testkit::cluster::User;
 use signpost_testkit::delays::DelayedNetwork;
 use signpost_testkit::dig::Dig;
+use signpost_testkit::helper_process::start_backend;
+use signpost_testkit::namespace::NetworkNamespace;
+use signpost_testkit::signpost::{MemberSource, Setup};
 use signpost_testkit::signpost::{Ports, Signpost};
+use signpost_testkit::tunnel::Tunnel;
 
 use super::*;
 
@@ -29,7 +34,7 @@ fn start_instance(clusters: &[Cluster], own: usize, site: &NetworkNamespace) -> 
     setup.clusters.iter_mut().for_each(|cluster| cluster.region.clear());
     setup.zone_settings = "  externalMode: ordered\n".to_owned();
     setup.sections = format!(
-        "cluster: cluster-{0}\nhealth: {{quorum: majority, replica: r{0}}}\nlocation: {{latency: {{resolvers: true}}}}\n\
+        "cluster: cluster-{0}\nhealth: {{quorum: majority}}\nlocation: {{latency: {{resolvers: true}}}}\n\
          rateLimit: {{mode: 'off'}}\n",
         own + 1
     );

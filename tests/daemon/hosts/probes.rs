@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use signpost_testkit::helper_process::{bind_listener, start_helper};
 use signpost_testkit::namespace::NetworkNamespace;
-use signpost_testkit::signpost::Ports;
+use signpost_testkit::signpost::{Ports, metric};
 use tokio_rustls::rustls;
 
 use super::*;
@@ -15,7 +15,7 @@ const PORT: u16 = 8443;
 
 /// HTTPS server that prints each request. It fails the requests for a host if its directory has a file with this name.
 #[test]
-#[ignore = "a gateway of the other test"]
+#[ignore = "a gateway of the other tests"]
 fn helper_https_gateway() {
     let setting = std::env::var("HTTPS_GATEWAY").expect("an address and a directory");
     let (address, directory) = setting.split_once('@').expect("an address and a directory");
@@ -90,4 +90,41 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     fs::remove_file(failure).expect("the file exists");
     wait_for("the return", START_TIMEOUT, || check_equal(answered("shop.example.com")?, vec![1, 2, 3]));
     signpost.stop();
+}
+
+/// The limit of 50 probes per second and address would need a minute for three failed requests to each name.
+#[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
+fn a_dead_gateway_leaves_a_thousand_names_without_waiting_for_their_probes() {
+    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let routes = (0..1_000).map(|n| route("shop", &format!("r{n}"), &format!("h{n}.example.com")));
+    let clusters = [1, 2].map(|cluster| shop(cluster).into_iter().chain(routes.clone()).collect());
+    let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: 'https status=200-403'"));
+    setup.sections = "health: {quorum: local}\n".to_owned();
+    let [first, _second] = [1, 2].map(|cluster| {
+        namespace.run(&format!("ip address add 104.16.{cluster}.1/32 dev lo"));
+        let setting = format!("HTTPS_GATEWAY=104.16.{cluster}.1:443@{}", files.0.path().display());
+        let name = format!("gateway-{cluster}");
+        start_helper("hosts::probes::helper_https_gateway", &setting, &name, files.0.path(), &namespace)
+    });
+    let signpost = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
+    let probes = |result: &str| {
+        let metrics = signpost.http_get_in(&namespace, "/metrics")?;
+        metric(&metrics, &format!("signpost_probes_total{{result=\"{result}\"}}")).ok_or(metrics)
+    };
+    let dig = Dig::in_namespace(&namespace, signpost.ports.external);
+    let check_names = |clusters: &[u8]| {
+        (0..1_000).step_by(111).try_for_each(|n| {
+            check_equal(
+                Vec::from_iter(third_octets(&dig.addresses(&format!("h{n}.example.com"), "A")?)),
+                clusters.to_vec(),
+            )
+        })
+    };
+    wait_for("a queue of requests", START_TIMEOUT, || check_equal(probes("good")? > 600.0, true));
+    assert_eq!(check_names(&[1, 2]), Ok(()));
+    drop(first);
+    wait_for("the removal", START_TIMEOUT, || check_names(&[2]));
+    let failed = probes("unreachable").expect("metrics");
+    assert!(failed < 500.0, "the removal needed {failed} failed probes");
 }

@@ -149,17 +149,12 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
             "metadata": {
                 "name": name, "namespace": namespace,
                 "annotations": {
-                    "signpost.dev/incarnation": if variant == 1 { "x" } else { "0000000000000001" },
-                    "signpost.dev/beat": "ffffffffffffffff", "signpost.dev/generations": "1,".repeat(variant),
+                    "signpost.dev/ballot": json!([{
+                        "cluster": "c0", "family": "ipv4", "shared": true, "vote": if variant == 1 { "x" } else { "down" },
+                        "exceptions": {format!("{address}:80"): "up"},
+                    }]).to_string(),
                 },
             },
-        }),
-        ObjectKind::HealthReport => json!({
-            "metadata": {"name": format!("{name}.{variant}"), "namespace": namespace},
-            "data": {"report.json": json!({
-                "version": variant, "incarnation": "0000000000000001", "electorate": "0000000000000001",
-                "down": {"c0": [format!("{address}:80")]},
-            }).to_string()},
         }),
         ObjectKind::Directive => json!({
             "metadata": {"name": name, "namespace": namespace},

@@ -1,6 +1,5 @@
 //! Input and output of [`Control`](super::Control).
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +7,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Lookup, LookupResult, ReplicaIdentity, ReporterSettings, ResolvedHostnames};
-use crate::health::{AddressFamily, Probe, ProbeState};
+use super::{Lookup, LookupResult, ResolvedHostnames};
+use crate::health::{ProbeUpdate, ProberCommand, SavedHealth};
 use crate::index::{Object, Update};
-use crate::model::latency::LatencyReport;
-use crate::model::votes::ProbedEndpoint;
+use crate::model::health::Ballot;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
 use crate::settings::Config;
-use crate::settings::HealthConfig;
 use crate::table::{ChangedServices, GeoMap, Retired};
 use crate::zonefile::ZoneData;
 
@@ -48,19 +45,12 @@ pub enum Event {
 pub enum Action {
     /// List the cluster's objects again, to confirm a mass deletion that was postponed as a precaution.
     Relist(ClusterId),
-    /// List the cluster's ConfigMaps with votes on endpoint health again.
-    RelistReports(ClusterId),
-    /// Tell the task that reads the cluster which Signpost replicas are running, so that it prefers their health votes.
-    SelectReplicas(ClusterId, BTreeSet<Arc<str>>),
-    /// Pass a command to the task that probes endpoints. The first command is always [`ProberCommand::Configure`].
+    /// Pass a command to the task that sends probes. The first command is always [`ProberCommand::Configure`].
     Probe(ProberCommand),
     /// Stop all probes.
     StopProber,
-    /// Start to publish this instance's votes on endpoint health, beginning with none. This replaces earlier votes.
-    StartReporter(Box<ReporterSettings>, ReplicaIdentity),
-    /// Change the votes on endpoint health that this instance publishes.
-    WriteReport(VoteUpdate),
-    StopReporter,
+    /// Write this ballot into the cluster for which this instance [votes](Config::own_voter).
+    WriteBallot(Ballot),
     /// Look up the addresses of a load balancer, and reply with [`Event::BalancerNameResolved`].
     Resolve(Lookup),
     /// Write a new snapshot of the cluster soon.
@@ -87,8 +77,6 @@ pub struct NewSettings {
     /// Zone files in the order of `config.zones`.
     pub zones: Arc<Vec<ZoneData>>,
     pub geo_map: GeoMap,
-    /// Identity under which this instance publishes its health votes. Only used if the change restarts the publishing.
-    pub replica: ReplicaIdentity,
 }
 
 /// Objects of a cluster as an earlier process has saved them.
@@ -98,42 +86,7 @@ pub struct RestoredCluster {
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
-    /// Endpoints that have answered a health probe at least once, in the form of [`ProbedEndpoint::to_text`].
-    pub reached_endpoints: Vec<String>,
-}
-
-/// Command from the health monitor to the task that probes endpoints.
-#[derive(Debug)]
-pub enum ProberCommand {
-    Start(Probe),
-    /// Records that the cluster has an endpoint at the target of this probe. If several clusters share a target, each probe
-    /// counts against the rate limit of only one of them.
-    AddCluster(Probe, Label),
-    Stop(Probe),
-    /// Probes a target sooner because another cluster votes Down, see [`hurry`](crate::health::ProbeHistory::hurry).
-    Hurry(Probe),
-    /// Discards past results from the [failure rate](crate::health::ProbeHistory::reset_failure_rate) of all probe targets
-    /// of an address family, because this instance's own network had failed.
-    ResetFailureRates(AddressFamily),
-    Configure(HealthConfig),
-}
-
-/// Changed state of a probed target.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProbeUpdate {
-    pub probe: Probe,
-    pub state: ProbeState,
-}
-
-/// Change of the votes or round-trip times that this instance publishes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VoteUpdate {
-    /// New vote on an endpoint: up, down, or `None` to withdraw the vote.
-    Vote(ProbedEndpoint, Option<bool>),
-    /// Request to write all votes again, because the written objects were deleted or changed.
-    Republish,
-    /// Round-trip times to send with the heartbeat.
-    Latency(LatencyReport),
+    pub health: Vec<SavedHealth>,
 }
 
 /// Entry in the status page's list of recent changes.

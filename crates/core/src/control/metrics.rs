@@ -2,9 +2,8 @@
 
 use strum::VariantArray;
 
-use super::{Control, HealthMonitor};
+use super::Control;
 use crate::directives::TrackedDirective;
-use crate::health::{IgnoreReason, StatusCounts};
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
@@ -46,7 +45,7 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     write_cluster_metrics(control, scrape);
     control.latency.write_metrics(scrape);
     if let Some(health) = control.health() {
-        health.write_metrics(now, scrape);
+        health.write_metrics(scrape);
     }
 }
 
@@ -76,51 +75,5 @@ fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
         let labels = &[("cluster", control.cluster_name(held.cluster).as_str()), ("kind", held.kind.label())];
         let help = "Deleted objects that stay in use until a new list from the API server confirms their deletion.";
         scrape.gauge("signpost_cluster_held_deletions", help, labels, held.count);
-    }
-}
-
-impl HealthMonitor {
-    pub(super) fn write_metrics(&self, now: Moment, scrape: &mut Scrape) {
-        let tracker = self.tracker();
-        let StatusCounts { up, unknown, suspect, down } = tracker.status_counts();
-        for (health, count) in [("up", up), ("unknown", unknown), ("suspect", suspect), ("down", down)] {
-            let help = "Probed external endpoints by health.";
-            scrape.gauge("signpost_health_endpoints", help, &[("health", health)], count);
-        }
-        for (to, count) in ["fine", "unreached", "disputed", "suspect", "down"].into_iter().zip(tracker.transitions()) {
-            let help = "Changes of the health of load balancer addresses, by the new state.";
-            scrape.counter("signpost_health_transitions_total", help, &[("to", to)], count);
-        }
-        for (vote, count) in ["up", "down", "abstain"].into_iter().zip(tracker.own_vote_counts()) {
-            let help = "Load balancer addresses that this instance probes, by its own result.";
-            scrape.gauge("signpost_health_own_votes", help, &[("vote", vote)], count);
-        }
-        let help = "1 while this instance abstains from voting, because too many of its probes fail at the same time.";
-        scrape.gauge("signpost_health_isolated", help, &[], tracker.is_isolated());
-        let help = "1 while no endpoint is removed from answers, because too many went down at the same time.";
-        scrape.gauge("signpost_health_frozen", help, &[], tracker.is_frozen());
-        let help = "Addresses excluded from probing; they are served as if they were up.";
-        scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses());
-        let help = "Changes of health votes for addresses that are unknown to this instance.";
-        scrape.counter("signpost_health_unknown_endpoint_votes_total", help, &[], tracker.unknown_endpoint_votes());
-        if let Some(is_counted) = self.is_own_report_counted() {
-            let help = "1 while the health votes that this instance writes to its API server can be read back \
-                        and are counted.";
-            scrape.gauge("signpost_health_own_report_counted", help, &[], is_counted);
-        }
-        for voter in self.voters() {
-            let cluster = voter.cluster.as_str();
-            let help = "Number of Signpost instances in a cluster that take part in health votes.";
-            scrape.gauge("signpost_health_voter_replicas", help, &[("cluster", cluster)], voter.counted);
-            if let Some(at) = voter.last_heartbeat {
-                let help = "Seconds since a Signpost instance in a voting cluster last renewed its Lease.";
-                scrape.gauge("signpost_health_voter_heartbeat_age_seconds", help, &[("cluster", cluster)], now - at);
-            }
-            for (reason, count) in IgnoreReason::ALL.into_iter().zip(voter.ignored) {
-                let labels = &[("cluster", cluster), ("reason", reason.label())];
-                let help = "Number of Signpost instances in a cluster that are excluded from health votes, by reason.";
-                scrape.gauge("signpost_health_voter_replicas_ignored", help, labels, count);
-            }
-        }
     }
 }

@@ -1,13 +1,14 @@
 //! Runtime state that modifies services on their way from the index to the table.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::BalancerNameTracker;
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
-use super::{BalancerNameTracker, HealthMonitor, ReplicaIdentity};
 use crate::directives::DirectiveTracker;
-use crate::health;
+use crate::health::HealthMonitor;
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, Note, ServiceKey};
@@ -19,7 +20,7 @@ pub(super) struct Overrides {
     pub hostnames: BalancerNameTracker,
     pub target_users: TargetUsers,
     pub directives: DirectiveTracker,
-    /// Monitor for the health of endpoints; `None` if health checks are off.
+    /// Monitor for the health of addresses; `None` if health checks are off.
     pub health: Option<HealthMonitor>,
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
@@ -32,13 +33,13 @@ pub(super) struct Overrides {
 }
 
 impl Overrides {
-    pub fn new(config: &Config, replica: ReplicaIdentity) -> Overrides {
+    pub fn new(config: &Arc<Config>, instance: &Arc<str>, seed: u64) -> Overrides {
         let rules = shedding_rules(config);
         Overrides {
-            hostnames: BalancerNameTracker::new(config, replica.incarnation),
+            hostnames: BalancerNameTracker::new(config, seed),
             target_users: TargetUsers::default(),
             directives: DirectiveTracker::new(rules.ttl),
-            health: config.health.as_ref().map(|health| HealthMonitor::new(config, health, replica)),
+            health: config.health.as_ref().map(|health| HealthMonitor::new(config.clone(), health, instance.clone())),
             #[cfg(any(test, feature = "test-support"))]
             assumed_health: Default::default(),
             loads: LoadTracker::new(rules),
@@ -48,7 +49,7 @@ impl Overrides {
     }
 
     /// Changes from the configuration `old` to `config`. All services have to be published again afterwards.
-    pub fn reconfigure(&mut self, old: &Config, config: &Config, replica: ReplicaIdentity, now: Moment) {
+    pub fn reconfigure(&mut self, old: &Config, config: &Arc<Config>, instance: &Arc<str>, now: Moment) {
         let rules = shedding_rules(config);
         let new_id = |old_id: ClusterId| config.find_cluster(&old.cluster(old_id).name).map(|(id, _)| id);
         self.loads = std::mem::replace(&mut self.loads, LoadTracker::new(rules)).renumbered(rules, new_id);
@@ -60,10 +61,12 @@ impl Overrides {
         if old.resolvers != config.resolvers {
             self.hostnames.look_up_all(now);
         }
-        self.health = config.health.as_ref().map(|health| match self.health.take() {
-            Some(monitor) => monitor.reconfigured(config, health, replica, now),
-            None => HealthMonitor::new(config, health, replica),
-        });
+        match (&mut self.health, &config.health) {
+            (Some(monitor), Some(health)) => monitor.reconfigure(config.clone(), health),
+            (_, health) => {
+                self.health = health.as_ref().map(|health| HealthMonitor::new(config.clone(), health, instance.clone()))
+            }
+        }
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
@@ -97,7 +100,7 @@ impl Overrides {
         let backends = service.map_or(&[][..], |service| &service.backends);
         let hostname_of = |backend: &ClusterBackend, address| hostnames.hostname_of(backend, address);
         if let Some(health_monitor) = health_monitor {
-            health_monitor.update_service(key, backends, &publisher.config().clusters, &hostname_of);
+            health_monitor.update_service(key, backends, &hostname_of, now);
         }
         let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
         if overridden.is_none() && !is_loaded && key.as_host().is_none() {
@@ -150,16 +153,7 @@ impl Overrides {
             return *health;
         }
         let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
-        let Some(monitor) = &self.health else { return Health::Up };
-        let known = |address| match monitor.health_of(key, backend, address, &hostname_of) {
-            health::Health::Unreached => None,
-            health::Health::Fine | health::Health::Disputed => Some(Health::Up),
-            health::Health::Suspect => Some(Health::Suspect),
-            health::Health::Down => Some(Health::Down),
-        };
-        // An address that cannot be probed from here, for example over IPv6, probably fails together with the others.
-        let best_of_others = || backend.ingress.iter().filter_map(|other| known(*other)).min().unwrap_or_default();
-        known(address).unwrap_or_else(|| best_of_others().min(Health::Suspect))
+        self.health.as_ref().map_or(Health::Up, |monitor| monitor.health_of(key, backend, address, &hostname_of))
     }
 
     /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.

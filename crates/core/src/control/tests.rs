@@ -12,7 +12,7 @@ use crate::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use crate::index::ObjectKind;
 use crate::index::{Object, ObjectKey, Update};
 use crate::metrics::Scrape;
-use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, ServiceExport, View, ViewRule};
+use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, ServiceExport, View, ViewRule};
 use crate::model::{Port, Protocol, Service};
 use crate::settings::{AnswerMode, ClusterSecrets, Listener, Schema, ZoneConfig};
 use crate::settings::{ClusterConfig, ClusterSource};
@@ -67,8 +67,8 @@ impl Control {
 
     fn reload(&mut self, config: Arc<Config>) -> Vec<Action> {
         let zones = Arc::new(config.zones.iter().map(|zone| ZoneData::minimal(&zone.name)).collect());
-        let (geo_map, replica) = (GeoMap::new(&config, Vec::new(), Vec::new()), ReplicaIdentity::default());
-        self.send(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map, replica })))
+        let geo_map = GeoMap::new(&config, Vec::new(), Vec::new());
+        self.send(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map })))
     }
 
     /// Returns the value of a metric for each cluster.

@@ -1,6 +1,6 @@
 //! Advice about witnesses: voting clusters without Services of their own.
 
-use super::Quorum;
+use super::verdict::votes_for_removal;
 
 /// Maximum number of recommended witnesses, which are clusters that only vote. More than two never help, see the tests.
 const MAX_WITNESSES: usize = 2;
@@ -27,14 +27,13 @@ pub struct Voters {
     /// True if at least one voter exports Services. One vote fewer is then expected, because a cluster may be unable to
     /// judge its own addresses: it may have failed too, or its probes may bypass its load balancers.
     pub have_services: bool,
-    pub allow_single_voter: bool,
 }
 
 impl Voters {
     /// Reports whether enough votes remain to remove a dead address if its own cluster and `missing` others do not vote.
     fn can_remove(self, missing: usize) -> bool {
         let votes = self.count.saturating_sub(usize::from(self.have_services) + missing);
-        votes >= Quorum::new(self.count, self.allow_single_voter).removal_threshold()
+        votes >= votes_for_removal(self.count)
     }
 
     /// Returns the fewest witnesses (clusters that only vote) that would help to remove dead addresses; `None` if none do.
@@ -67,12 +66,12 @@ mod tests {
             (6, None),
             (7, None),
         ] {
-            let voters = Voters { count, have_services: true, allow_single_voter: false };
+            let voters = Voters { count, have_services: true };
             let advice = voters.advice().map(|advice| (advice.witnesses, advice.benefit));
             assert_eq!(advice, expected, "{count} voters");
         }
         // Voters without Services never abstain.
-        let witnesses = |count| Voters { count, have_services: false, allow_single_voter: false }.advice();
+        let witnesses = |count| Voters { count, have_services: false }.advice();
         assert_eq!(witnesses(1), Some(WitnessAdvice { witnesses: 1, benefit: Removal }));
         assert_eq!(witnesses(2), Some(WitnessAdvice { witnesses: 1, benefit: RemovalWithoutOneVoter }));
         assert_eq!(witnesses(3), None);

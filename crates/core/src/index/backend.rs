@@ -43,7 +43,6 @@ pub(super) fn build_backend(
     backend.exported = service.exported;
     backend.export_created_at = export_created_at;
     backend.sticky = service.sticky;
-    backend.ip_mode_proxy = service.ip_mode_proxy;
     backend.overrides = service.overrides;
     backend.probe = service.probe();
     backend.bindings = service.bindings.iter().collect();

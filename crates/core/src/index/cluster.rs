@@ -260,11 +260,7 @@ impl ClusterObjects {
             Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => {
                 self.hosts.contains(object.kind(), &object.key())
             }
-            Object::Load(_)
-            | Object::Heartbeat(_)
-            | Object::Report(_)
-            | Object::Directive(..)
-            | Object::AcmeUpdates(..) => false,
+            Object::Load(_) | Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => false,
         }
     }
 
@@ -423,11 +419,7 @@ impl ClusterObjects {
             }
             Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => self.hosts.put(object, pending.now),
             // Other modules store these objects.
-            Object::Load(_)
-            | Object::Heartbeat(_)
-            | Object::Report(_)
-            | Object::Directive(..)
-            | Object::AcmeUpdates(..) => {}
+            Object::Load(_) | Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => {}
         }
     }
 

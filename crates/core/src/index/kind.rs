@@ -38,10 +38,8 @@ object_kinds! {
     ServiceImport => SERVICE_IMPORT,
     ServiceLoad => SERVICE_LOAD,
     ClusterLoad => CLUSTER_LOAD,
-    /// Heartbeat of a Signpost replica that votes on the health of load balancer endpoints.
+    /// Lease with the ballot of a Signpost instance.
     Lease => LEASE,
-    /// ConfigMap with the votes of one Signpost replica on the health of load balancer endpoints.
-    HealthReport => HEALTH_REPORT,
     /// ConfigMap with an operator's instruction for the cluster or one of its services.
     Directive => DIRECTIVE,
     Gateway => GATEWAY,
@@ -91,7 +89,7 @@ impl ObjectKind {
         self.spec().store == Store::Loads
     }
 
-    /// Reports whether objects of this kind carry health votes or heartbeats of Signpost instances.
+    /// Reports whether objects of this kind carry the ballots of Signpost instances.
     pub fn is_vote(self) -> bool {
         self.spec().store == Store::Votes
     }
@@ -215,7 +213,7 @@ pub enum Requirement {
     /// Kind with directives (operators' instructions, such as a drain), if enabled for this cluster. Missing permissions
     /// mean no directives, and cause a warning.
     Directives,
-    /// Vote reports, which the configuration enables for this cluster. Missing permissions mean that the
+    /// Ballots, which the configuration enables for this cluster. Missing permissions mean that the
     /// cluster abstains, and cause a warning.
     Votes,
     /// Kind that defines host names or their addresses, such as an Ingress or Gateway. If it is not installed, it counts as
@@ -246,7 +244,7 @@ pub enum IndexedKind {
     Namespace,
 }
 
-/// Label key that marks the Leases and ConfigMaps through which Signpost instances vote on endpoint health.
+/// Label key that marks the Leases with ballots.
 pub const VOTE_LABEL: &str = "signpost.dev/health";
 /// Label key that marks ConfigMaps with directives (operators' instructions, such as draining a cluster).
 pub const DIRECTIVE_LABEL: &str = "signpost.dev/directive";
@@ -333,23 +331,10 @@ const CLUSTER_LOAD: KindSpec = KindSpec {
 
 const LEASE: KindSpec = KindSpec {
     name: "Lease",
-    plural: "heartbeats of voters",
+    plural: "ballots",
     label: "lease",
     group: &COORDINATION_GROUP,
     resource: "leases",
-    scope: KindScope::VoteNamespace,
-    selector: KindSelector::Marker(VOTE_LABEL),
-    requirement: Requirement::Votes,
-    store: Store::Votes,
-    is_read: |cluster| cluster.vote_namespace.is_some(),
-};
-
-const HEALTH_REPORT: KindSpec = KindSpec {
-    name: "ConfigMap",
-    plural: "reports of voters",
-    label: "healthreport",
-    group: &CORE_GROUP,
-    resource: "configmaps",
     scope: KindScope::VoteNamespace,
     selector: KindSelector::Marker(VOTE_LABEL),
     requirement: Requirement::Votes,

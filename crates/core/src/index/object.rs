@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::ObjectKind;
 use crate::model::directive::Directive;
-use crate::model::votes::{Heartbeat, VoteReport};
+use crate::model::health::Ballot;
 use crate::model::{
     EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
     text,
@@ -26,8 +26,7 @@ pub enum Object {
     Gateway(Gateway),
     Namespace(Namespace),
     Load(LoadReport),
-    Heartbeat(Heartbeat),
-    Report(VoteReport),
+    Ballot(Ballot),
     Directive(ObjectKey, Directive),
     /// Unverified `data` of a ConfigMap with dynamic updates.
     AcmeUpdates(ObjectKey, BTreeMap<String, String>),
@@ -74,8 +73,7 @@ impl Object {
             Object::Namespace(_) => ObjectKind::Namespace,
             Object::Load(LoadReport { service: Some(_), .. }) => ObjectKind::ServiceLoad,
             Object::Load(LoadReport { service: None, .. }) => ObjectKind::ClusterLoad,
-            Object::Heartbeat(_) => ObjectKind::Lease,
-            Object::Report(_) => ObjectKind::HealthReport,
+            Object::Ballot(_) => ObjectKind::Lease,
             Object::Directive(..) => ObjectKind::Directive,
             Object::AcmeUpdates(..) => ObjectKind::AcmeUpdates,
         }
@@ -96,10 +94,7 @@ impl Object {
             }
             Object::Directive(key, _) | Object::AcmeUpdates(key, _) => key.clone(),
             // These objects are in the one namespace that the configuration names.
-            Object::Heartbeat(beat) => ObjectKey { namespace: "".into(), name: beat.replica.clone() },
-            Object::Report(report) => {
-                ObjectKey { namespace: "".into(), name: VoteReport::name(&report.replica, report.shard).into() }
-            }
+            Object::Ballot(ballot) => ObjectKey { namespace: "".into(), name: ballot.instance.clone() },
         }
     }
 }

@@ -162,7 +162,6 @@ pub(super) struct StoredService<'a> {
     pub has_selector: bool,
     pub exported: bool,
     pub sticky: bool,
-    pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
     /// Probe settings in text form; `None`: the defaults.
     probe: Option<&'a str>,
@@ -186,7 +185,6 @@ impl<'a> StoredService<'a> {
             has_selector: service.has_selector,
             exported: service.exported,
             sticky: service.sticky,
-            ip_mode_proxy: service.ip_mode_proxy,
             overrides: service.overrides,
             probe: service.probe.as_ref().map(|probe| &*arena.alloc_str(&probe.to_string())),
             bindings: PackedList::new(&service.bindings, arena),
@@ -211,7 +209,6 @@ impl<'a> StoredService<'a> {
             has_selector: self.has_selector,
             exported: self.exported,
             sticky: self.sticky,
-            ip_mode_proxy: self.ip_mode_proxy,
             overrides: self.overrides,
             probe: self.probe(),
             bindings: self.bindings.iter().collect(),

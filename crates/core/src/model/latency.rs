@@ -45,7 +45,7 @@ impl From<RoundTrip> for Duration {
     }
 }
 
-/// Round-trip times from one cluster, which its instances send with their heartbeats. The number after a time is the age
+/// Round-trip times from one cluster, which its instances send with their ballots. The number after a time is the age
 /// in seconds of the last sample that confirmed it.
 ///
 /// ```json

@@ -340,10 +340,6 @@ pub enum Category {
     Annotation,
     Load,
     Directive,
-    /// Invalid ConfigMap or Lease with health votes; the replica that wrote it counts as abstaining.
-    Vote,
-    /// Vote report of an unsupported version.
-    Version,
     UnknownKind,
     Duplicate,
     Unreadable,

@@ -41,9 +41,6 @@ pub struct Service {
     pub exported: bool,
     /// True for `sessionAffinity: ClientIP`: a client should stay with the backend that it received first.
     pub sticky: bool,
-    /// True if all load balancer entries have `ipMode: Proxy`. Clients inside the cluster then also connect
-    /// through the load balancer.
-    pub ip_mode_proxy: bool,
     pub overrides: AnnotationOverrides,
     /// Settings for health probes of the external addresses; `None`: the defaults. Serde skips the field: snapshots store
     /// the annotation's text instead, which can only be parsed together with the Service's ports.
@@ -75,7 +72,6 @@ impl Service {
             has_selector: true,
             exported: true,
             sticky: false,
-            ip_mode_proxy: false,
             overrides: AnnotationOverrides::default(),
             probe: None,
             bindings: Vec::new(),

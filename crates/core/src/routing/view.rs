@@ -6,7 +6,7 @@ use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Omission, Selection, VisibleCandidate};
-use crate::health::defect;
+use crate::defects::defect;
 use crate::load::Shedding;
 use crate::location::Proximity;
 use crate::model::ClusterId;

@@ -80,7 +80,7 @@ impl Config {
 
     /// Returns the cluster whose order applies to resolvers at an unknown location. A DNS provider's records have none.
     pub fn cluster_of_resolvers(&self) -> Option<ClusterId> {
-        self.location.latency.own_cluster.filter(|_| self.location.latency.resolvers && !self.is_publishing)
+        self.own_cluster.filter(|_| self.location.latency.resolvers && !self.is_publishing)
     }
 
     /// Reports whether round-trip times between the clusters are measured and used.
@@ -98,13 +98,11 @@ pub struct LatencyConfig {
     pub between_clusters: bool,
     /// True if a query without client subnet and location gets the order of this instance's cluster.
     pub resolvers: bool,
-    /// Cluster in which this instance runs; `None`: it measures nothing itself.
-    pub own_cluster: Option<ClusterId>,
 }
 
 impl Default for LatencyConfig {
     fn default() -> LatencyConfig {
-        LatencyConfig { file: None, between_clusters: true, resolvers: false, own_cluster: None }
+        LatencyConfig { file: None, between_clusters: true, resolvers: false }
     }
 }
 
@@ -120,7 +118,6 @@ impl LatencyConfig {
             file: at.key("file").checked_path(PathKind::ReadableFile, "the latency file"),
             between_clusters: at.key("betweenClusters").flag().unwrap_or(true),
             resolvers,
-            own_cluster,
         }
     }
 }

@@ -35,7 +35,7 @@ use self::cluster::ClusterNames;
 pub use self::cluster::{ClusterConfig, DistinctClusters, ExportRule, Namespaces};
 use self::document::{Key, PathKind};
 pub use self::exposed_listener::{ExposedListener, Leak};
-pub use self::health::{HealthConfig, MajorityConfig, QuorumConfig};
+pub use self::health::{HealthConfig, MAX_DEFAULT_INTERVAL, ProbeThresholds, QuorumConfig};
 pub use self::ingress::{IngressRanges, Visibility};
 pub use self::listener::{DEFAULT_ADMIN_PORT, DEFAULT_LISTENER, Listener, Listeners, XdpSettings};
 pub use self::location::{Database, LatencyConfig, LocationConfig, PlaceList};
@@ -94,6 +94,8 @@ pub struct Config {
     pub explain_to: Vec<IpNet>,
     /// Probing of external addresses; `None`: no probes, and only pod readiness counts.
     pub health: Option<HealthConfig>,
+    /// Cluster in which this instance runs.
+    pub own_cluster: Option<ClusterId>,
     /// Directory of the clusters' snapshots, which the next process reads at its start; `None`: no snapshots.
     pub state_directory: Option<PathBuf>,
     /// Settings of the query log; `None`: disabled.
@@ -255,8 +257,8 @@ impl Config {
     /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
     pub fn read(at: &Key<'_>) -> Config {
         let namespace = at.key("namespace").parse(Label::parse).unwrap_or_else(default_label);
-        let mut health = at.section("health").map(|at| HealthConfig::read(&at, &namespace));
-        let votes = health.as_ref().and_then(HealthConfig::vote_namespace).cloned();
+        let health = at.section("health").map(|at| HealthConfig::read(&at));
+        let votes = health.as_ref().filter(|health| health.quorum == QuorumConfig::Majority).map(|_| namespace.clone());
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
         let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref());
         let names = ClusterNames::new(&entries, at.key("clusterSecrets").is_set());
@@ -268,9 +270,10 @@ impl Config {
             .find(|(_, cluster)| cluster.source == ClusterSource::InCluster)
             .map(|(id, _)| id);
         let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod);
-        if let Some(health) = &mut health {
-            health.set_own_cluster(&at.key("health"), &clusters, own);
-        }
+        at.key("health").key("quorum").report_if(
+            votes.is_some() && clusters.iter().all(|cluster| cluster.vote_namespace.is_none()),
+            "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
+        );
         let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
         let publish = at.key("publish").if_set().map(|at| PublishConfig::read(&at, &clusters, &names, &namespace));
@@ -314,6 +317,7 @@ impl Config {
             resolvers: at.key("resolvers").values(MAX_RESOLVERS, "resolvers", socket_address),
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
             health,
+            own_cluster: own,
             state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
             query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
             cookie_secrets: read_cookie_secrets(&at.key("cookies")),
@@ -372,6 +376,12 @@ impl Config {
     /// Returns the names of all clusters, in configuration order.
     pub fn cluster_names(&self) -> Vec<Label> {
         self.clusters.iter().map(|cluster| cluster.name.clone()).collect()
+    }
+
+    /// Returns the cluster for which this instance votes on health.
+    pub fn own_voter(&self) -> Option<ClusterId> {
+        let has_voting = self.health.as_ref().is_some_and(|health| health.quorum == QuorumConfig::Majority);
+        self.own_cluster.filter(|id| has_voting && self.cluster(*id).vote_namespace.is_some())
     }
 
     /// Returns the names of the clusters that vote on endpoint health, in configuration order.

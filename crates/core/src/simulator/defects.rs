@@ -5,25 +5,15 @@ use std::thread;
 use super::invariants::Violation;
 use super::{Defect, FaultPlan, Simulation, with_defect};
 
-/// Defects that random faults must reveal, each with the seed that is tried first. If a change of the simulator
-/// makes the search slow, copy the new seeds from the output of the test.
-const KNOWN_SEEDS: [(Defect, u64); 16] = [
-    (Defect::RemovalWithoutQuorum, 24),
-    (Defect::RemovalByOneCluster, 1),
-    (Defect::EmptyAnswer, 13),
-    (Defect::VotePerReplica, 1),
-    (Defect::VoteForAnotherCluster, 1),
-    (Defect::StaleVoteCounted, 1),
-    (Defect::OutdatedReportAccepted, 24),
-    (Defect::ClockDependentVerdict, 1),
-    (Defect::SlowDetection, 1),
-    (Defect::SlowRecovery, 1),
-    (Defect::UnboundedFlapping, 6),
-    (Defect::DivergentVerdicts, 8),
-    (Defect::RemovalOnTie, 1),
-    (Defect::RemovalByApiLoss, 45),
-    (Defect::MassRemoval, 4),
-    (Defect::RandomVerdict, 1),
+/// Defects that random faults must reveal.
+const DEFECTS: [Defect; 7] = [
+    Defect::EmptyAnswer,
+    Defect::OneReplicaDecides,
+    Defect::StaleBallotCounted,
+    Defect::SlowDetection,
+    Defect::SlowRecovery,
+    Defect::RemovalOnTie,
+    Defect::UpVotesDoNotProtect,
 ];
 
 /// Number of simulated months per run. Each run starts with instances without any data.
@@ -32,7 +22,7 @@ const MONTHS: usize = 24;
 /// Result of the simulation of one plan.
 struct RunResult {
     violation: Result<(), Violation>,
-    verdicts: Vec<(u64, usize, usize, crate::health::Health)>,
+    verdicts: Vec<(u64, usize, usize, crate::model::Health)>,
     trace: Vec<String>,
 }
 
@@ -42,30 +32,23 @@ fn run(plan: &FaultPlan) -> RunResult {
     RunResult { violation, verdicts: std::mem::take(&mut simulation.verdicts), trace: simulation.trace.into() }
 }
 
-/// Simulates a plan and returns the first violation. With `repeat`, also compares the verdicts of several runs.
+/// Simulates a plan and returns the first violation. With `repeat`, also compares a run with other clocks.
 pub fn check(plan: &FaultPlan, repeat: bool) -> Result<(), (Violation, Vec<String>)> {
     let RunResult { violation, verdicts, trace } = run(plan);
     violation.map_err(|violation| (violation, trace.clone()))?;
     if !repeat {
         return Ok(());
     }
-    let second = run(plan);
-    if second.verdicts != verdicts {
-        let details = "a second run with the same seed led to other verdicts".to_owned();
-        return Err((Violation { defect: Defect::RandomVerdict, details }, second.trace));
-    }
     let skewed = run(&FaultPlan { is_skewed: true, ..plan.clone() });
     if skewed.violation.is_err() || skewed.verdicts != verdicts {
-        let details = "a run with clock offsets led to other verdicts".to_owned();
-        return Err((Violation { defect: Defect::ClockDependentVerdict, details }, skewed.trace));
+        return Err(("a run with clock offsets led to other verdicts".to_owned(), skewed.trace));
     }
     Ok(())
 }
 
-/// Returns a plan with fewer incidents that still leads to the same violation.
-fn minimized(plan: &FaultPlan, defect: Defect) -> FaultPlan {
-    let repeat = needs_repetition(defect);
-    let fails = |plan: &FaultPlan| check(plan, repeat).is_err_and(|(violation, _)| violation.defect == defect);
+/// Returns a plan with fewer incidents that still leads to a violation.
+fn minimized(plan: &FaultPlan) -> FaultPlan {
+    let fails = |plan: &FaultPlan| check(plan, false).is_err();
     let mut plan = plan.clone();
     // Remove the months after the violation, then whole months, then single incidents.
     while plan.months > 1 {
@@ -94,11 +77,6 @@ fn minimized(plan: &FaultPlan, defect: Defect) -> FaultPlan {
     plan
 }
 
-/// Reports whether only a comparison of several runs finds this defect.
-fn needs_repetition(defect: Defect) -> bool {
-    matches!(defect, Defect::ClockDependentVerdict | Defect::RandomVerdict)
-}
-
 /// Simulates at least `cluster_years`, starting with the seed `first`, on all cores. Panics with a minimized plan after a violation.
 fn simulate(first: u64, cluster_years: f64) {
     let cores = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
@@ -109,13 +87,11 @@ fn simulate(first: u64, cluster_years: f64) {
                 let plan = FaultPlan::random(seed, MONTHS);
                 // Comparing several runs is slow, so only some plans are repeated.
                 if let Err((violation, _)) = check(&plan, seed.is_multiple_of(16)) {
-                    eprintln!("seed {seed}: {:?}: {}; minimizing the plan", violation.defect, violation.details);
-                    let short = minimized(&plan, violation.defect);
+                    eprintln!("seed {seed}: {violation}; minimizing the plan");
+                    let short = minimized(&plan);
                     let trace = check(&short, true).err().map(|(_, trace)| trace).unwrap_or_default();
                     panic!(
-                        "seed {seed}: {:?}: {}\n{} clusters with {:?} replicas, each with {} addresses of the service and {} others; minimal incidents:\n{:#?}\n{}",
-                        violation.defect,
-                        violation.details,
+                        "seed {seed}: {violation}\n{} clusters with {:?} replicas, each with {} addresses of the service and {} others; minimal incidents:\n{:#?}\n{}",
                         short.clusters,
                         short.replicas,
                         short.addresses,
@@ -154,19 +130,11 @@ fn manual_ten_thousand_cluster_years_cause_no_violation() {
 
 #[test]
 fn the_simulator_finds_every_defect() {
-    /// Maximum number of seeds that are tried for each defect.
-    const MAX_SEED: u64 = 60;
-    let mut missed = Vec::new();
-    for (defect, known_seed) in KNOWN_SEEDS {
-        let find = |seed| {
-            let (violation, _) = check(&FaultPlan::random(seed, 12), needs_repetition(defect)).err()?;
-            // A defect may break several rules, but its own one has to be among them.
-            (violation.defect == defect).then_some((seed, violation.details))
-        };
-        match with_defect(defect, || [known_seed].into_iter().chain(1..=MAX_SEED).find_map(find)) {
-            Some((seed, details)) => eprintln!("{defect:?}, seed {seed}: {details}"),
-            None => missed.push(defect),
-        }
+    for defect in DEFECTS {
+        // Without a defect, the first of these plans pass in the test above.
+        let find = |seed| check(&FaultPlan::random(seed, MONTHS), false).err().map(|(violation, _)| (seed, violation));
+        let found = with_defect(defect, || (1..=20).find_map(find));
+        eprintln!("{defect:?}: {found:?}");
+        assert!(found.is_some(), "the simulator did not find {defect:?}");
     }
-    assert!(missed.is_empty(), "the simulator did not find {missed:?}");
 }

@@ -41,21 +41,20 @@ pub fn add_regions(config: &mut Config) {
 
 /// Returns the Services of a cluster with these targets. `web` has all targets with [`SERVICE_PORT`], and every
 /// other target has its own Service.
-pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>, is_proxied: bool) -> Vec<Object> {
+pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>) -> Vec<Object> {
     let (web, others): (Vec<_>, Vec<_>) = targets.partition(|probe| probe.port == SERVICE_PORT);
-    let others = others.into_iter().enumerate().map(|(n, probe)| service(&format!("other-{n}"), &[probe], is_proxied));
-    others.chain([service("web", &web, is_proxied)]).collect()
+    let others = others.into_iter().enumerate().map(|(n, probe)| service(&format!("other-{n}"), &[probe]));
+    others.chain([service("web", &web)]).collect()
 }
 
 /// Returns a Service without a selector, which is always ready.
-fn service(name: &str, targets: &[&Probe], ip_mode_proxy: bool) -> Object {
+fn service(name: &str, targets: &[&Probe]) -> Object {
     Object::Service(Service {
         exposure: Exposure::LoadBalancer,
         cluster_address: ClusterAddress::Virtual(vec![]),
         ingress: targets.iter().map(|probe| probe.address).collect(),
         ports: vec![Port { name: None, protocol: Protocol::Tcp, number: targets[0].port }],
         has_selector: false,
-        ip_mode_proxy,
         ..Service::example(format!("n/{name}").parse().expect("the name is valid"))
     })
 }

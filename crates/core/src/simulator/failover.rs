@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::InjectedFault::{
-    ApiDown, Bypass, ClusterDown, EndpointDown, EndpointSilent, Latency, NoConnection, PacketLoss,
+    AddressDown, AddressSilent, ApiDown, Bypass, ClusterDown, Latency, NoConnection, PacketLoss,
 };
 use super::probes::NetworkPath;
-use super::scenarios::START_TIME;
 use super::{
-    Defect, FaultPlan, InjectedFault, InstanceSettings, MINUTE, Millis, SECOND, Simulation, THRESHOLDS, Violation, dns,
-    with_defect,
+    Defect, FaultPlan, InjectedFault, InstanceSettings, MINUTE, Millis, RECOVERY_TIME, SECOND, Simulation, THRESHOLDS,
+    Violation, dns, with_defect,
 };
-use crate::health::{Health, HealthMemory, ProbeHistory, ReportLimits, Vote, default_probe_interval};
-use crate::model::Moment;
+use crate::health::{ProbeHistory, ProbeState, default_probe_interval};
+use crate::model::health::Vote;
+use crate::model::{Health, Moment};
 use crate::random::Random;
 use crate::settings::{HealthConfig, QuorumConfig};
 
@@ -22,26 +22,20 @@ use crate::settings::{HealthConfig, QuorumConfig};
 const SEEDS: u64 = 8;
 /// Time between two checks of the answers.
 const STEP: Millis = 100;
-/// Time for which the answers must stay right after a failure. It includes the end of unconfirmed verdicts and of a
-/// freeze of the circuit breaker.
-const OBSERVATION: Millis = 12 * MINUTE;
+/// Time for which the answers must stay right after a failure. It is much longer than all timers.
+const OBSERVATION: Millis = 2 * MINUTE;
 
-const MAJORITY: InstanceSettings =
-    InstanceSettings { decides_alone: false, interval: None, has_regions: true, is_proxied: false };
+const MAJORITY: InstanceSettings = InstanceSettings { decides_alone: false, interval: None, has_regions: true };
 const LOCAL: InstanceSettings = InstanceSettings { decides_alone: true, ..MAJORITY };
 
 /// Description of a wrong answer or of a violated invariant.
-type Outcome = Result<(), String>;
+type Outcome = Result<(), Violation>;
 
 /// Clusters with one instance and one load balancer each, so that targets, instances and clusters have equal numbers.
 struct Federation {
     simulation: Simulation,
     /// Clusters whose load balancer is dead.
     dead: Vec<usize>,
-}
-
-fn describe(violation: Violation) -> String {
-    format!("{:?}: {}", violation.defect, violation.details)
 }
 
 impl Federation {
@@ -59,53 +53,43 @@ impl Federation {
             addresses: 1,
             others: 0,
             additional: 0,
-            report_limits: ReportLimits::DEFAULT,
             settings,
             is_skewed: false,
             incidents: Vec::new(),
             months: 1,
         };
         let mut federation = Federation { simulation: Simulation::new(plan), dead: Vec::new() };
-        faults.iter().try_for_each(|fault| federation.fail(fault.clone()))?;
-        // The heartbeats have another phase with each seed.
-        federation.run(START_TIME + seed * 650)?;
+        faults.iter().for_each(|fault| federation.fail(fault.clone()));
+        // The ballots have another phase with each seed.
+        federation.run(RECOVERY_TIME + seed * 650)?;
         Ok(federation)
     }
 
     fn run(&mut self, duration: Millis) -> Outcome {
-        self.simulation.run_for(duration).map_err(describe)
+        self.simulation.run_for(duration)
     }
 
-    fn fail(&mut self, fault: InjectedFault) -> Outcome {
-        if let EndpointDown { target: dead } | EndpointSilent { target: dead } | ClusterDown { cluster: dead } = fault {
+    fn fail(&mut self, fault: InjectedFault) {
+        if let AddressDown { target: dead } | AddressSilent { target: dead } | ClusterDown { cluster: dead } = fault {
             self.dead.push(dead);
         }
-        self.simulation.start_endless_fault(fault).map_err(describe)
+        self.simulation.start_endless_fault(fault)
     }
 
-    fn repair(&mut self, fault: InjectedFault) -> Outcome {
-        if let EndpointDown { target } | EndpointSilent { target } = fault {
+    fn repair(&mut self, fault: InjectedFault) {
+        if let AddressDown { target } | AddressSilent { target } = fault {
             self.dead.retain(|dead| *dead != target);
         }
         let incident = self.simulation.plan.incidents.iter().rposition(|incident| incident.fault == fault);
-        self.simulation.end_fault(incident.expect("the fault has started")).map_err(describe)
+        self.simulation.end_fault(incident.expect("the fault has started"))
     }
 
     /// Restarts an instance with the snapshots of its state directory.
     fn restart(&mut self, instance: usize) {
-        let (tracker, names) = (self.simulation.instances[instance].tracker(), &self.simulation.names);
-        let reached = |name| tracker.reached_endpoints(name).map(|endpoint| endpoint.to_text()).collect();
-        let snapshots = names.iter().map(|name| HealthMemory::of_reached(name.clone(), reached(name))).collect();
+        let monitor = self.simulation.instances[instance].monitor();
+        let snapshots = self.simulation.names.iter().map(|name| monitor.save(name)).collect();
         self.simulation.stop_instance(instance);
         self.simulation.start_instance_with(instance, snapshots);
-    }
-
-    /// Replaces an instance by a successor, as SIGUSR2 does.
-    fn upgrade(&mut self, instance: usize) {
-        let memory = self.simulation.instances[instance].control.health_memory(self.simulation.moment(instance));
-        self.simulation.checks_changes = false;
-        self.simulation.stop_instance(instance);
-        self.simulation.start_instance_with(instance, vec![memory]);
     }
 
     /// Returns the instances that clients can ask.
@@ -155,7 +139,7 @@ impl Federation {
         let (survivors, mut checked) = (self.survivors(), None);
         for _ in 0..=duration / STEP {
             let instances = &self.simulation.instances;
-            let transitions: Vec<_> = survivors.iter().map(|n| instances[*n].tracker().transitions()).collect();
+            let transitions: Vec<_> = survivors.iter().map(|n| instances[*n].monitor().transitions()).collect();
             if checked.replace(transitions.clone()) != Some(transitions) {
                 self.check_answers(&survivors)?;
             }
@@ -172,7 +156,7 @@ impl Federation {
 
     /// Returns the health of a target in all survivors, without repetitions.
     fn health(&self, target: usize) -> Vec<Health> {
-        let health = |n: usize| self.simulation.instances[n].tracker().health(&self.simulation.targets[target].1);
+        let health = |n: usize| self.simulation.health(n, target);
         crate::model::sorted_unique(self.survivors().into_iter().map(health))
     }
 
@@ -181,14 +165,11 @@ impl Federation {
         if health == [expected] { Ok(()) } else { Err(format!("c{target} is {health:?} instead of {expected:?}")) }
     }
 
-    /// Lets the first cluster report the addresses of all others as down for a minute.
+    /// Lets the first cluster report all addresses as down for a minute.
     fn lie(&mut self) -> Outcome {
-        let others: Vec<usize> = (1..self.simulation.names.len()).collect();
         self.simulation.stop_instance(0);
-        self.simulation.invariants.record_fault_start(&InjectedFault::ForgedReports { cluster: 0 });
-        for sequence in 1..=12 {
-            self.simulation.write_down_votes(0, "r0", sequence, &others);
-            self.simulation.write_heartbeat(0, "r0", sequence);
+        for _ in 0..12 {
+            self.simulation.write_votes(0, "r0", &vec![Vote::Down; self.simulation.targets.len()]);
             self.expect_right_answers(5 * SECOND)?;
         }
         Ok(())
@@ -196,10 +177,10 @@ impl Federation {
 
     /// Lets the second load balancer refuse connections for one second, and later be silent for one second.
     fn interrupt(&mut self) -> Outcome {
-        for fault in [EndpointDown { target: 1 }, EndpointSilent { target: 1 }] {
-            self.simulation.start_endless_fault(fault.clone()).map_err(describe)?;
+        for fault in [AddressDown { target: 1 }, AddressSilent { target: 1 }] {
+            self.simulation.start_endless_fault(fault.clone());
             self.expect_right_answers(SECOND - STEP)?;
-            self.repair(fault)?;
+            self.repair(fault);
             self.expect_right_answers(MINUTE)?;
         }
         Ok(())
@@ -210,39 +191,33 @@ impl Federation {
 fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> Result<Federation, String> {
     let firewall = NoConnection { from: 0, to: 1 };
     let permanent = if row.starts_with("A firewall") { std::slice::from_ref(&firewall) } else { &[] };
-    let settings = InstanceSettings { is_proxied: row.contains("ipMode"), ..settings };
     let mut federation = Federation::start(seed, clusters, settings, permanent)?;
-    let lose_third_cluster = |federation: &mut Federation, pause: Millis| {
-        federation.fail(ClusterDown { cluster: 2 })?;
-        federation.run(pause)
+    let (refusal, loss) = (AddressDown { target: 1 }, ClusterDown { cluster: 1 });
+    let mut after_third_cluster = |pause: Millis, fault| {
+        federation.fail(ClusterDown { cluster: 2 });
+        federation.run(pause).map(|()| federation.fail(fault))
     };
-    let (refusal, loss) = (EndpointDown { target: 1 }, ClusterDown { cluster: 1 });
     match row {
         "A load balancer refuses connections" => federation.fail(refusal),
-        "A load balancer stops responding" => federation.fail(EndpointSilent { target: 1 }),
-        "A cluster disappears with its instance and API server" | "The same, with `ipMode: Proxy`" => {
-            federation.fail(loss)
-        }
+        "A load balancer stops responding" => federation.fail(AddressSilent { target: 1 }),
+        "A cluster disappears with its instance and API server" => federation.fail(loss),
         "The same, and a surviving instance restarts" => {
-            federation.fail(loss)?;
-            federation.run(MINUTE).map(|()| federation.restart(0))
+            federation.fail(loss);
+            federation.run(MINUTE)?;
+            federation.restart(0);
         }
-        "A second cluster disappears 30 s later" => {
-            lose_third_cluster(&mut federation, 30 * SECOND).and(federation.fail(loss))
-        }
-        "A second cluster disappears 75 s later" => {
-            lose_third_cluster(&mut federation, 75 * SECOND).and(federation.fail(loss))
-        }
-        "Two clusters disappear at once" => lose_third_cluster(&mut federation, 0).and(federation.fail(loss)),
+        "A second cluster disappears 30 s later" => after_third_cluster(30 * SECOND, loss)?,
+        "A second cluster disappears 75 s later" => after_third_cluster(75 * SECOND, loss)?,
+        "Two clusters disappear at once" => after_third_cluster(0, loss)?,
         "A cluster has been gone for minutes, and another load balancer fails" => {
-            lose_third_cluster(&mut federation, 15 * MINUTE).and(federation.fail(refusal))
+            after_third_cluster(5 * MINUTE, refusal)?
         }
-        "One voter reports working addresses as down" => federation.lie(),
-        "A firewall has always blocked the probes of one instance" => Ok(()),
+        "One voter reports working addresses as down" => federation.lie()?,
+        "A firewall has always blocked the probes of one instance" => {}
         "1 % of the packets are lost" => federation.fail(PacketLoss),
-        "A load balancer fails for one second" => federation.interrupt(),
+        "A load balancer fails for one second" => federation.interrupt()?,
         _ => panic!("docs/voting.md has an unknown row: {row}"),
-    }?;
+    }
     Ok(federation)
 }
 
@@ -262,15 +237,11 @@ fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
     let (health, seconds) = match cell.strip_suffix(" s").and_then(|cell| cell.split_once(" after ")) {
         Some(("removed", seconds)) => (Health::Down, seconds),
         Some(("suspect", seconds)) => (Health::Suspect, seconds),
-        None if cell == "no change" => (Health::Fine, "0"),
+        None if cell == "no change" => (Health::Up, "0"),
         _ => panic!("docs/voting.md has an unknown result: {cell}"),
     };
     federation.run(seconds.parse::<Millis>().expect("a number of seconds") * SECOND)?;
-    // An address that was never reached is served like any other.
-    let found: Vec<Health> = federation.health(1).into_iter().filter(|found| *found != Health::Unreached).collect();
-    if found.iter().any(|found| *found != health) || found.is_empty() && health != Health::Fine {
-        return Err(format!("the address is {found:?}"));
-    }
+    federation.expect_health(1, health)?;
     federation.expect_right_answers(OBSERVATION)
 }
 
@@ -278,7 +249,7 @@ fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
 fn each_row_of_the_documented_table_holds() {
     let mut failures = Vec::new();
     let rows = documented_rows();
-    assert_eq!(rows.len(), 13);
+    assert_eq!(rows.len(), 12);
     for (row, cells) in rows {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
             let failure = (1..=SEEDS).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
@@ -293,14 +264,7 @@ fn each_row_of_the_documented_table_holds() {
 fn instances_that_decide_alone_give_right_answers_after_the_same_events() {
     for (row, cells) in documented_rows() {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
-            // A restarted instance does not know the round-trip times.
-            let limit = if cell == "no change" {
-                0
-            } else if row.ends_with("restarts") {
-                8 * SECOND
-            } else {
-                4 * SECOND
-            };
+            let limit = if cell == "no change" || row.ends_with("restarts") { 0 } else { 4 * SECOND };
             for seed in 1..=SEEDS {
                 let outcome =
                     cause(row, seed, clusters, LOCAL).and_then(|mut federation| federation.expect_failover(limit));
@@ -317,22 +281,22 @@ fn check_row(beginning: &str, clusters: usize, seed: u64) -> Outcome {
     check_cell(row, cell, seed, clusters)
 }
 
-/// One instance loses its route to an address that the others still reach, and is then upgraded.
+/// One instance loses its route to an address that the others still reach, and then restarts.
 fn broken_route(seed: u64) -> Outcome {
     let mut federation = Federation::start(seed, 3, MAJORITY, &[])?;
-    federation.fail(NoConnection { from: 0, to: 1 })?;
+    federation.fail(NoConnection { from: 0, to: 1 });
     federation.expect_right_answers(MINUTE)?;
-    federation.upgrade(0);
+    federation.restart(0);
     federation.expect_right_answers(MINUTE)
 }
 
-/// All instances are upgraded again and again while one address is removed and another one is suspect.
-fn upgrades_during_an_outage(seed: u64) -> Outcome {
+/// The last instance restarts again and again while one address is removed and another one is suspect.
+fn restarts_during_an_outage(seed: u64) -> Outcome {
     for settings in [MAJORITY, LOCAL] {
         let mut federation = cause("A second cluster disappears 30 s later", seed, 3, settings)?;
         federation.run(4 * SECOND)?;
         for pause in [0, SECOND, 3 * SECOND, MINUTE, OBSERVATION] {
-            federation.upgrade(0);
+            federation.restart(0);
             federation.expect_right_answers(pause)?;
             federation.expect_health(2, Health::Down)?;
         }
@@ -343,15 +307,15 @@ fn upgrades_during_an_outage(seed: u64) -> Outcome {
 /// A load balancer dies that the probes of its own cluster bypass. They must not keep it in the answers of the other instance.
 fn bypassed_load_balancer(seed: u64) -> Outcome {
     let mut federation = Federation::start(seed, 2, MAJORITY, &[Bypass { cluster: 1 }])?;
-    federation.fail(EndpointSilent { target: 1 })?;
+    federation.fail(AddressSilent { target: 1 });
     federation.run(4 * SECOND)?;
     federation.check_answers(&[0])
 }
 
-/// A load balancer refuses connections before the instances start for the first time.
-fn dead_from_the_start(seed: u64) -> Outcome {
+#[test]
+fn a_load_balancer_that_has_always_refused_connections_is_avoided() -> Outcome {
     for (clusters, settings) in [(2, MAJORITY), (2, LOCAL), (3, MAJORITY), (3, LOCAL)] {
-        Federation::start(seed, clusters, settings, &[EndpointDown { target: 1 }])?.expect_failover(0)?;
+        Federation::start(1, clusters, settings, &[AddressDown { target: 1 }])?.expect_failover(0)?;
     }
     Ok(())
 }
@@ -363,10 +327,31 @@ fn restarts_with_a_silent_load_balancer(seed: u64) -> Outcome {
         federation.run(MINUTE)?;
         for instance in [0, 1] {
             federation.restart(instance);
-            federation.expect_failover(8 * SECOND)?;
+            federation.expect_failover(0)?;
         }
     }
     Ok(())
+}
+
+/// Each instance is replaced by one without snapshots while a load balancer is dead. The owner's probes bypass it, so
+/// the removal needs the vote of the new instance.
+fn replacements_during_an_outage(seed: u64) -> Outcome {
+    let settings = InstanceSettings { interval: Some(Duration::from_secs(10)), ..MAJORITY };
+    let mut federation = Federation::start(seed, 3, settings, &[Bypass { cluster: 1 }])?;
+    federation.fail(AddressDown { target: 1 });
+    for instance in 0..3 {
+        federation.run(RECOVERY_TIME)?;
+        federation.simulation.stop_instance(instance);
+        federation.simulation.start_instance(instance);
+        federation.run(5 * SECOND)?;
+        federation.expect_health(1, Health::Down)?;
+    }
+    Ok(())
+}
+
+/// A firewall has always blocked the probes of an instance that decides alone.
+fn firewall_without_voters(seed: u64) -> Outcome {
+    Federation::start(seed, 2, LOCAL, &[NoConnection { from: 0, to: 1 }])?.expect_failover(0)
 }
 
 /// The first of two lost clusters stays removed, although no majority confirms that.
@@ -383,10 +368,9 @@ fn two_lost_clusters(seed: u64) -> Outcome {
 fn recovery_without_the_other_voter(seed: u64) -> Outcome {
     let mut federation = cause("A load balancer refuses connections", seed, 2, MAJORITY)?;
     federation.run(MINUTE)?;
-    federation.fail(ClusterDown { cluster: 0 })?;
-    federation.repair(EndpointDown { target: 1 })?;
-    // After a fault, the simulated watches need up to 10 s to resume.
-    federation.expect_failover(25 * SECOND)
+    federation.fail(ClusterDown { cluster: 0 });
+    federation.repair(AddressDown { target: 1 });
+    federation.expect_failover(14 * SECOND)
 }
 
 /// A removed load balancer recovers after both other clusters have disappeared.
@@ -394,22 +378,20 @@ fn recovery_of_the_last_cluster(seed: u64) -> Outcome {
     let mut federation = cause("A load balancer refuses connections", seed, 3, MAJORITY)?;
     for cluster in [0, 2] {
         federation.run(2 * MINUTE)?;
-        federation.fail(ClusterDown { cluster })?;
+        federation.fail(ClusterDown { cluster });
     }
-    federation.repair(EndpointDown { target: 1 })?;
-    federation.expect_failover(35 * SECOND)
+    federation.repair(AddressDown { target: 1 });
+    federation.expect_failover(14 * SECOND)
 }
 
 /// A removed load balancer recovers while no votes can be exchanged, and the probes of its own cluster prove nothing.
 fn recovery_without_api_servers(seed: u64) -> Outcome {
     let mut federation = Federation::start(seed, 3, MAJORITY, &[Bypass { cluster: 1 }])?;
-    federation.fail(EndpointDown { target: 1 })?;
+    federation.fail(AddressDown { target: 1 });
     federation.run(MINUTE)?;
-    (0..3).try_for_each(|cluster| federation.fail(ApiDown { cluster }))?;
-    federation.repair(EndpointDown { target: 1 })?;
-    federation.run(35 * SECOND)?;
-    federation.check_answers(&[0, 2])?;
-    federation.expect_failover(5 * MINUTE)
+    (0..3).for_each(|cluster| federation.fail(ApiDown { cluster }));
+    federation.repair(AddressDown { target: 1 });
+    federation.expect_failover(18 * SECOND)
 }
 
 /// With a long interval, the voters that have not noticed a failure yet follow the first one quickly.
@@ -417,11 +399,10 @@ fn long_interval(seed: u64) -> Outcome {
     let settings = InstanceSettings { interval: Some(Duration::from_secs(30)), ..MAJORITY };
     let mut federation = Federation::start(seed, 5, settings, &[])?;
     federation.run(MINUTE)?;
-    federation.fail(EndpointDown { target: 1 })?;
+    federation.fail(AddressDown { target: 1 });
     // The first failure comes within one interval, and the probe that decides follows one interval later.
     for _ in 0..60 * SECOND / STEP {
-        let Simulation { instances, targets, .. } = &federation.simulation;
-        if instances.iter().any(|instance| instance.tracker().own_vote(&targets[1].1) == Vote::Down) {
+        if (0..5).any(|instance| federation.simulation.own_vote(instance, 1) == Vote::Down) {
             break;
         }
         federation.run(STEP)?;
@@ -433,31 +414,31 @@ fn long_interval(seed: u64) -> Outcome {
 /// The round-trip time jumps from 20 ms to 700 ms, which moves nobody, and later to 1.9 s, which is just within the timeout.
 fn rising_latency(seed: u64) -> Outcome {
     let mut federation = Federation::start(seed, 3, LOCAL, &[Latency { round_trip: 19 }])?;
-    federation.fail(Latency { round_trip: 700 })?;
+    federation.fail(Latency { round_trip: 700 });
     federation.expect_right_answers(MINUTE)?;
-    federation.fail(Latency { round_trip: 19 })?;
+    federation.fail(Latency { round_trip: 19 });
     federation.run(MINUTE)?;
-    federation.fail(Latency { round_trip: 1900 })?;
+    federation.fail(Latency { round_trip: 1900 });
     federation.run(MINUTE)?;
-    (0..3).try_for_each(|target| federation.expect_health(target, Health::Fine))
+    (0..3).try_for_each(|target| federation.expect_health(target, Health::Up))
 }
 
-/// One instance probes 1,000 endpoints for a day, with round-trip times of 1 to 300 ms and 1 % packet loss. Without a
-/// vote for Down, no quorum removes an endpoint or makes it suspect.
+/// One instance probes 1,000 addresses for a day, with round-trip times of 1 to 300 ms and 1 % packet loss. Without a
+/// vote for Down, no quorum removes an address or makes it suspect.
 fn a_day_with_packet_loss(seed: u64) -> Outcome {
-    const ENDPOINTS: usize = 1_000;
+    const ADDRESSES: usize = 1_000;
     const DAY: Moment = Moment(Duration::from_secs(86_400));
     let config = HealthConfig { interval: None, timeout: None, thresholds: THRESHOLDS, quorum: QuorumConfig::Local };
     let probe = crate::health::Probe { address: [104, 16, 0, 1].into(), port: super::SERVICE_PORT, spec: None };
-    let (rules, mut random) = (config.probe_rules(&probe, default_probe_interval(ENDPOINTS, 1)), Random::new(seed));
-    for endpoint in 0..ENDPOINTS as u64 {
-        let path = NetworkPath { responds: true, accepts: true, round_trip: 1 + endpoint % 300, loses_packets: true };
+    let (rules, mut random) = (probe.rules(&config, default_probe_interval(ADDRESSES, 1)), Random::new(seed));
+    for address in 0..ADDRESSES as u64 {
+        let path = NetworkPath { responds: true, accepts: true, round_trip: 1 + address % 300, loses_packets: true };
         let (mut history, mut start) = (ProbeHistory::default(), Moment::default());
         while start < DAY {
             let (result, duration) = path.probe(history.timeouts(rules), &mut random);
             let end = start + Duration::from_millis(duration);
-            if history.record(result, start..end, THRESHOLDS).is_some_and(|state| state.vote == Vote::Down) {
-                return Err(format!("endpoint {endpoint} gets a vote for Down after {:?}", start.0));
+            if history.record(result, start..end, THRESHOLDS).is_some_and(|state| state != ProbeState::Up) {
+                return Err(format!("address {address} gets a vote for Down after {:?}", start.0));
             }
             start = history.schedule(rules, &mut random).max(end);
         }
@@ -468,23 +449,20 @@ fn a_day_with_packet_loss(seed: u64) -> Outcome {
 type Scenario = fn(u64) -> Outcome;
 
 /// Scenarios by the defect that they find, with their numbers of seeds.
-const SCENARIOS: [(Defect, Scenario, u64); 23] = [
-    (Defect::OverdueVotesProtect, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
-    (Defect::OwnRecoveryIgnored, recovery_of_the_last_cluster, SEEDS),
+const SCENARIOS: [(Defect, Scenario, u64); 20] = [
+    (Defect::StaleBallotCounted, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
     (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
     (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
-    (Defect::OwnFailuresIgnored, |seed| check_row("A cluster has been", 3, seed), SEEDS),
     (Defect::OwnSuccessCounts, bypassed_load_balancer, SEEDS),
-    (Defect::OneOfTwoIsolates, |seed| check_row("A load balancer refuses", 2, seed), SEEDS),
-    (Defect::FirewallMovesClients, |seed| check_row("A firewall", 2, seed), SEEDS),
-    (Defect::SuspicionByOneVoter, |seed| check_row("One voter", 2, seed), SEEDS),
-    (Defect::RefusalIgnored, dead_from_the_start, SEEDS),
-    (Defect::RestartForgetsReached, restarts_with_a_silent_load_balancer, SEEDS),
-    (Defect::UpgradeForgetsVotes, broken_route, SEEDS),
-    (Defect::DeadEndpointReturns, two_lost_clusters, SEEDS),
-    (Defect::DeadEndpointReturns, upgrades_during_an_outage, SEEDS),
-    (Defect::ReturnNeedsUpVote, recovery_without_the_other_voter, SEEDS),
-    (Defect::UnconfirmedRemovalKept, recovery_without_api_servers, SEEDS),
+    (Defect::FirewallMovesClients, firewall_without_voters, SEEDS),
+    (Defect::RestartForgetsHealth, restarts_with_a_silent_load_balancer, SEEDS),
+    (Defect::RestartForgetsHealth, restarts_during_an_outage, SEEDS),
+    (Defect::DeadAddressReturns, two_lost_clusters, SEEDS),
+    (Defect::SlowRecovery, recovery_of_the_last_cluster, SEEDS),
+    (Defect::SlowRecovery, recovery_without_the_other_voter, SEEDS),
+    (Defect::SlowRecovery, recovery_without_api_servers, SEEDS),
+    (Defect::SlowDetection, |seed| check_row("A cluster has been", 3, seed), SEEDS),
+    (Defect::VotesDoNotHurry, replacements_during_an_outage, SEEDS),
     (Defect::FewTargetsProbedRarely, |seed| check_row("A load balancer refuses", 3, seed), SEEDS),
     (Defect::FailureNotRepeated, long_interval, SEEDS),
     (Defect::ShortOutageDecides, |seed| check_row("A load balancer fails for one", 3, seed), SEEDS),

@@ -1,42 +1,39 @@
 //! Faults that the simulator injects, and random plans of them.
 
 use super::{FaultPlan, MINUTE, Millis, SECOND};
-use crate::health::ReportLimits;
 use crate::random::Random;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InjectedFault {
-    /// An endpoint refuses connections.
-    EndpointDown { target: usize },
-    /// Instances of one cluster cannot connect to endpoints of another one. The other direction still works.
+    /// An address refuses connections.
+    AddressDown { target: usize },
+    /// Instances of one cluster cannot connect to addresses of another one. The other direction still works.
     NoConnection { from: usize, to: usize },
-    /// The clusters in the bit mask and the other ones can reach neither endpoints nor API servers of each other.
+    /// The clusters in the bit mask and the other ones can reach neither addresses nor API servers of each other.
     Partition { mask: u32 },
     /// A cluster's instances reach no other cluster, and no other cluster reaches its API server. Its
-    /// endpoints still work.
-    Isolated { cluster: usize },
+    /// addresses still work.
+    CutOff { cluster: usize },
     /// The API server of a cluster is unreachable for all instances.
     ApiDown { cluster: usize },
     /// Instances of one cluster cannot read the API server of another one.
     ApiUnreachable { from: usize, to: usize },
     /// The API server of a cluster rejects writes.
     ReadOnlyApi { cluster: usize },
-    /// The API server of a cluster accepts reports but does not keep them.
-    LostReports { cluster: usize },
-    /// An instance reads old objects from an outdated API server, and no later changes.
-    StaleWatch { instance: usize, cluster: usize },
+    /// The watch of one instance delivers no events.
+    StalledWatch { instance: usize, cluster: usize },
     /// Events from the API server of cluster `to` reach the instances of cluster `from` seconds late.
     SlowWatch { from: usize, to: usize },
     /// An instance stops. It starts again when the fault ends.
     Crash { instance: usize },
-    /// Arbitrary reports and heartbeats are written in a cluster.
-    ForgedReports { cluster: usize },
-    /// All endpoints, instances and the API server of a cluster are unreachable.
+    /// Arbitrary ballots are written in a cluster.
+    ForgedBallots { cluster: usize },
+    /// All addresses, instances and the API server of a cluster are unreachable.
     ClusterDown { cluster: usize },
-    /// An endpoint refuses connections for a moment again and again.
+    /// An address refuses connections for a moment again and again.
     ShortOutages { target: usize },
-    /// An endpoint does not respond.
-    EndpointSilent { target: usize },
+    /// An address does not respond.
+    AddressSilent { target: usize },
     /// Connections inside a cluster bypass its load balancers, so they always succeed.
     Bypass { cluster: usize },
     /// One of a hundred packets is lost, in each direction.
@@ -51,27 +48,27 @@ impl InjectedFault {
         let (cluster, to) = (below(clusters as u64) as usize, below(clusters as u64) as usize);
         let instance = below(instances as u64) as usize;
         match below(13) {
-            0 | 1 => InjectedFault::EndpointDown { target: below(targets as u64) as usize },
+            0 | 1 => InjectedFault::AddressDown { target: below(targets as u64) as usize },
             2 => InjectedFault::NoConnection { from: cluster, to },
             3 => InjectedFault::Partition { mask: below(1 << clusters) as u32 },
-            4 => InjectedFault::Isolated { cluster },
+            4 => InjectedFault::CutOff { cluster },
             5 => InjectedFault::ApiDown { cluster },
             6 => InjectedFault::ApiUnreachable { from: cluster, to },
             7 => InjectedFault::ReadOnlyApi { cluster },
-            8 => InjectedFault::LostReports { cluster },
-            9 => InjectedFault::StaleWatch { instance, cluster },
+            8 => InjectedFault::AddressSilent { target: below(targets as u64) as usize },
+            9 => InjectedFault::StalledWatch { instance, cluster },
             10 => InjectedFault::SlowWatch { from: cluster, to },
             11 => InjectedFault::Crash { instance },
-            _ => InjectedFault::ForgedReports { cluster },
+            _ => InjectedFault::ForgedBallots { cluster },
         }
     }
 
-    /// Reports whether the fault prevents connections from cluster `from` to endpoints of cluster `to`.
+    /// Reports whether the fault prevents connections from cluster `from` to addresses of cluster `to`.
     pub fn blocks_connection(&self, from: usize, to: usize) -> bool {
         match *self {
             InjectedFault::NoConnection { from: f, to: t } => (f, t) == (from, to),
             InjectedFault::Partition { mask } => (mask >> from) & 1 != (mask >> to) & 1,
-            InjectedFault::Isolated { cluster } => cluster == from && from != to,
+            InjectedFault::CutOff { cluster } => cluster == from && from != to,
             InjectedFault::ClusterDown { cluster } => cluster == from || cluster == to,
             _ => false,
         }
@@ -83,7 +80,7 @@ impl InjectedFault {
             InjectedFault::ApiDown { cluster } => cluster == to,
             InjectedFault::ApiUnreachable { from: f, to: t } => (f, t) == (from, to),
             InjectedFault::Partition { mask } => (mask >> from) & 1 != (mask >> to) & 1,
-            InjectedFault::Isolated { cluster } => from != to && (cluster == from || cluster == to),
+            InjectedFault::CutOff { cluster } => from != to && (cluster == from || cluster == to),
             InjectedFault::ClusterDown { cluster } => cluster == from || cluster == to,
             _ => false,
         }
@@ -109,7 +106,6 @@ impl FaultPlan {
         let mut below = move |n: u64| random.draw() % n;
         let clusters = 2 + below(6) as usize;
         let replicas: Vec<usize> = (0..clusters).map(|_| 1 + below(3) as usize).collect();
-        // If the service has few of all addresses, all of them may go down without opening the circuit breaker.
         let (addresses, others) = if below(3) == 0 { (1, 4) } else { (1 + below(4) as usize, 0) };
         let (targets, instances) = (clusters * (addresses + others), replicas.iter().sum::<usize>());
         let mut incidents = Vec::new();
@@ -118,36 +114,35 @@ impl FaultPlan {
                 incidents.push(Incident { month, from, until, fault, is_single });
             };
             match below(10) {
-                // A single endpoint is down.
+                // A single address is down.
                 0 | 1 => {
                     let target = below(targets as u64) as usize;
-                    push(SECOND, 90 * SECOND + below(MINUTE), InjectedFault::EndpointDown { target }, true);
+                    push(SECOND, 10 * SECOND + below(20 * SECOND), InjectedFault::AddressDown { target }, true);
                 }
-                // One cluster is isolated for minutes.
+                // One cluster is cut off during an outage.
                 2 => {
                     let cluster = below(clusters as u64) as usize;
-                    // An endpoint that is down at the beginning must return when its verdict expires.
                     let target = below(targets as u64) as usize;
-                    push(0, 40 * SECOND + below(MINUTE), InjectedFault::EndpointDown { target }, false);
-                    push(25 * SECOND, 7 * MINUTE + below(2 * MINUTE), InjectedFault::Isolated { cluster }, false);
+                    push(0, 40 * SECOND + below(MINUTE), InjectedFault::AddressDown { target }, false);
+                    push(25 * SECOND, MINUTE + below(MINUTE), InjectedFault::CutOff { cluster }, false);
                 }
-                // An endpoint flaps.
+                // An address flaps.
                 3 => {
                     let target = below(targets as u64) as usize;
                     for (from, until) in flapping_periods(&mut below) {
-                        push(from, until, InjectedFault::EndpointDown { target }, false);
+                        push(from, until, InjectedFault::AddressDown { target }, false);
                     }
                 }
-                // Many endpoints fail at about the same time, or all of a small service.
+                // Many addresses fail at about the same time, or all of a small service.
                 4 => {
-                    let until = MINUTE + below(2 * MINUTE);
+                    let until = below(20 * SECOND);
                     for target in 0..targets {
                         let is_of_service = target % (addresses + others) < addresses;
                         if if others > 0 { is_of_service } else { below(2) == 0 } {
                             push(
-                                SECOND + below(70 * SECOND),
-                                until + 80 * SECOND,
-                                InjectedFault::EndpointDown { target },
+                                SECOND + below(20 * SECOND),
+                                until + 30 * SECOND,
+                                InjectedFault::AddressDown { target },
                                 false,
                             );
                         }
@@ -155,8 +150,8 @@ impl FaultPlan {
                 }
                 _ => {
                     for _ in 0..1 + below(5) {
-                        let from = below(90 * SECOND);
-                        let until = from + 5 * SECOND + below(3 * MINUTE);
+                        let from = below(30 * SECOND);
+                        let until = from + 5 * SECOND + below(MINUTE);
                         push(from, until, InjectedFault::random(&mut below, clusters, instances, targets), false);
                     }
                 }
@@ -169,7 +164,6 @@ impl FaultPlan {
             addresses,
             others,
             additional: 0,
-            report_limits: ReportLimits::DEFAULT,
             settings: Default::default(),
             is_skewed: false,
             incidents,
@@ -183,17 +177,8 @@ impl FaultPlan {
     }
 }
 
-/// Returns the start and the end of each outage of a flapping endpoint.
+/// Returns the start and the end of each outage of a flapping address.
 fn flapping_periods(below: &mut impl FnMut(u64) -> u64) -> Vec<(Millis, Millis)> {
-    let mut periods = Vec::new();
-    let down = 5 * SECOND + below(25 * SECOND);
-    // Half of the plans leave enough time for the endpoint to return before it fails again.
-    let waits_for_return = below(2) == 0;
-    let mut from = SECOND;
-    for n in 0..8 {
-        periods.push((from, from + down));
-        let return_time = 25 * SECOND + 10 * SECOND * 4u64.pow(n.min(2));
-        from += down + if waits_for_return { return_time } else { 5 * SECOND + below(25 * SECOND) };
-    }
-    periods
+    let (down, up) = (2 * SECOND + below(6 * SECOND), 2 * SECOND + below(20 * SECOND));
+    (0..5).map(|n| SECOND + n * (down + up)).map(|from| (from, from + down)).collect()
 }

@@ -1,17 +1,18 @@
 //! Driver of a simulated instance: passes events to its [`Control`], performs the actions, and checks the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::dns::{self, DnsClient};
 use super::probes::SimulatedProbe;
-use super::{FaultPlan, MINUTE, Millis, SECOND, Simulation, SimulatorEvent, THRESHOLDS, Violation, label};
-use crate::control::{Action, Control, Environment, Event, ReplicaIdentity, VoteUpdate};
-use crate::health::{Health, HealthMemory, HealthTracker, HealthVerdict, OwnReport};
+use super::{FaultPlan, MINUTE, Millis, Simulation, SimulatorEvent, THRESHOLDS, Violation, label};
+use crate::control::{Action, Control, Environment, Event};
+use crate::health::{HealthMonitor, SavedHealth};
 use crate::index::{ObjectKind, Update};
-use crate::model::{ClusterId, Label, Moment};
-use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig, ZoneConfig};
+use crate::model::health::Ballot;
+use crate::model::{ClusterId, Health, Label, Moment};
+use crate::settings::{ClusterConfig, Config, HealthConfig, QuorumConfig, ZoneConfig};
 use crate::table::{GeoMap, Publisher};
 use crate::zonefile::ZoneData;
 
@@ -28,8 +29,6 @@ pub struct InstanceSettings {
     pub interval: Option<Duration>,
     /// True if each cluster has a region with clients, and there is a zone for each answer mode.
     pub has_regions: bool,
-    /// True if all load balancers have `ipMode: Proxy`.
-    pub is_proxied: bool,
 }
 
 /// Signpost instance with its own clock.
@@ -40,27 +39,17 @@ pub struct SimulatedInstance {
     offset: Millis,
     /// Number of starts and stops. It is odd while the instance runs.
     pub epoch: u64,
-    pub incarnation: u64,
-    /// Number of heartbeats since the instance's start.
-    pub sequence: u64,
-    /// Hash of the voters that the report names.
-    pub electorate: u64,
     pub control: Control,
     /// Health of each target after the last step.
     health: Vec<Health>,
-    pub report: OwnReport,
     /// State of the prober by target.
     pub probes: Vec<SimulatedProbe>,
     pub dns: DnsClient,
-    /// Time of the next write.
-    pub write_at: Option<Millis>,
-    /// Time of the last write of votes.
-    pub written_at: Millis,
     pub tick_at: Option<Millis>,
-    /// Earliest arrival of the next event from each cluster, because events arrive in order.
-    pub next_arrival: Vec<Millis>,
-    /// Latest version that was read of each object.
-    pub known: BTreeMap<(usize, Arc<str>), u64>,
+    /// Ballots on their way from each cluster.
+    pub watches: Vec<VecDeque<Ballot>>,
+    /// Last received ballot of each instance with the time of its arrival, by cluster.
+    pub ballots: Vec<BTreeMap<Arc<str>, (Millis, Ballot)>>,
 }
 
 impl SimulatedInstance {
@@ -72,34 +61,25 @@ impl SimulatedInstance {
         if plan.settings.has_regions {
             publisher.set_geo_map(GeoMap::new(&config, Default::default(), Vec::new()));
         }
-        // Forged reports use small numbers.
-        let identity = ReplicaIdentity { name: replica.clone(), incarnation: 1_000_000 + epoch };
-        let mut control = Control::new(publisher, Environment { replica: identity, ..Environment::default() });
-        control.set_report_limits(plan.report_limits);
+        let control = Control::new(publisher, Environment { instance: replica.clone(), ..Environment::default() });
         let targets = plan.clusters * (plan.addresses + plan.others) + plan.additional;
         SimulatedInstance {
             cluster,
             replica,
             offset,
             epoch,
-            incarnation: 0,
-            sequence: 0,
-            electorate: 0,
             control,
-            health: vec![Health::Fine; targets],
-            report: OwnReport::default(),
+            health: vec![Health::Up; targets],
             probes: vec![SimulatedProbe::default(); targets],
             dns: DnsClient::new(reader),
-            write_at: None,
-            written_at: 0,
             tick_at: None,
-            next_arrival: vec![0; plan.clusters],
-            known: BTreeMap::new(),
+            watches: vec![VecDeque::new(); plan.clusters],
+            ballots: vec![BTreeMap::new(); plan.clusters],
         }
     }
 
-    pub fn tracker(&self) -> &HealthTracker {
-        self.control.health().expect("the configuration has health checks").tracker()
+    pub fn monitor(&self) -> &HealthMonitor {
+        self.control.health().expect("the configuration has health checks")
     }
 }
 
@@ -113,9 +93,8 @@ fn config(plan: &FaultPlan, own: usize) -> Config {
     if plan.settings.has_regions {
         dns::add_regions(&mut config);
     }
-    let own_cluster = Some(ClusterId(own as u16));
-    let majority = MajorityConfig { own_cluster, namespace, replica: None, allow_single_voter: false };
-    let quorum = if plan.settings.decides_alone { QuorumConfig::Local } else { QuorumConfig::Majority(majority) };
+    config.own_cluster = Some(ClusterId(own as u16));
+    let quorum = if plan.settings.decides_alone { QuorumConfig::Local } else { QuorumConfig::Majority };
     config.health =
         Some(HealthConfig { interval: plan.settings.interval, timeout: None, thresholds: THRESHOLDS, quorum });
     config
@@ -131,10 +110,7 @@ impl Simulation {
     }
 
     pub fn stop_instance(&mut self, instance: usize) {
-        let state = &mut self.instances[instance];
-        state.epoch += 1;
-        (state.tick_at, state.write_at) = (None, None);
-        self.invariants.record_crash(instance, self.now);
+        self.instances[instance].epoch += 1;
     }
 
     /// Starts an instance that knows all Services, but no votes and no probe results.
@@ -142,39 +118,42 @@ impl Simulation {
         self.start_instance_with(instance, Vec::new());
     }
 
-    /// Starts an instance that continues with the knowledge of an earlier process.
-    pub fn start_instance_with(&mut self, instance: usize, memories: Vec<HealthMemory>) {
+    /// Starts an instance with a snapshot of the health in each cluster.
+    pub fn start_instance_with(&mut self, instance: usize, saved: Vec<Vec<SavedHealth>>) {
         let old = &self.instances[instance];
         let epoch = old.epoch + 1;
         self.instances[instance] =
             SimulatedInstance::new(&self.plan, old.cluster, old.replica.clone(), old.offset, epoch);
-        self.invariants.record_start(instance);
-        let now = self.moment(instance);
-        memories.into_iter().for_each(|memory| self.instances[instance].control.restore_health(memory, now));
+        for (cluster, saved) in (0..).map(ClusterId).zip(saved) {
+            self.instances[instance].control.restore_health(cluster, saved);
+        }
         for cluster in 0..self.names.len() {
             let targets = self.targets.iter().filter(|(owner, ..)| *owner == cluster);
-            let services = dns::services(targets.map(|(.., probe)| probe), self.plan.settings.is_proxied);
+            let services = dns::services(targets.map(|(.., probe)| probe));
             for (kind, objects) in [(ObjectKind::EndpointSlice, Vec::new()), (ObjectKind::Service, services)] {
                 let list = Update::Reset { kind, objects, keep: Vec::new() };
                 self.drive(instance, Event::ClusterUpdate(ClusterId(cluster as u16), list));
             }
-            let at = self.now + self.below(SECOND);
-            self.push(at, SimulatorEvent::ListObjects { instance, cluster, epoch });
         }
+        self.instances[instance].health = (0..self.targets.len()).map(|target| self.health(instance, target)).collect();
     }
 
     /// Passes an event to an instance, and checks the rules.
     pub fn handle(&mut self, instance: usize, event: Event) -> Result<(), Violation> {
-        let transitions = self.instances[instance].tracker().transitions();
+        let transitions = self.instances[instance].monitor().transitions();
         self.drive(instance, event);
-        let tracker = self.instances[instance].tracker();
-        let is_up = |target: usize| tracker.verdict(&self.targets[target].1) == Some(HealthVerdict::Up);
-        self.invariants.record_up_targets(instance, is_up);
-        if tracker.transitions() != transitions && self.checks_changes {
-            self.check_changes(instance)?;
+        if self.instances[instance].monitor().transitions() != transitions {
+            return self.check_changes(instance);
         }
-        let now = self.moment(instance);
-        self.invariants.check_counted_voters(instance, self.instances[instance].tracker(), now)
+        // A missed change lasts, so one target in each step is enough to find it.
+        let target = self.sequence as usize % self.targets.len();
+        self.check_verdict(instance, target, self.instances[instance].health[target])
+    }
+
+    /// Passes the timeout that is due in this millisecond, so that the next event finds no expired ballot.
+    pub fn catch_up(&mut self, instance: usize) -> Result<(), Violation> {
+        let is_due = self.instances[instance].tick_at.take_if(|at| *at <= self.now).is_some();
+        if is_due { self.handle(instance, Event::Timeout) } else { Ok(()) }
     }
 
     /// Passes an event, compiles the changed services, and performs all actions.
@@ -190,37 +169,11 @@ impl Simulation {
     }
 
     fn perform(&mut self, instance: usize, action: Action) {
-        let state = &mut self.instances[instance];
         match action {
             Action::Probe(command) => self.apply_prober_command(instance, command),
-            Action::StartReporter(settings, replica) => {
-                (state.electorate, state.incarnation) = (settings.electorate, replica.incarnation);
-                self.schedule_write(instance, self.now + SECOND);
-            }
-            Action::WriteReport(update) => {
-                match update {
-                    VoteUpdate::Vote(endpoint, up) => _ = state.report.set_vote(endpoint, up),
-                    VoteUpdate::Republish => state.report.rewrite_all(),
-                    VoteUpdate::Latency(_) => {}
-                }
-                self.schedule_write(instance, self.now);
-            }
-            Action::RelistReports(cluster) => {
-                let list = SimulatorEvent::ListObjects { instance, cluster: cluster.index(), epoch: state.epoch };
-                self.push(self.now + 100, list);
-            }
-            Action::Relist(_) | Action::Resolve(_) | Action::StopProber | Action::StopReporter | Action::Release(_) => {
-                panic!("unexpected action: Services and settings are constant, and there are no host names")
-            }
-            // The simulated watches deliver all reports. The other actions have no effect on answers.
-            Action::SelectReplicas(..)
-            | Action::SaveSnapshot(_)
-            | Action::ReportSynced
-            | Action::CountExceededLimit(_)
-            | Action::Notify(_)
-            | Action::Publish(_)
-            | Action::ReadAcmeUpdates(..)
-            | Action::TrimMemory => {}
+            Action::WriteBallot(ballot) => self.write_ballot(self.instances[instance].cluster, &ballot),
+            // Services and settings are constant, so the other actions have no effect on answers.
+            _ => {}
         }
     }
 
@@ -237,28 +190,15 @@ impl Simulation {
 
     /// Checks each change of health since the last step, and the answer that follows from them.
     fn check_changes(&mut self, instance: usize) -> Result<(), Violation> {
-        let now = self.moment(instance);
-        let omitted_endpoints = self.invariants.omits_endpoints(instance);
         for target in 0..self.targets.len() {
-            let (state, endpoint) = (&mut self.instances[instance], &self.targets[target].1);
-            let health = state.tracker().health(endpoint);
-            if std::mem::replace(&mut state.health[target], health) == health {
-                continue;
+            let health = self.health(instance, target);
+            let before = std::mem::replace(&mut self.instances[instance].health[target], health);
+            if health != before {
+                self.trace(|| format!("instance {instance}: target {target} is {health:?}"));
+                self.verdicts.push((self.now, instance, target, health));
+                self.check_verdict(instance, target, before)?;
             }
-            let result = self.invariants.check_change(instance, target, state.tracker(), endpoint, self.now, now);
-            let (replica, cluster) = (&state.replica, state.cluster);
-            let text =
-                format!("replica {replica} of c{cluster}: {:?} of {} is {health:?}", endpoint.host, endpoint.cluster);
-            self.trace(|| text);
-            self.verdicts.push((self.now, instance, target, health));
-            result?;
         }
-        // Answers only change if an endpoint is or was Down. The order of answers is tested elsewhere.
-        if omitted_endpoints || self.invariants.omits_endpoints(instance) {
-            let state = &mut self.instances[instance];
-            let answer = state.dns.addresses(dns::ZONE, dns::UNKNOWN_CLIENT).into_iter().collect();
-            self.invariants.check_answer(&answer, state.tracker())?;
-        }
-        Ok(())
+        self.check_answer(instance)
     }
 }

@@ -1,9 +1,9 @@
-//! Losses that must be detected although many endpoints are affected, or no endpoint fails for long.
+//! Losses that must be detected although many addresses are affected, or no address fails for long.
 
 use super::defects::check;
 use super::invariants::Violation;
-use super::{Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, Simulation, label, with_defect};
-use crate::health::{Health, HealthTracker, ReportLimits, max_tolerated_losses};
+use super::{Defect, FaultPlan, Incident, InjectedFault, MINUTE, Millis, SECOND, Simulation, with_defect};
+use crate::model::Health;
 use crate::random::Random;
 
 /// Duration of each outage and each pause of [`InjectedFault::ShortOutages`]. It is too short for three failures
@@ -14,14 +14,14 @@ impl InjectedFault {
     /// Reports whether a target refuses all connections at this time.
     pub fn refuses_connection(&self, target: usize, now: Millis) -> bool {
         match *self {
-            InjectedFault::EndpointDown { target: down } => target == down,
+            InjectedFault::AddressDown { target: down } => target == down,
             InjectedFault::ShortOutages { target: down } => target == down && (now / SHORT_OUTAGE).is_multiple_of(2),
             _ => false,
         }
     }
 
     /// Returns the time after which all clusters must have detected the loss, even if other clusters have
-    /// dead endpoints.
+    /// dead addresses.
     pub fn detection_time(&self) -> Option<Millis> {
         match self {
             // Three probes with timeouts, and the exchange of the votes.
@@ -34,33 +34,32 @@ impl InjectedFault {
 }
 
 impl FaultPlan {
-    /// Returns a plan in which the first cluster has most endpoints. In each month, this cluster is lost, or an
-    /// endpoint has short outages. Before some losses, half of the endpoints fail in as many other clusters as
-    /// may fail at once.
+    /// Returns a plan in which the first cluster has most addresses. In each month, this cluster is lost, or an
+    /// address has short outages. Before some losses, half of the addresses fail in all other clusters.
     fn losses(seed: u64, months: usize) -> FaultPlan {
         let mut random = Random::new(seed);
         let mut below = move |n: u64| random.draw() % n;
         let clusters = 3 + below(4) as usize;
         let replicas = (0..clusters).map(|_| 1 + below(2) as usize).collect();
-        let (addresses, additional) = (2, 28);
+        let (addresses, additional) = (2, 38);
         let mut incidents = Vec::new();
         for month in 0..months {
             let mut push = |from, until, fault| {
                 incidents.push(Incident { month, from, until, fault, is_single: false });
             };
             match below(3) {
-                0 => push(SECOND, 2 * MINUTE, InjectedFault::ClusterDown { cluster: 0 }),
+                0 => push(SECOND, 20 * SECOND, InjectedFault::ClusterDown { cluster: 0 }),
                 1 => {
-                    let from = 90 * SECOND + below(MINUTE);
-                    for cluster in 1..=max_tolerated_losses(clusters) {
+                    let from = SECOND + below(20 * SECOND);
+                    for cluster in 1..clusters {
                         let target = cluster * addresses + below(addresses as u64) as usize;
-                        push(SECOND, from + 2 * MINUTE, InjectedFault::EndpointDown { target });
+                        push(SECOND, from + 20 * SECOND, InjectedFault::AddressDown { target });
                     }
-                    push(from, from + 2 * MINUTE, InjectedFault::ClusterDown { cluster: 0 });
+                    push(from, from + 20 * SECOND, InjectedFault::ClusterDown { cluster: 0 });
                 }
                 _ => {
                     let target = below((clusters * addresses) as u64) as usize;
-                    push(SECOND, 5 * MINUTE, InjectedFault::ShortOutages { target });
+                    push(SECOND, 4 * MINUTE + SECOND, InjectedFault::ShortOutages { target });
                 }
             }
         }
@@ -71,7 +70,6 @@ impl FaultPlan {
             addresses,
             others: 0,
             additional,
-            report_limits: ReportLimits::DEFAULT,
             settings: Default::default(),
             is_skewed: false,
             incidents,
@@ -84,32 +82,12 @@ impl Simulation {
     /// Checks that the instances in all other clusters have detected a loss.
     pub fn check_loss(&self, incident: usize) -> Result<(), Violation> {
         let fault = &self.plan.incidents[incident].fault;
-        let other = |cluster: usize| {
-            let instances = self.running().filter(move |n| self.instances[*n].cluster != cluster);
-            instances.map(|n| (n, self.instances[n].tracker()))
-        };
         match *fault {
             InjectedFault::ClusterDown { cluster } => {
-                let (name, trackers) = (label(cluster), other(cluster));
-                let served = |tracker: &HealthTracker| {
-                    let endpoints = tracker.endpoints().filter(|endpoint| endpoint.cluster == name);
-                    endpoints.filter(|endpoint| tracker.health(endpoint) != Health::Down).count()
-                };
-                let serving: Vec<_> =
-                    trackers.map(|(n, tracker)| (n, served(tracker))).filter(|(_, n)| *n > 0).collect();
-                if serving.is_empty() {
-                    return Ok(());
-                }
-                let is_any = |is: fn(&HealthTracker) -> bool| other(cluster).any(|(_, tracker)| is(tracker));
-                let defect = if is_any(HealthTracker::is_isolated) {
-                    Defect::DeadEndpointsIsolate
-                } else if is_any(HealthTracker::is_frozen) {
-                    Defect::PartialLossLimited
-                } else {
-                    Defect::SlowDetection
-                };
-                let details = format!("instances still serve endpoints of the lost cluster c{cluster}: {serving:?}");
-                Err(Violation { defect, details })
+                let lost = (0..self.targets.len()).filter(|target| self.targets[*target].0 == cluster);
+                let mut others = self.running().filter(|instance| self.instances[*instance].cluster != cluster);
+                let serving = others.find(|n| lost.clone().any(|target| self.health(*n, target) != Health::Down));
+                serving.map_or(Ok(()), |n| Err(format!("instance {n} still serves the lost cluster c{cluster}")))
             }
             InjectedFault::ShortOutages { target } => {
                 let start = self.now - fault.detection_time().unwrap_or_default();
@@ -121,8 +99,7 @@ impl Simulation {
                 if missed.is_empty() {
                     return Ok(());
                 }
-                let details = format!("instances {missed:?} have not noticed the short outages");
-                Err(Violation { defect: Defect::FailureRateIgnored, details })
+                Err(format!("instances {missed:?} have not noticed the short outages"))
             }
             _ => Ok(()),
         }
@@ -142,9 +119,6 @@ fn all_losses_are_detected() {
 
 #[test]
 fn the_simulator_finds_undetected_losses() {
-    for defect in [Defect::PartialLossLimited, Defect::DeadEndpointsIsolate, Defect::FailureRateIgnored] {
-        let violation = |seed| check(&FaultPlan::losses(seed, MONTHS), false).err().map(|(violation, _)| violation);
-        let found = with_defect(defect, || (1..=5).filter_map(violation).find(|violation| violation.defect == defect));
-        assert!(found.is_some(), "the simulator did not find {defect:?}");
-    }
+    let fails = |seed| check(&FaultPlan::losses(seed, MONTHS), false).is_err();
+    assert!(with_defect(Defect::FailureRateIgnored, || (1..=5).any(fails)));
 }

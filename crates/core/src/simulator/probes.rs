@@ -1,11 +1,12 @@
-//! Probers of the simulated instances, and the network between them and the endpoints.
+//! Probers of the simulated instances, and the network between them and the addresses.
 
 use std::time::Duration;
 
 use super::{InjectedFault, Millis, SECOND, Simulation, SimulatorEvent, THRESHOLDS, Violation};
-use crate::control::{Event, ProbeUpdate, ProberCommand};
+use crate::control::Event;
 use crate::health::{
-    AddressFamily, Connection, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, default_probe_interval,
+    Handshake, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeState, ProbeTimeouts, ProbeUpdate, ProberCommand,
+    default_probe_interval,
 };
 use crate::model::Moment;
 use crate::random::Random;
@@ -19,6 +20,8 @@ const SYN_TIMES: [Millis; 2] = [0, SECOND];
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedProbe {
     history: ProbeHistory,
+    /// State that was last reported to the instance.
+    pub reported: Option<ProbeState>,
     /// Start of the scheduled probe. `None`: a probe is running, or further ones would change nothing.
     next_start: Option<Millis>,
     is_running: bool,
@@ -45,14 +48,14 @@ impl NetworkPath {
                 // Both the packet and its response have to arrive.
                 let is_lost = self.loses_packets && (random.below(100) == 0 || random.below(100) == 0);
                 if self.responds && !is_lost {
-                    let established = Connection::Established(Duration::from_millis(time));
-                    let connection = if self.accepts { established } else { Connection::Refused };
+                    let established = Handshake::Established(Duration::from_millis(time));
+                    let connection = if self.accepts { established } else { Handshake::Refused };
                     return (ProbeResult { success: self.accepts, connection }, elapsed + time);
                 }
             }
             elapsed += limit;
         }
-        (ProbeResult { success: false, connection: Connection::NoResponse }, elapsed)
+        (ProbeResult { success: false, connection: Handshake::NoResponse }, elapsed)
     }
 }
 
@@ -62,7 +65,7 @@ impl Simulation {
             self.targets.iter().position(|(.., known)| *known == probe).expect("only addresses of Services are probed")
         };
         match command {
-            ProberCommand::Start(probe) => self.resume_probes(instance, target_of(probe)),
+            ProberCommand::Start(probe, _) => self.resume_probes(instance, target_of(probe)),
             ProberCommand::Hurry(probe) => {
                 let target = target_of(probe);
                 if self.needs_probe(instance, target) {
@@ -70,22 +73,15 @@ impl Simulation {
                     self.schedule_probe(instance, target);
                 }
             }
-            ProberCommand::ResetFailureRates(family) => {
-                for ((.., probe), state) in self.targets.iter().zip(&mut self.instances[instance].probes) {
-                    if AddressFamily::of(probe.address) == family {
-                        state.history.reset_failure_rate();
-                    }
-                }
-            }
             ProberCommand::Stop(probe) => panic!("{probe:?} was stopped, although its Service still exists"),
             // The simulated prober has no limits, and its settings are constant.
-            ProberCommand::AddCluster(..) | ProberCommand::Configure(_) => {}
+            ProberCommand::Configure(_) => {}
         }
     }
 
     fn rules(&self, instance: usize, target: usize) -> ProbeRules {
         let health = self.instances[instance].control.config().health.as_ref().expect("the configuration has probes");
-        health.probe_rules(&self.targets[target].2, default_probe_interval(self.targets.len(), 1))
+        self.targets[target].2.rules(health, default_probe_interval(self.targets.len(), 1))
     }
 
     /// Returns the path from an instance to a target.
@@ -96,7 +92,7 @@ impl Simulation {
             return path;
         }
         for fault in self.active.iter().map(|n| &self.plan.incidents[*n].fault) {
-            path.responds &= !fault.blocks_connection(from, to) && *fault != InjectedFault::EndpointSilent { target };
+            path.responds &= !fault.blocks_connection(from, to) && *fault != InjectedFault::AddressSilent { target };
             path.accepts &= !fault.refuses_connection(target, self.now);
             path.loses_packets |= *fault == InjectedFault::PacketLoss;
             if let InjectedFault::Latency { round_trip } = *fault {
@@ -120,7 +116,12 @@ impl Simulation {
     /// Reports whether the next probe of a target may change something.
     fn needs_probe(&self, instance: usize, target: usize) -> bool {
         let path = self.path(instance, target);
-        !self.instances[instance].probes[target].history.is_settled(path.responds && path.accepts)
+        let state = match (path.responds, path.accepts) {
+            (true, true) => ProbeState::Up,
+            (true, false) => ProbeState::Rejected,
+            (false, _) => ProbeState::Silent,
+        };
+        !self.instances[instance].probes[target].history.is_settled(state)
             || path.loses_packets
             || path.round_trip != ROUND_TRIP
             || self.is_active(|fault| *fault == InjectedFault::ShortOutages { target })
@@ -168,13 +169,12 @@ impl Simulation {
         result: ProbeResult,
         start: Millis,
     ) -> Result<(), Violation> {
-        let (cluster, moment) = (self.instances[instance].cluster, |millis| Moment(Duration::from_millis(millis)));
-        let SimulatedProbe { history, is_running, .. } = &mut self.instances[instance].probes[target];
+        self.catch_up(instance)?;
+        let moment = |millis| Moment(Duration::from_millis(millis));
+        let SimulatedProbe { history, reported, is_running, .. } = &mut self.instances[instance].probes[target];
         *is_running = false;
         let changed = history.record(result, moment(start)..moment(self.now), THRESHOLDS);
-        if let Some(state) = changed {
-            self.invariants.record_probe(instance, cluster, target, state.vote, self.now);
-        }
+        *reported = changed.or(*reported);
         if self.needs_probe(instance, target) {
             self.schedule_probe(instance, target);
         }

@@ -12,7 +12,7 @@ use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
 use super::views::{backends_in_view, is_in_view};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
-use crate::health::defect;
+use crate::defects::defect;
 use crate::load::Shedding;
 use crate::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note, Port, Reason,

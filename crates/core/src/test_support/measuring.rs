@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{label, port};
-use crate::control::{Action, Control, Environment, Event, ReplicaIdentity, VoteUpdate};
-use crate::health::ProbeThresholds;
+use crate::control::{Action, Control, Environment, Event};
 use crate::index::{Object, Update};
+use crate::model::health::Ballot;
 use crate::model::latency::LatencyReport;
-use crate::model::votes::{Heartbeat, HeartbeatContent};
 use crate::model::{ClusterId, Exposure, Moment, Region, Service, View};
-use crate::settings::{ClusterConfig, Config, HealthConfig, MajorityConfig, QuorumConfig};
+use crate::settings::{ClusterConfig, Config, HealthConfig, ProbeThresholds, QuorumConfig};
 use crate::table::{ClientAddress, Publisher, TableReader};
 use crate::zonefile::ZoneData;
 
@@ -32,12 +31,9 @@ pub fn config(regions: &[Option<&str>]) -> Config {
 /// Returns `config` as an instance in the cluster `own` has it.
 pub fn config_in(config: &Config, own: usize) -> Arc<Config> {
     let (mut config, own_cluster) = (config.clone(), Some(ClusterId(own as u16)));
-    let majority =
-        MajorityConfig { own_cluster, namespace: label("signpost"), replica: None, allow_single_voter: false };
     let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
-    config.health =
-        Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority(majority) });
-    config.location.latency.own_cluster = own_cluster;
+    config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority });
+    config.own_cluster = own_cluster;
     Arc::new(config)
 }
 
@@ -57,8 +53,8 @@ pub struct MeasuringInstance {
     pub cluster: usize,
     pub control: Control,
     reader: TableReader,
-    /// Content for the next heartbeat.
-    report: LatencyReport,
+    /// Times in the last ballot.
+    pub report: Arc<LatencyReport>,
 }
 
 impl MeasuringInstance {
@@ -66,29 +62,27 @@ impl MeasuringInstance {
         let config = config_in(config, cluster);
         let zones = Vec::from_iter(config.zones.iter().map(|zone| ZoneData::minimal(&zone.name)));
         let (publisher, reader) = Publisher::new(config.clone(), &zones, 1);
-        let replica = ReplicaIdentity { name: "own".into(), incarnation: 1 };
-        let mut control = Control::new(publisher, Environment { replica, ..Environment::default() });
+        let mut control = Control::new(publisher, Environment::default());
         config
             .clusters_with_ids()
             .for_each(|(id, _)| control.set_objects(id, vec![service(vec![address(id.index())], 80)]));
         control.settle();
-        MeasuringInstance { cluster, control, reader, report: LatencyReport::default() }
+        MeasuringInstance { cluster, control, reader, report: Arc::default() }
     }
 
     /// Passes an event, and performs the actions that concern round-trip times.
     pub fn handle(&mut self, now: Moment, event: Event) {
         for action in self.control.handle(now, event) {
-            if let Action::WriteReport(VoteUpdate::Latency(report)) = action {
-                self.report = report;
+            if let Action::WriteBallot(ballot) = action {
+                self.report = ballot.latency;
             }
         }
     }
 
-    /// Passes a heartbeat of a replica in the cluster `from`. The first one of a replica does not count.
+    /// Passes a ballot of a replica in the cluster `from`.
     pub fn receive(&mut self, now: Moment, from: usize, replica: &str, report: Arc<LatencyReport>) {
-        let content = Some(HeartbeatContent { incarnation: 1, sequence: now.0.as_secs(), generations: Vec::new() });
-        let heartbeat = Object::Heartbeat(Heartbeat { replica: replica.into(), content, latency: Some(report) });
-        self.handle(now, Event::ClusterUpdate(ClusterId(from as u16), Update::Apply(heartbeat)));
+        let ballot = Object::Ballot(Ballot { instance: replica.into(), parts: Arc::default(), latency: report });
+        self.handle(now, Event::ClusterUpdate(ClusterId(from as u16), Update::Apply(ballot)));
     }
 
     /// Returns the bands of clusters that answers use for a client, the nearest first, and the scope of a client subnet.
@@ -113,7 +107,7 @@ impl MeasuringInstance {
     }
 }
 
-/// Instances that read each other's heartbeats.
+/// Instances that read each other's ballots.
 pub struct MeasuringFederation {
     pub instances: Vec<MeasuringInstance>,
     pub now: Moment,
@@ -138,13 +132,13 @@ impl MeasuringFederation {
         }
     }
 
-    /// Advances the time by [`STEP`], and passes on the heartbeat of each instance for which `is_written` returns true.
+    /// Advances the time by [`STEP`], and passes on the ballot of each instance for which `is_written` returns true.
     pub fn step(&mut self, mut is_written: impl FnMut(usize) -> bool) {
         self.now = self.now + STEP;
         self.instances.iter_mut().for_each(|instance| instance.handle(self.now, Event::Timeout));
         for writer in (0..self.instances.len()).filter(|writer| is_written(*writer)) {
             let (from, replica) = (self.instances[writer].cluster, format!("r{writer}"));
-            let report = Arc::new(std::mem::take(&mut self.instances[writer].report));
+            let report = self.instances[writer].report.clone();
             self.instances.iter_mut().for_each(|reader| reader.receive(self.now, from, &replica, report.clone()));
         }
     }

@@ -314,7 +314,6 @@ fn parse_target(target: &str) -> (ApiRequest, Option<String>) {
         "configmaps" if parameter(target, "labelSelector").as_deref() == Some("signpost.dev%2Fdirective") => {
             ObjectKind::Directive
         }
-        "configmaps" => ObjectKind::HealthReport,
         other => ObjectKind::ALL
             .into_iter()
             .find(|kind| kind.spec().resource == other)

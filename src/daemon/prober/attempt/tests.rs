@@ -190,15 +190,15 @@ async fn a_second_attempt_follows_an_unanswered_one() {
         let timeouts = ProbeTimeouts { first_attempt: Some(Duration::ZERO), last_attempt, total: LONG_TIMEOUT };
         probe_once(TlsConnectors::new(), target.clone(), timeouts)
     };
-    assert_eq!(probe(Duration::from_millis(10)).await, (Connection::NoResponse, Err(ProbeFailure::Timeout)));
+    assert_eq!(probe(Duration::from_millis(10)).await, (Handshake::NoResponse, Err(ProbeFailure::Timeout)));
     let accept_later = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         listener.accept().await
     };
     let (outcome, _) = tokio::join!(probe(LONG_TIMEOUT), accept_later);
-    assert!(matches!(outcome, (Connection::Established(_), Ok(()))), "{outcome:?}");
+    assert!(matches!(outcome, (Handshake::Established(_), Ok(()))), "{outcome:?}");
     drop(listener);
-    assert_eq!(probe(LONG_TIMEOUT).await, (Connection::Refused, Err(ProbeFailure::Unreachable)));
+    assert_eq!(probe(LONG_TIMEOUT).await, (Handshake::Refused, Err(ProbeFailure::Unreachable)));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn requester(cluster: &str) -> Requester {
-    Some(Label::parse(cluster).unwrap())
+    Label::parse(cluster).unwrap()
 }
 
 fn tcp(address: impl Into<IpAddr>, port: u16) -> Probe {
@@ -165,4 +165,13 @@ fn unused_destinations_are_forgotten() {
         limits.finish(&probe, &requester);
     }
     assert!(limits.rates.destinations.len() <= MIN_CLEANUP_SIZE && limits.running_by_network.is_empty());
+}
+
+#[test]
+fn a_shared_probe_does_not_wait_behind_the_probes_of_services() {
+    let (mut limits, cluster, now) = (ProbeLimits::new(10_000), [Label::parse("a").unwrap()], Instant::now());
+    let shared = tcp([192, 0, 2, 1], 80);
+    let request = Probe { spec: Some(Arc::new(ProbeSpec::parse("http", &[]).unwrap())), ..shared };
+    let delayed = (0..1_000).filter(|_| limits.start(&request, &cluster, &mut 0, now).is_err()).count();
+    assert!(delayed > 900 && limits.start(&shared, &cluster, &mut 0, now).is_ok(), "{delayed}");
 }

@@ -1,9 +1,9 @@
 //! Tests of the loops between the state machine and its driver: an action leads to an event that changes answers.
 
 use super::*;
-use crate::health::{ProbeThresholds, Vote};
+use crate::health::{ProbeState, ProbeUpdate, ProberCommand};
 use crate::model::directive::{Directive, DirectiveAction};
-use crate::settings::{HealthConfig, MajorityConfig, QuorumConfig};
+use crate::settings::{HealthConfig, ProbeThresholds, QuorumConfig};
 
 const A: [u8; 4] = [104, 0, 0, 0];
 const B: [u8; 4] = [104, 1, 0, 0];
@@ -71,34 +71,14 @@ fn probes_start_and_stop_with_the_configuration() {
         actions.filter_map(|action| if let Action::Probe(command) = action { Some(command) } else { None });
     assert!(matches!(commands.next(), Some(ProberCommand::Configure(_))));
     for command in commands {
-        let ProberCommand::Start(probe) = command else { continue };
-        let failing = probe.address == Ipv4Addr::from(B);
-        let vote = if failing { Vote::Down } else { Vote::Up };
-        let state = crate::health::ProbeState { vote, failing, is_rejected: true };
+        let ProberCommand::Start(probe, _) = command else { continue };
+        let state = if probe.address == Ipv4Addr::from(B) { ProbeState::Rejected } else { ProbeState::Up };
         control.send(Event::ProbeResults(vec![ProbeUpdate { probe, state }]));
     }
     control.send(Event::Compile);
     assert_eq!(answer(), [A]);
     assert!(set_quorum(&mut control, None).iter().any(|action| matches!(action, Action::StopProber)));
     assert_eq!(answer(), [A, B]);
-}
-
-#[test]
-fn the_reporter_restarts_only_if_its_settings_change() {
-    let (mut control, _) = synced();
-    let mut vote_for = |own_cluster| {
-        let namespace = Label::parse("signpost").unwrap();
-        let majority = MajorityConfig { own_cluster, namespace, replica: None, allow_single_voter: false };
-        set_quorum(&mut control, Some(QuorumConfig::Majority(majority))).into_iter().find_map(|action| match action {
-            Action::StartReporter(settings, _) => Some(format!("start in {}", settings.cluster.name)),
-            Action::StopReporter => Some("stop".to_owned()),
-            _ => None,
-        })
-    };
-    assert_eq!(vote_for(Some(ClusterId(0))).as_deref(), Some("start in a"));
-    assert_eq!(vote_for(Some(ClusterId(0))), None);
-    assert_eq!(vote_for(Some(ClusterId(1))).as_deref(), Some("start in b"));
-    assert_eq!(vote_for(None).as_deref(), Some("stop"));
 }
 
 #[test]

@@ -117,10 +117,13 @@ fn a_cluster_whose_addresses_say_nothing_gets_its_own_time() {
 #[test]
 fn switching_off_withdraws_the_reported_times() {
     let mut config = measuring::config(&[None; 3]);
-    let mut instance = MeasuringInstance::new(&config, 0);
+    let mut all = MeasuringFederation::new(&config, 1);
+    all.run_probes(5, [Some(80.0), Some(40.0), Some(60.0)]);
+    assert_eq!(all.instances[0].report.clusters.len(), 2);
     config.location.latency.between_clusters = false;
-    let is_withdrawal = |action: &Action| matches!(action, Action::WriteReport(VoteUpdate::Latency(report)) if report.clusters.is_empty());
-    assert!(instance.control.reload(measuring::config_in(&config, 0)).iter().any(is_withdrawal));
+    all.instances[0].control.reload(measuring::config_in(&config, 0));
+    all.step(|_| true);
+    assert_eq!(all.instances[0].report.clusters.len(), 0);
 }
 
 #[test]

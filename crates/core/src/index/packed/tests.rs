@@ -40,7 +40,6 @@ fn an_entry_is_unchanged_after_packing() {
         Service { exported: false, ..service("a port=80") },
         Service { exported: false, ..service("a load=0.5") },
         Service { sticky: true, ..service("a port=80") },
-        Service { ip_mode_proxy: true, ..service("a port=80") },
         Service { probe: probe("https path=/healthz port=80"), ..service("a port=80 load=0.5") },
         Service { probe: probe("none"), sticky: true, ..service("a") },
         Service { sticky: true, exported: false, ..service("a weight=7") },

@@ -1,19 +1,23 @@
-//! Turns the probe results of one target into this instance's vote, and decides when and for how long it is probed.
+//! Probes: when and for how long a target is probed, and what follows from its results.
 
-use std::num::NonZeroU8;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::num::NonZeroU16;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::Vote;
-use crate::model::Moment;
+use serde::{Deserialize, Serialize};
+
+use crate::defects::defect;
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
+use crate::model::{Label, Moment};
 use crate::random::Random;
+use crate::settings::{HealthConfig, MAX_DEFAULT_INTERVAL, ProbeThresholds};
 
 /// Shortest time between two probes of an address that works.
-pub const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest interval of probes unless one is configured.
-pub const MAX_DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of a whole probe unless one is configured.
-pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Budget of probes per second for all targets together. For example, 500 targets get a default probe interval of 2 s.
 const FAST_PROBES_PER_SECOND: u32 = 250;
 /// Minimum time from a first failed probe to the probe that makes the vote Down, so that a 1 s outage is ignored.
@@ -27,13 +31,84 @@ const RATE_WINDOW: u32 = 6;
 /// the default `fall` of 3, the vote is Down if 6 of the last 18 probes have failed.
 const RATE_LIMIT: u32 = 2;
 
-/// Numbers of consecutive probe results that change a vote.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProbeThresholds {
-    /// Failures until the vote is Down.
-    pub fall: NonZeroU8,
-    /// Successes until the vote is Up.
-    pub rise: NonZeroU8,
+/// Target of periodic probes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Probe {
+    pub address: IpAddr,
+    /// TCP port to connect to.
+    pub port: NonZeroU16,
+    /// Settings of a service's own probe. `None`: the shared probe, which only opens a connection.
+    pub spec: Option<Arc<ProbeSpec>>,
+}
+
+impl Probe {
+    /// Reports whether the probe sends an HTTP or gRPC request after connecting.
+    pub fn sends_request(&self) -> bool {
+        self.spec.as_ref().is_some_and(|spec| matches!(spec.method, ProbeMethod::Request(_)))
+    }
+
+    /// Returns the interval, timeout and thresholds. The probe's own settings take precedence over `config`.
+    /// `default_interval` applies if neither sets an interval.
+    pub fn rules(&self, config: &HealthConfig, default_interval: Duration) -> ProbeRules {
+        let spec = self.spec.as_deref();
+        let interval = spec.and_then(|spec| spec.interval).or(config.interval);
+        let timeout = spec.and_then(|spec| spec.timeout).or(config.timeout);
+        ProbeRules {
+            interval: interval.unwrap_or(default_interval),
+            timeout: timeout.unwrap_or(DEFAULT_PROBE_TIMEOUT).min(interval.unwrap_or(MAX_DEFAULT_INTERVAL)),
+            adapts_timeout: timeout.is_none(),
+            thresholds: ProbeThresholds {
+                fall: spec.and_then(|spec| spec.fall).unwrap_or(config.thresholds.fall),
+                rise: spec.and_then(|spec| spec.rise).unwrap_or(config.thresholds.rise),
+            },
+        }
+    }
+}
+
+/// Command from the health monitor to the task that sends the probes.
+#[derive(Debug)]
+pub enum ProberCommand {
+    /// Probes a target for a cluster. If several clusters ask for it, each probe counts against the limits of only one.
+    Start(Probe, Label),
+    Stop(Probe),
+    /// Probes a target sooner because another cluster votes down, see [`ProbeHistory::hurry`].
+    Hurry(Probe),
+    Configure(HealthConfig),
+}
+
+/// Changed state of a probed target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeUpdate {
+    pub probe: Probe,
+    pub state: ProbeState,
+}
+
+/// Reports whether an address may be probed. Services could otherwise make Signpost connect to itself, to
+/// hosts on its links or to the metadata service of a cloud.
+pub fn may_be_probed(address: IpAddr) -> bool {
+    /// Metadata services outside the link-local range: Alibaba Cloud, Oracle Cloud and AWS (IPv6).
+    const METADATA: [IpAddr; 3] = [
+        IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+        IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
+        IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    ];
+    let v4 = |a: Ipv4Addr| {
+        !(a.is_loopback() || a.is_link_local() || a.is_multicast() || a.octets()[0] == 0 || a.octets()[0] >= 240)
+    };
+    let address = address.to_canonical();
+    let allowed = match address {
+        IpAddr::V4(a) => v4(a),
+        // No host has an address in ::/8, and 64:ff9b::/96 contains the IPv4 address that it is translated to.
+        IpAddr::V6(a) => {
+            let embedded = a.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0];
+            let last = a.octets();
+            let inner = Ipv4Addr::new(last[12], last[13], last[14], last[15]);
+            !a.is_multicast()
+                && !a.is_unicast_link_local()
+                && (if embedded { v4(inner) && !METADATA.contains(&inner.into()) } else { a.octets()[0] != 0 })
+        }
+    };
+    allowed && !METADATA.contains(&address)
 }
 
 /// Timing and thresholds for the probes of one target.
@@ -77,12 +152,12 @@ pub struct ProbeTimeouts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProbeResult {
     pub success: bool,
-    pub connection: Connection,
+    pub connection: Handshake,
 }
 
 /// Result of the connection attempts of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Connection {
+pub enum Handshake {
     /// The handshake took this time, which is the round-trip time.
     Established(Duration),
     Refused,
@@ -90,24 +165,27 @@ pub enum Connection {
     NoResponse,
 }
 
-/// State of a target that the prober reports whenever it changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ProbeState {
-    /// This instance's vote on the target's health. It is [`Vote::Abstain`] until enough consecutive probes agree.
-    pub vote: Vote,
-    /// True if the last probe failed, regardless of the vote.
-    pub failing: bool,
-    /// True if the address responded to the last failed probe, with a refusal or with a wrong response.
-    pub is_rejected: bool,
+/// Conclusion from the latest probes of a target, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProbeState {
+    Up,
+    /// The probes fail with a refused connection or a wrong response.
+    Rejected,
+    /// The probes fail without a response. A firewall has the same effect.
+    Silent,
 }
 
-/// Vote on one probed target, and the latest results that may change the vote.
+/// State of one probed target, and the latest results that may change it.
 ///
 /// Consecutive failures detect an outage. The failure rate detects a target that fails often, but only for seconds.
 /// Failures during a detected outage do not count for the rate, so that the vote is Up soon after the outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ProbeHistory {
-    state: ProbeState,
+    /// `None` until enough consecutive probes agree.
+    state: Option<ProbeState>,
+    /// True if the last probe failed.
+    is_failing: bool,
     /// Number of consecutive results that equal the last one.
     run: u8,
     /// Bit history of the probe results since the last outage: 1 is a failure, and the lowest bit is the newest result.
@@ -133,11 +211,10 @@ impl ProbeHistory {
     pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
         let total = rules.timeout;
         let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
-        let round_trip =
-            self.round_trip.filter(|_| adapts && (self.state.vote != Vote::Down || defect!(SlowStaysDown)));
+        let round_trip = self.round_trip.filter(|_| adapts && (!self.is_down() || defect!(SlowStaysDown)));
         let first = round_trip.map(|time| (2 * time).max(MIN_ATTEMPT_TIMEOUT)).filter(|first| 2 * *first <= total);
         let Some(first) = first else { return ProbeTimeouts { first_attempt: None, last_attempt: total, total } };
-        let failures = if self.state.failing { self.run } else { 0 };
+        let failures = if self.is_failing { self.run } else { 0 };
         let margin = Duration::from_millis(match rules.thresholds.fall.get().saturating_sub(failures) {
             0 | 1 => 700,
             2 => 300,
@@ -150,14 +227,12 @@ impl ProbeHistory {
     /// Returns the start time of the next probe, which may be in the past.
     ///
     /// After a first failure, the second probe starts at once. The third starts one probe interval after the first failure.
-    /// This delay lets all other targets be probed first. If they fail too, this instance has probably lost its own
-    /// network.
     pub fn schedule(&mut self, rules: ProbeRules, random: &mut Random) -> Moment {
         let interval = if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval };
         // The time from start to start varies by a tenth, so that the probes spread evenly.
         let varied = interval * 9 / 10 + interval / 5 * random.below(1024) / 1024;
         let regular = self.last_start + varied.max(interval.min(MIN_PROBE_INTERVAL));
-        let is_undecided = self.state.failing && self.state.vote != Vote::Down && !defect!(FailureNotRepeated);
+        let is_undecided = self.is_failing && !self.is_down() && !defect!(FailureNotRepeated);
         self.is_repetition = is_undecided && self.run == 1 && rules.thresholds.fall.get() > 2;
         match self.run {
             _ if self.is_repetition || is_undecided && defect!(ShortOutageDecides) => self.last_start,
@@ -169,7 +244,7 @@ impl ProbeHistory {
     /// Shortens the probe interval because another cluster votes Down on the target. This lasts until a probe succeeds or
     /// this instance votes Down too. Call [`schedule`](ProbeHistory::schedule) afterwards.
     pub fn hurry(&mut self) {
-        self.is_urgent = self.state.vote != Vote::Down;
+        self.is_urgent = !self.is_down();
     }
 
     /// Records the result of a probe that ran during `time`. Returns the state if it changed.
@@ -180,12 +255,12 @@ impl ProbeHistory {
         thresholds: ProbeThresholds,
     ) -> Option<ProbeState> {
         let (ProbeResult { success, connection }, before) = (result, self.state);
-        if let Connection::Established(sample) = connection {
+        if let Handshake::Established(sample) = connection {
             self.round_trip = Some(self.round_trip.map_or(sample, |known| sample.max((7 * known + sample) / 8)));
         }
-        if before.failing == success || self.run == 0 {
+        if self.is_failing == success || self.run == 0 {
             // An outage can begin while a probe waits for a slow response.
-            let was_connected = matches!(connection, Connection::Established(_));
+            let was_connected = matches!(connection, Handshake::Established(_));
             (self.run, self.run_start) = (0, if was_connected { time.end } else { time.start });
         }
         (self.run, self.last_start) = (self.run.saturating_add(1), time.start);
@@ -195,32 +270,30 @@ impl ProbeHistory {
             self.failures = (self.failures << 1 | u64::from(!success)) & window;
         }
         let defect_extra = if defect!(SlowDetection) { 5 } else { 0 };
-        let vote = if !success && u32::from(self.run) >= fall + defect_extra {
-            self.failures = 0;
-            Vote::Down
-        } else if self.failures.count_ones() >= RATE_LIMIT * fall && !defect!(FailureRateIgnored) {
-            Vote::Down
+        let is_outage = !success && u32::from(self.run) >= fall + defect_extra;
+        let fails_often = self.failures.count_ones() >= RATE_LIMIT * fall && !defect!(FailureRateIgnored);
+        if is_outage || !success && fails_often {
+            self.state =
+                Some(if connection == Handshake::NoResponse { ProbeState::Silent } else { ProbeState::Rejected });
         } else if success && self.run >= thresholds.rise.get() && self.failures.count_ones() < fall {
-            Vote::Up
-        } else {
-            before.vote
-        };
-        self.is_urgent &= !success && vote != Vote::Down;
-        let is_rejected = if success { before.is_rejected } else { connection != Connection::NoResponse };
-        self.state = ProbeState { vote, failing: !success, is_rejected };
-        (self.state != before).then_some(self.state)
+            self.state = Some(ProbeState::Up);
+        }
+        if is_outage {
+            self.failures = 0;
+        }
+        self.is_failing = !success;
+        self.is_urgent &= !success && !self.is_down();
+        self.state.filter(|_| self.state != before)
     }
 
-    /// Excludes all results so far from the failure rate, because the network of this instance has failed.
-    pub fn reset_failure_rate(&mut self) {
-        self.failures = 0;
+    fn is_down(&self) -> bool {
+        self.state.is_some_and(|state| state != ProbeState::Up)
     }
 
-    /// Reports whether another probe that succeeds (or fails, if `success` is false) would leave the state unchanged.
+    /// Reports whether the target has this state, and more probes with the same result would change nothing.
     #[cfg(test)]
-    pub fn is_settled(&self, success: bool) -> bool {
-        let result = if success { Vote::Up } else { Vote::Down };
-        self.state.vote == result && self.state.failing != success && self.failures == 0
+    pub fn is_settled(&self, state: ProbeState) -> bool {
+        self.state == Some(state) && self.is_failing == self.is_down() && self.failures == 0
     }
 }
 
@@ -228,13 +301,15 @@ impl ProbeHistory {
 impl ProbeResult {
     /// Returns a result for tests: a nearby target has accepted or refused the connection.
     pub fn accepted_if(success: bool) -> ProbeResult {
-        let connection = if success { Connection::Established(Duration::from_millis(20)) } else { Connection::Refused };
+        let connection = if success { Handshake::Established(Duration::from_millis(20)) } else { Handshake::Refused };
         ProbeResult { success, connection }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU8;
+
     use super::*;
 
     const THRESHOLDS: ProbeThresholds =
@@ -244,15 +319,11 @@ mod tests {
     /// change.
     fn changes(probes: &str, thresholds: ProbeThresholds) -> String {
         let mut history = ProbeHistory::default();
-        let record = |probe| {
-            let before = history.state.vote;
-            history.record(ProbeResult::accepted_if(probe == '+'), Range::default(), thresholds);
-            match history.state.vote {
-                vote if vote == before => '.',
-                Vote::Up => 'u',
-                Vote::Down => 'd',
-                Vote::Abstain => 'a',
-            }
+        let record = |probe| match history.record(ProbeResult::accepted_if(probe == '+'), Range::default(), thresholds)
+        {
+            None => '.',
+            Some(ProbeState::Up) => 'u',
+            Some(ProbeState::Rejected | ProbeState::Silent) => 'd',
         };
         probes.chars().map(record).collect()
     }
@@ -291,8 +362,7 @@ mod tests {
     #[test]
     fn an_outage_during_a_slow_response_counts_from_the_end_of_the_probe() {
         let at = |millis| Moment(Duration::from_millis(millis));
-        for (connection, third_probe) in
-            [(Connection::Established(Duration::ZERO), 2000), (Connection::NoResponse, 1400)]
+        for (connection, third_probe) in [(Handshake::Established(Duration::ZERO), 2000), (Handshake::NoResponse, 1400)]
         {
             let (mut history, mut random) = (ProbeHistory::default(), Random::new(1));
             history.record(ProbeResult { success: false, connection }, at(0)..at(600), THRESHOLDS);
@@ -307,11 +377,11 @@ mod tests {
         let timeouts = |round_trip: u64, rules: ProbeRules| {
             let mut history = ProbeHistory::default();
             assert_eq!(history.timeouts(rules).first_attempt, None, "the round-trip time is unknown");
-            let connection = Connection::Established(Duration::from_millis(round_trip));
+            let connection = Handshake::Established(Duration::from_millis(round_trip));
             history.record(ProbeResult { success: true, connection }, Range::default(), THRESHOLDS);
             [(); 4].map(|()| {
                 let ProbeTimeouts { first_attempt, last_attempt, .. } = history.timeouts(rules);
-                let silence = ProbeResult { success: false, connection: Connection::NoResponse };
+                let silence = ProbeResult { success: false, connection: Handshake::NoResponse };
                 history.record(silence, Range::default(), THRESHOLDS);
                 (first_attempt.unwrap_or_default().as_millis(), last_attempt.as_millis())
             })
@@ -365,5 +435,37 @@ mod tests {
         // Only 64 results are stored, so these thresholds need a higher failure rate.
         assert_eq!([20, 100].map(failures_until_down), [None, None]);
         assert_eq!(changes(&"-".repeat(100), threshold(100)).find('d'), Some(99));
+    }
+
+    #[test]
+    fn loopback_link_local_and_metadata_addresses_are_never_probed() {
+        for address in [
+            "127.0.0.1",
+            "0.0.0.0",
+            "0.1.2.3",
+            "169.254.169.254",
+            "169.254.1.1",
+            "224.0.0.1",
+            "255.255.255.255",
+            "240.0.0.1",
+            "100.100.100.200",
+            "192.0.0.192",
+            "::",
+            "::1",
+            "fe80::1",
+            "ff02::1",
+            "fd00:ec2::254",
+            "::ffff:127.0.0.1",
+            "::ffff:169.254.169.254",
+            "64:ff9b::7f00:1",
+            "64:ff9b::6464:64c8",
+            "::7f00:1",
+        ] {
+            assert!(!may_be_probed(address.parse().unwrap()), "{address}");
+        }
+        for address in ["192.0.2.1", "10.0.0.1", "100.64.0.1", "8.8.8.8", "2001:db8::1", "fd00::1", "64:ff9b::808:808"]
+        {
+            assert!(may_be_probed(address.parse().unwrap()), "{address}");
+        }
     }
 }

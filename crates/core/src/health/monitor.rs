@@ -1,0 +1,539 @@
+//! State of all probed addresses. The monitor requests their probes, casts this instance's votes, and finds the services
+//! whose verdicts have changed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use super::ballot::{BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes};
+use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
+use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probes_of};
+use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
+use crate::defects::defect;
+use crate::location::is_special_purpose;
+use crate::metrics::Scrape;
+use crate::model::health::{Ballot, ProbedAddress, Vote};
+use crate::model::latency::LatencyReport;
+use crate::model::{ClusterBackend, Exposure, FederatedKey, Health, Label, Moment};
+use crate::settings::{Config, HealthConfig, QuorumConfig};
+use crate::table::IngressAddresses;
+
+/// Maximum number of addresses that are logged and counted because they must not be probed.
+const MAX_REFUSED_ADDRESSES: usize = 100;
+/// Maximum number of IP addresses that are probed for the host name of a load balancer.
+const MAX_PROBES_PER_HOST_NAME: usize = 3;
+
+/// Health checks of one instance.
+pub struct HealthMonitor {
+    config: Arc<Config>,
+    addresses: BTreeMap<ProbedAddress, AddressState>,
+    addresses_by_service: HashMap<FederatedKey, Vec<ProbedAddress>>,
+    targets: ProbeTargets,
+    /// True for IPv4 and for IPv6 once a probe has reached another cluster with that family.
+    working_families: [bool; 2],
+    /// Ends of the hold times.
+    returns: BTreeSet<(Moment, ProbedAddress)>,
+    /// State from snapshots for addresses that no service has used yet.
+    saved: HashMap<ProbedAddress, SavedHealth>,
+    /// Ballots of all clusters. `None`: `quorum: local`.
+    ballots: Option<BallotBox>,
+    own: OwnBallot,
+    /// Addresses that must not be probed, with their clusters.
+    refused_addresses: BTreeSet<(Label, IpAddr)>,
+    /// Number of addresses that are suspect or down.
+    failing: usize,
+    /// Number of changes to each value of [`Health`].
+    transitions: [u64; 3],
+    effects: HealthEffects,
+}
+
+/// Everything that this instance knows about one address.
+#[derive(Debug, Default)]
+pub struct AddressState {
+    /// One probe, or several for the host name of a load balancer.
+    pub probes: Vec<Probe>,
+    /// Last conclusion from these probes.
+    pub result: Option<ProbeState>,
+    /// True if that conclusion has ever been up, in this process or according to a snapshot.
+    pub was_reached: bool,
+    /// Vote of this instance.
+    pub vote: Vote,
+    pub tally: VoteTally,
+    verdict: AddressVerdict,
+    /// Services that use the address. Boxed, because most sets have one element.
+    services: BTreeSet<Box<FederatedKey>>,
+}
+
+impl AddressState {
+    pub fn health(&self) -> Health {
+        self.verdict.health
+    }
+
+    /// Reports whether the probes of this instance fail.
+    pub fn fails_here(&self) -> bool {
+        self.result.is_some_and(|result| result != ProbeState::Up)
+    }
+
+    /// Reports whether the address is up, and the probes of this instance or of a voter prove it.
+    pub fn works(&self) -> bool {
+        self.health() == Health::Up && (self.result == Some(ProbeState::Up) || self.tally.up > 0)
+    }
+
+    /// Reports whether this instance has ever reached the address, or a cluster votes up.
+    fn is_reachable(&self) -> bool {
+        self.was_reached || self.tally.up > 0
+    }
+}
+
+/// Last ballot of this instance.
+struct OwnBallot {
+    ballot: Ballot,
+    sent_at: Moment,
+    /// True if a vote has changed since then.
+    is_outdated: bool,
+    omitted_parts: usize,
+}
+
+/// State of an address that a snapshot keeps across a restart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedHealth {
+    /// Text form of the [`ProbedAddress`].
+    pub address: String,
+    pub reached: bool,
+    pub health: Health,
+    /// Failure that this instance has found, if the address is suspect or down. It gives the vote until new probes decide.
+    /// A success is not saved, because it could bring back an address that has died in the meantime.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<ProbeState>,
+}
+
+/// Work for the monitor's owner.
+#[derive(Debug, Default)]
+pub struct HealthEffects {
+    pub commands: Vec<ProberCommand>,
+    /// Ballot to write into the own cluster.
+    pub ballot: Option<Ballot>,
+    /// Addresses with a new verdict.
+    pub verdicts: Vec<(ProbedAddress, Health)>,
+    /// Services that need new answers.
+    pub services: BTreeSet<FederatedKey>,
+    /// Clusters whose [`SavedHealth`] has changed.
+    pub unsaved_clusters: BTreeSet<Label>,
+}
+
+/// Changes of the configuration and of the services.
+impl HealthMonitor {
+    /// Creates a monitor for the section `health` of `config`. `instance` names the ballots of this instance.
+    pub fn new(config: Arc<Config>, health: &HealthConfig, instance: Arc<str>) -> HealthMonitor {
+        let ballot = Ballot { instance, parts: Arc::default(), latency: Arc::default() };
+        let mut monitor = HealthMonitor {
+            config: config.clone(),
+            addresses: BTreeMap::new(),
+            addresses_by_service: HashMap::new(),
+            targets: ProbeTargets::default(),
+            working_families: [false; 2],
+            returns: BTreeSet::new(),
+            saved: HashMap::new(),
+            ballots: None,
+            own: OwnBallot { ballot, sent_at: Moment::default(), is_outdated: true, omitted_parts: 0 },
+            refused_addresses: BTreeSet::new(),
+            failing: 0,
+            transitions: [0; 3],
+            effects: HealthEffects::default(),
+        };
+        monitor.reconfigure(config, health);
+        monitor
+    }
+
+    /// Applies a configuration. Call [`update_service`](HealthMonitor::update_service) for all services afterwards, and then
+    /// [`remove_unused`](HealthMonitor::remove_unused).
+    pub fn reconfigure(&mut self, config: Arc<Config>, health: &HealthConfig) {
+        self.config = config;
+        self.effects.commands.push(ProberCommand::Configure(health.clone()));
+        self.addresses.values_mut().for_each(|state| state.services.clear());
+        self.addresses_by_service.clear();
+        self.refused_addresses.clear();
+        if health.quorum == QuorumConfig::Local {
+            self.ballots = None;
+            return;
+        }
+        self.ballots.get_or_insert_default().set_voters(self.config.voters());
+        let (voters, needed) = (self.voters().len(), self.votes_needed());
+        if needed > voters {
+            warn!(voters, needed, "too few clusters vote on health, so no failed address can be removed from answers");
+        }
+        match self.own_cluster() {
+            Some(cluster) => info!(%cluster, lease = %self.own.ballot.instance, "this instance votes on health"),
+            None => info!("this instance only counts health votes: to let it vote, set `cluster` to a voting cluster"),
+        }
+    }
+
+    /// Removes the addresses that no service uses after a change of the configuration, and applies its quorum.
+    pub fn remove_unused(&mut self, now: Moment) {
+        let all: Vec<ProbedAddress> = self.addresses.keys().cloned().collect();
+        for address in &all {
+            self.remove_if_unused(address);
+            self.evaluate(address, now);
+        }
+    }
+
+    /// Sets the addresses of a service. Only the load balancers of exported backends are probed.
+    pub fn update_service(
+        &mut self,
+        key: &FederatedKey,
+        backends: &[ClusterBackend],
+        hostname: &BalancerNameLookup<'_>,
+        now: Moment,
+    ) {
+        let mut wanted = BTreeMap::<ProbedAddress, Vec<Probe>>::new();
+        let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
+        for backend in exported.filter(|backend| backend.exposure == Exposure::LoadBalancer) {
+            let cluster = self.config.cluster(backend.cluster);
+            let ips = IngressAddresses::new(backend, cluster).internal.into_iter();
+            for (address, probe) in ips.flat_map(|ip| probes_of(key, backend, &cluster.name, ip, hostname)) {
+                let ip = probe.address;
+                if may_be_probed(ip) && !belongs_to_another_cluster(ip, backend.cluster, &self.config.clusters) {
+                    wanted.entry(address).or_default().push(probe);
+                } else if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES
+                    && self.refused_addresses.insert((address.cluster, ip))
+                {
+                    let message = "address is reserved or belongs to another cluster, serving it without health checks";
+                    warn!(cluster = %cluster.name, service = %key, address = %ip, "{message}");
+                }
+            }
+        }
+        let mut dropped = self.addresses_by_service.remove(key).unwrap_or_default();
+        dropped.retain(|address| !wanted.contains_key(address));
+        if !wanted.is_empty() {
+            self.addresses_by_service.insert(key.clone(), wanted.keys().cloned().collect());
+        }
+        for (address, probes) in wanted {
+            self.set_probes(&address, probes, now);
+            self.addresses.entry(address).and_modify(|state| _ = state.services.insert(Box::new(key.clone())));
+        }
+        // A shared probe goes last, because a paused probe would start without it.
+        for address in dropped.iter().rev() {
+            self.addresses.get_mut(address).into_iter().for_each(|state| _ = state.services.remove(key));
+            self.remove_if_unused(address);
+        }
+    }
+
+    /// Adds an address, or changes its probes.
+    fn set_probes(&mut self, address: &ProbedAddress, mut probes: Vec<Probe>, now: Moment) {
+        // A host name may resolve to other IP addresses each time, so those that are probed already come first.
+        probes.sort_by_cached_key(|probe| (!self.targets.is_probed(probe), probe.clone()));
+        probes.dedup();
+        probes.truncate(MAX_PROBES_PER_HOST_NAME);
+        probes.sort();
+        let state = self.addresses.entry(address.clone()).or_default();
+        if state.probes == probes {
+            return;
+        }
+        self.targets.replace(address, &state.probes, &probes, &mut self.effects.commands);
+        state.probes = probes;
+        if let Some(SavedHealth { reached, health, failure, .. }) = self.saved.remove(address) {
+            (state.was_reached, state.verdict.health, state.result) = (reached, health, failure);
+            self.failing += usize::from(health != Health::Up);
+        }
+        self.own.is_outdated = true;
+        self.evaluate(address, now);
+    }
+
+    fn remove_if_unused(&mut self, address: &ProbedAddress) {
+        if self.addresses.get(address).is_some_and(|state| state.services.is_empty())
+            && let Some(state) = self.addresses.remove(address)
+        {
+            self.targets.replace(address, &state.probes, &[], &mut self.effects.commands);
+            self.failing -= usize::from(state.health() != Health::Up);
+            self.own.is_outdated = true;
+        }
+    }
+
+    /// Returns the state of a cluster's addresses for its snapshot.
+    pub fn save(&self, cluster: &Label) -> Vec<SavedHealth> {
+        let save = |(address, state): (&ProbedAddress, &AddressState)| {
+            let (reached, health) = (state.was_reached, state.health());
+            let failure = state.result.filter(|_| state.fails_here() && health != Health::Up);
+            (reached || health != Health::Up).then(|| SavedHealth {
+                address: address.to_string(),
+                reached,
+                health,
+                failure,
+            })
+        };
+        self.addresses().filter(|(address, _)| address.cluster == *cluster).filter_map(save).collect()
+    }
+
+    /// Continues with the state from a cluster's snapshot. Call it before the cluster's services are added.
+    pub fn restore(&mut self, cluster: &Label, all: Vec<SavedHealth>) {
+        for saved in all.into_iter().filter(|_| !defect!(RestartForgetsHealth)) {
+            let address = ProbedAddress::parse(cluster.clone(), &saved.address);
+            self.saved.extend(address.filter(|address| !self.addresses.contains_key(address)).zip(Some(saved)));
+        }
+    }
+}
+
+/// Probe results, ballots and timers.
+impl HealthMonitor {
+    pub fn apply_probe_update(&mut self, update: &ProbeUpdate, now: Moment) {
+        for address in self.targets.record(update, &mut self.effects.commands) {
+            self.evaluate(&address, now);
+        }
+    }
+
+    /// Counts a ballot that an instance has just written in `cluster`.
+    pub fn apply_ballot(&mut self, cluster: &Label, ballot: Ballot, now: Moment) {
+        let changed = self.ballots.as_mut().map(|ballots| ballots.insert(cluster, ballot, now));
+        self.evaluate_changed(changed.unwrap_or_default(), now);
+    }
+
+    /// Sets the round-trip times for the next ballots.
+    pub fn set_latency(&mut self, report: LatencyReport) {
+        self.own.ballot.latency = Arc::new(report);
+    }
+
+    /// Returns the time of the next call to [`tick`](HealthMonitor::tick).
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let expiry = self.ballots.as_ref().and_then(BallotBox::next_expiry);
+        [expiry, self.returns.first().map(|(at, _)| *at), self.next_ballot()].into_iter().flatten().min()
+    }
+
+    /// Ends the ballots and hold times that have expired, and sends the own ballot if it is due.
+    pub fn tick(&mut self, now: Moment) {
+        let mut changed = self.ballots.as_mut().map(|ballots| ballots.expire(now)).unwrap_or_default();
+        while self.returns.first().is_some_and(|(at, _)| *at <= now) {
+            changed.addresses.extend(self.returns.pop_first().map(|(_, address)| address));
+        }
+        self.evaluate_changed(changed, now);
+        if self.next_ballot().is_some_and(|at| at <= now) {
+            self.send_ballot(now);
+        }
+    }
+
+    /// Returns the work that has accrued since the last call.
+    pub fn take_effects(&mut self) -> HealthEffects {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn next_ballot(&self) -> Option<Moment> {
+        let interval = if self.own.is_outdated { MIN_BALLOT_INTERVAL } else { BALLOT_INTERVAL };
+        self.own_cluster().map(|_| self.own.sent_at + interval)
+    }
+
+    fn send_ballot(&mut self, now: Moment) {
+        if std::mem::take(&mut self.own.is_outdated) {
+            let (parts, omitted) = summarize_votes(self.addresses().map(|(address, state)| (address, state.vote)));
+            if omitted > 0 && self.own.omitted_parts == 0 {
+                warn!(parts = omitted, "too many different votes for one ballot, omitting its largest parts");
+            }
+            (self.own.ballot.parts, self.own.omitted_parts) = (parts, omitted);
+        }
+        self.own.sent_at = now;
+        self.effects.ballot = Some(self.own.ballot.clone());
+    }
+
+    fn evaluate_changed(&mut self, ChangedVotes { clusters, addresses }: ChangedVotes, now: Moment) {
+        if !clusters.is_empty() {
+            self.evaluate_where(|address| clusters.contains(&address.cluster), now);
+        }
+        addresses.iter().for_each(|address| self.evaluate(address, now));
+    }
+
+    fn evaluate_where(&mut self, is_affected: impl Fn(&&ProbedAddress) -> bool, now: Moment) {
+        let addresses: Vec<ProbedAddress> = self.addresses.keys().filter(is_affected).cloned().collect();
+        addresses.iter().for_each(|address| self.evaluate(address, now));
+    }
+
+    /// Derives the result, the own vote and the verdict of an address from the current probes and ballots.
+    fn evaluate(&mut self, address: &ProbedAddress, now: Moment) {
+        let Some(old) = self.addresses.get(address) else { return };
+        let is_own = self.own_cluster() == Some(&address.cluster);
+        let result = self.targets.conclude(&old.probes, old.result);
+        let was_reached = old.was_reached || result == Some(ProbeState::Up);
+        let vote = match result {
+            None => Vote::Abstain,
+            // Connections from inside a cluster may bypass its load balancers.
+            Some(ProbeState::Up) if is_own && !defect!(OwnSuccessCounts) => Vote::Abstain,
+            Some(ProbeState::Up) => Vote::Up,
+            Some(ProbeState::Silent) if !was_reached && (is_own || !self.expects_response(&old.probes)) => {
+                Vote::Abstain
+            }
+            Some(ProbeState::Silent | ProbeState::Rejected) => Vote::Down,
+        };
+        let votes = self.votes_with(address, vote);
+        let count = |wanted| votes.iter().filter(|vote| **vote == wanted).count();
+        let tally = VoteTally { up: count(Vote::Up), down: count(Vote::Down) };
+        let has_failed_here = vote == Vote::Down && was_reached;
+        let verdict = old.verdict.next(tally, self.votes_needed(), has_failed_here, now);
+
+        let (state, effects) =
+            (self.addresses.get_mut(address).expect("the address was found above"), &mut self.effects);
+        let (before, was_reachable) = (state.verdict, state.is_reachable());
+        if tally.down > state.tally.down && vote != Vote::Down && !defect!(VotesDoNotHurry) {
+            effects.commands.extend(state.probes.iter().cloned().map(ProberCommand::Hurry));
+        }
+        if (was_reached, verdict.health) != (state.was_reached, before.health)
+            || vote != state.vote && vote == Vote::Down
+        {
+            effects.unsaved_clusters.insert(address.cluster.clone());
+        }
+        self.own.is_outdated |= vote != state.vote;
+        (state.result, state.was_reached, state.vote, state.tally, state.verdict) =
+            (result, was_reached, vote, tally, verdict);
+        self.returns.extend(verdict.returns_at.map(|at| (at, address.clone())));
+        if verdict.health != before.health {
+            self.failing += usize::from(verdict.health != Health::Up);
+            self.failing -= usize::from(before.health != Health::Up);
+            self.transitions[verdict.health as usize] += 1;
+            effects.verdicts.push((address.clone(), verdict.health));
+        }
+        if verdict.health != before.health || self.failing > 0 && state.is_reachable() != was_reachable {
+            effects.services.extend(state.services.iter().map(|key| (**key).clone()));
+        }
+
+        let families = self.working_families;
+        for probe in state.probes.iter().filter(|probe| !is_own && self.targets.is_up(probe)) {
+            self.working_families[usize::from(probe.address.is_ipv6())] = true;
+        }
+        if self.working_families != families {
+            self.evaluate_where(|_| true, now);
+        }
+    }
+
+    /// Reports whether silence is a reason to vote down on an address that this instance has never reached. It is none if
+    /// the instance may lack a route, or if no other voter could contradict a firewall.
+    fn expects_response(&self, probes: &[Probe]) -> bool {
+        let is_routed = |ip: IpAddr| !is_special_purpose(ip) && self.working_families[usize::from(ip.is_ipv6())];
+        self.ballots.is_some() && probes.iter().any(|probe| is_routed(probe.address)) || defect!(FirewallMovesClients)
+    }
+
+    fn votes_with(&self, address: &ProbedAddress, own_vote: Vote) -> Vec<Vote> {
+        let own = self.own_cluster().map(|cluster| (cluster, &*self.own.ballot.instance, own_vote));
+        self.ballots.as_ref().map_or_else(|| vec![own_vote], |ballots| ballots.votes(address, own).collect())
+    }
+
+    /// Returns the cluster for which this instance votes.
+    fn own_cluster(&self) -> Option<&Label> {
+        self.config.own_voter().map(|id| &self.config.cluster(id).name)
+    }
+}
+
+/// Read access for answers and reports.
+impl HealthMonitor {
+    /// Returns the health of one IP address of a backend: the worse verdict of the shared probe and the service's own one.
+    ///
+    /// An address that nobody is known to reach is suspect if the backend's other addresses fail. Otherwise, an instance
+    /// without IPv6 would keep the AAAA records of a dead cluster.
+    pub fn health_of(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        hostname: &BalancerNameLookup<'_>,
+    ) -> Health {
+        if self.failing == 0 {
+            return Health::Up;
+        }
+        let cluster = &self.config.cluster(backend.cluster).name;
+        let states =
+            |ip| probes_of(key, backend, cluster, ip, hostname).filter_map(|(address, _)| self.state(&address));
+        let known = |ip| {
+            let worst = states(ip).map(AddressState::health).max();
+            worst.filter(|worst| *worst != Health::Up || states(ip).all(AddressState::is_reachable))
+        };
+        known(ip).unwrap_or_else(|| {
+            let best_other = backend.ingress.iter().filter_map(|other| known(*other)).min();
+            best_other.filter(|_| states(ip).next().is_some()).map_or(Health::Up, |best| best.min(Health::Suspect))
+        })
+    }
+
+    pub fn state(&self, address: &ProbedAddress) -> Option<&AddressState> {
+        self.addresses.get(address)
+    }
+
+    /// Returns all addresses, ordered by cluster.
+    pub fn addresses(&self) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> {
+        self.addresses.iter()
+    }
+
+    /// Returns the addresses of a service in ascending order. One with an HTTP or gRPC probe appears twice: first for the
+    /// shared TCP probe.
+    pub fn addresses_of(&self, service: &FederatedKey) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> {
+        let addresses = self.addresses_by_service.get(service).into_iter().flatten();
+        addresses.filter_map(|address| self.addresses.get_key_value(address))
+    }
+
+    /// Returns the number of addresses for each value of [`Health`].
+    pub fn counts(&self) -> [usize; 3] {
+        Health::ALL.map(|health| self.addresses.values().filter(|state| state.health() == health).count())
+    }
+
+    /// Reports whether addresses fail and none works. The network of this instance is then the likely cause.
+    pub fn has_only_failures(&self) -> bool {
+        self.failing > 0 && !self.addresses.values().any(AddressState::works)
+    }
+
+    /// Returns the number of changes to each value of [`Health`].
+    pub fn transitions(&self) -> [u64; 3] {
+        self.transitions
+    }
+
+    /// Returns the cluster behind a probed IP address, or `None` if several clusters or none use it.
+    pub fn only_cluster_at(&self, ip: IpAddr) -> Option<&Label> {
+        self.targets.only_cluster_at(ip)
+    }
+
+    /// Returns the voting clusters in the order of their names; none with `quorum: local`.
+    pub fn voters(&self) -> Vec<VoterStatus> {
+        self.ballots.iter().flat_map(BallotBox::voters).collect()
+    }
+
+    /// Returns the vote of each of the [`voters`](HealthMonitor::voters). With `quorum: local`, returns the own vote.
+    pub fn votes(&self, address: &ProbedAddress) -> Vec<Vote> {
+        self.votes_with(address, self.state(address).map_or(Vote::Abstain, |state| state.vote))
+    }
+
+    /// Returns the number of down votes that remove an address.
+    pub fn votes_needed(&self) -> usize {
+        self.ballots.as_ref().map_or(1, |ballots| votes_for_removal(ballots.voters().len()))
+    }
+
+    /// Reports whether this instance's ballots come back from the API server. `None`: `quorum: local`.
+    pub fn is_own_ballot_counted(&self) -> Option<bool> {
+        let ballots = self.ballots.as_ref()?;
+        Some(self.own_cluster().is_some_and(|cluster| ballots.has_ballot(cluster, &self.own.ballot.instance)))
+    }
+
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
+        for (health, count) in Health::ALL.into_iter().zip(self.counts()) {
+            let (label, changes) = (health.label(), self.transitions[health as usize]);
+            scrape.gauge("signpost_health_addresses", "Probed addresses by verdict.", &[("health", label)], count);
+            let help = "Changes of the verdicts on addresses, by the new verdict.";
+            scrape.counter("signpost_health_transitions_total", help, &[("to", label)], changes);
+        }
+        for vote in Vote::ALL {
+            let count = self.addresses.values().filter(|state| state.vote == vote).count();
+            let help = "Probed addresses by the vote of this instance.";
+            scrape.gauge("signpost_health_own_votes", help, &[("vote", vote.label())], count);
+        }
+        let help = "Addresses excluded from probing; they are served as if they were up.";
+        scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses.len());
+        let (Some(ballots), Some(is_counted)) = (&self.ballots, self.is_own_ballot_counted()) else { return };
+        let help = "1 while the ballots that this instance writes come back from its API server.";
+        scrape.gauge("signpost_health_own_ballot_counted", help, &[], is_counted);
+        let help = "Parts of this instance's ballot that are omitted, because it would exceed 32 KiB.";
+        scrape.gauge("signpost_health_ballot_parts_omitted", help, &[], self.own.omitted_parts);
+        let help = "Ballots that were ignored, because eight other instances vote for their cluster.";
+        scrape.counter("signpost_health_ballots_ignored_total", help, &[], ballots.ignored);
+        for VoterStatus { cluster, ballots, .. } in ballots.voters() {
+            let help = "Instances of a voting cluster whose ballots count.";
+            scrape.gauge("signpost_health_voter_replicas", help, &[("cluster", cluster.as_str())], ballots);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,302 @@
+use std::num::{NonZeroU8, NonZeroU16};
+use std::time::Duration;
+
+use super::ProbeState::{Rejected, Silent, Up};
+use super::*;
+use crate::model::probe_spec::ProbeSpec;
+use crate::model::{ClusterAddress, ClusterId, Port, Protocol};
+use crate::settings::{ClusterConfig, ClusterSource, IngressRanges, ProbeThresholds};
+use crate::test_support::label;
+
+/// Monitor of an instance `own` in the first cluster. The test plays the prober and the other instances.
+struct TestMonitor {
+    inner: HealthMonitor,
+    services: BTreeMap<&'static str, Vec<ClusterBackend>>,
+    /// Probes that were started and not stopped, as `IP` or `IP SETTINGS`, with the clusters that asked for them.
+    running: BTreeMap<String, (Probe, Vec<Label>)>,
+    now: Moment,
+}
+
+fn config(clusters: &[&str], quorum: QuorumConfig) -> (Arc<Config>, HealthConfig) {
+    let ingress = IngressRanges { everywhere: vec!["10.0.0.0/8".parse().unwrap()], ..IngressRanges::default() };
+    let cluster = |name: &&str| ClusterConfig {
+        ingress: ingress.clone(),
+        vote_namespace: Some(label("signpost")),
+        ..ClusterConfig::named(name)
+    };
+    let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
+    let health = HealthConfig { interval: None, timeout: None, thresholds, quorum };
+    let clusters = Config::with_clusters(clusters.iter().map(cluster).collect());
+    (Arc::new(Config { health: Some(health.clone()), own_cluster: Some(ClusterId(0)), ..clusters }), health)
+}
+
+fn key(name: &str) -> FederatedKey {
+    crate::test_support::key("ns", name)
+}
+
+fn backend(cluster: u16, ips: &[&str]) -> ClusterBackend {
+    let port = |protocol, number| Port { name: None, protocol, number: NonZeroU16::new(number).unwrap() };
+    ClusterBackend {
+        exposure: Exposure::LoadBalancer,
+        cluster_address: ClusterAddress::Virtual(vec![]),
+        ingress: ips.iter().map(|ip| ip.parse().unwrap()).collect(),
+        ports: vec![port(Protocol::Udp, 53), port(Protocol::Tcp, 80), port(Protocol::Tcp, 443)],
+        ready: true,
+        ..ClusterBackend::empty(ClusterId(cluster))
+    }
+}
+
+fn with_probe(text: &str, backend: ClusterBackend) -> ClusterBackend {
+    ClusterBackend { probe: Some(Arc::new(ProbeSpec::parse(text, &backend.ports).unwrap())), ..backend }
+}
+
+fn hostname(backend: &ClusterBackend, _: IpAddr) -> Option<Arc<str>> {
+    backend.hostnames.first().cloned()
+}
+
+fn address_in_b(ip: &str) -> ProbedAddress {
+    ProbedAddress::parse(label("b"), &format!("{ip}:80")).unwrap()
+}
+
+const IP: &str = "104.16.1.1";
+const HTTP: &str = "104.16.1.1 http path=/ status=200-299";
+
+impl TestMonitor {
+    /// Creates the monitor of the clusters `a`, `b` and `c`. The service `web` has [`IP`] in `b`.
+    fn new(quorum: QuorumConfig) -> TestMonitor {
+        let (config, health) = config(&["a", "b", "c"], quorum);
+        let (services, running, now) = Default::default();
+        let mut monitor =
+            TestMonitor { inner: HealthMonitor::new(config, &health, "own".into()), services, running, now };
+        monitor.set_service("web", &[backend(1, &[IP])]);
+        monitor
+    }
+
+    fn effects(&mut self) -> HealthEffects {
+        let effects = self.inner.take_effects();
+        let text = |probe: &Probe| match &probe.spec {
+            Some(spec) => format!("{} {spec}", probe.address),
+            None => probe.address.to_string(),
+        };
+        for command in &effects.commands {
+            match command {
+                ProberCommand::Start(probe, cluster) => {
+                    self.running.entry(text(probe)).or_insert((probe.clone(), Vec::new())).1.push(cluster.clone());
+                }
+                ProberCommand::Stop(probe) => assert!(self.running.remove(&text(probe)).is_some()),
+                ProberCommand::Hurry(_) | ProberCommand::Configure(_) => {}
+            }
+        }
+        effects
+    }
+
+    fn running(&self) -> Vec<&str> {
+        self.running.keys().map(String::as_str).collect()
+    }
+
+    fn set_service(&mut self, name: &'static str, backends: &[ClusterBackend]) {
+        self.inner.update_service(&key(name), backends, &hostname, self.now);
+        self.services.insert(name, backends.to_vec());
+        self.effects();
+    }
+
+    /// Reports the result of a running probe, and returns the services that need new answers.
+    fn report(&mut self, probe: &str, state: ProbeState) -> Vec<String> {
+        self.inner.apply_probe_update(&ProbeUpdate { probe: self.running[probe].0.clone(), state }, self.now);
+        self.effects().services.iter().map(ToString::to_string).collect()
+    }
+
+    /// Applies a ballot with a vote on [`IP`].
+    fn receive(&mut self, cluster: &str, instance: &str, vote: Vote) {
+        let (parts, _) = summarize_votes([(&address_in_b(IP), vote)].into_iter());
+        let ballot = Ballot { instance: instance.into(), parts, latency: Arc::default() };
+        self.inner.apply_ballot(&label(cluster), ballot, self.now);
+    }
+
+    fn wait(&mut self, millis: u64) -> HealthEffects {
+        self.now = self.now + Duration::from_millis(millis);
+        if self.inner.next_deadline().is_some_and(|at| at <= self.now) {
+            self.inner.tick(self.now);
+        }
+        self.effects()
+    }
+
+    /// Returns the health of each IP address of a service's first backend.
+    fn health(&self, name: &str) -> Vec<Health> {
+        let backend = &self.services[name][0];
+        backend.ingress.iter().map(|ip| self.inner.health_of(&key(name), backend, *ip, &hostname)).collect()
+    }
+
+    fn own_vote(&self, name: &str) -> Vote {
+        self.inner.addresses_of(&key(name)).last().unwrap().1.vote
+    }
+}
+
+#[test]
+fn only_external_addresses_of_exported_services_are_probed() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let unprobed = [
+        ClusterBackend { exported: false, ..backend(0, &["104.16.0.9"]) },
+        ClusterBackend { exposure: Exposure::ClusterOnly, ..backend(0, &["104.16.0.8"]) },
+        ClusterBackend { ports: backend(0, &[]).ports[..1].to_vec(), ..backend(0, &["104.16.0.7"]) },
+        with_probe("none", backend(0, &["104.16.0.6"])),
+    ];
+    monitor.set_service("unprobed", &unprobed);
+    monitor.set_service("more", &[backend(0, &[IP, "127.0.0.1", "169.254.169.254", "192.168.0.1", "10.0.0.1"])]);
+    assert_eq!(monitor.running(), ["10.0.0.1", IP], "private addresses need a range in the configuration");
+    assert_eq!(monitor.running[IP].1, ["b", "a"].map(label));
+    monitor.set_service("more", &[]);
+    assert_eq!(monitor.running(), [IP], "the other cluster still uses it");
+    monitor.set_service("web", &[]);
+    assert_eq!((monitor.running.len(), monitor.inner.counts()), (0, [0; 3]));
+}
+
+#[test]
+fn an_address_in_the_range_of_another_cluster_is_not_probed() {
+    let ranges = |cidr: &str| IngressRanges { global: Some(vec![cidr.parse().unwrap()]), ..IngressRanges::default() };
+    let registered = ClusterSource::Registered(None);
+    let clusters = vec![
+        ClusterConfig::named("a"),
+        ClusterConfig { ingress: ranges("104.16.0.0/13"), ..ClusterConfig::named("b") },
+        ClusterConfig { ingress: ranges("0.0.0.0/0"), source: registered, ..ClusterConfig::named("c") },
+    ];
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    monitor.inner.config = Arc::new(Config::with_clusters(clusters));
+    monitor.set_service("web", &[backend(0, &["104.16.0.2", "8.8.8.8"]), backend(1, &["104.16.0.3"])]);
+    assert_eq!(monitor.running(), ["104.16.0.3", "8.8.8.8"], "registered clusters own no range");
+}
+
+#[test]
+fn the_own_vote_depends_on_the_address_and_on_earlier_results() {
+    use Vote::{Abstain, Down};
+    // Cluster, IP address, results, and the votes with `quorum: majority` and `quorum: local`.
+    let cases: [(u16, &str, &[ProbeState], [Vote; 2]); 11] = [
+        (2, "104.16.2.1", &[], [Abstain, Abstain]),
+        (2, "104.16.2.1", &[Up], [Vote::Up, Vote::Up]),
+        (2, "104.16.2.1", &[Rejected], [Down, Down]),
+        (2, "104.16.2.1", &[Silent], [Down, Abstain]),
+        (2, "10.0.0.1", &[Silent], [Abstain, Abstain]),
+        (2, "10.0.0.1", &[Up, Silent], [Down, Down]),
+        (2, "2606:4700::2", &[Silent], [Abstain, Abstain]),
+        (0, "104.16.0.1", &[Up], [Abstain, Vote::Up]),
+        (0, "104.16.0.1", &[Silent], [Abstain, Abstain]),
+        (0, "104.16.0.1", &[Rejected], [Down, Down]),
+        (0, "104.16.0.1", &[Up, Silent], [Down, Down]),
+    ];
+    for (cluster, ip, results, expected) in cases {
+        let votes = [QuorumConfig::Majority, QuorumConfig::Local].map(|quorum| {
+            let mut monitor = TestMonitor::new(quorum);
+            monitor.set_service("case", &[backend(cluster, &[ip])]);
+            results.iter().for_each(|result| _ = monitor.report(ip, *result));
+            // IPv4 works. A success inside the own cluster does not prove that for IPv6.
+            monitor.set_service("inside", &[backend(0, &["2606:4700::1"])]);
+            [IP, "2606:4700::1"].into_iter().for_each(|working| _ = monitor.report(working, Up));
+            monitor.own_vote("case")
+        });
+        assert_eq!(votes, expected, "{ip} after {results:?}");
+    }
+}
+
+#[test]
+fn the_shared_probe_decides_for_all_services_and_pauses_their_requests() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    monitor.set_service("shop", &[with_probe("http", backend(1, &[IP]))]);
+    assert_eq!(monitor.running(), [IP]);
+    monitor.report(IP, Up);
+    monitor.report(HTTP, Up);
+    assert_eq!(monitor.report(IP, Silent), ["ns/shop", "ns/web"]);
+    assert_eq!((monitor.health("shop"), monitor.own_vote("shop")), (vec![Health::Down], Vote::Abstain));
+    assert_eq!(monitor.running(), [IP]);
+    monitor.report(IP, Up);
+    assert_eq!(monitor.wait(10_000).services.len(), 2);
+    assert_eq!(monitor.health("shop"), [Health::Up]);
+
+    // A failing application does not return together with its gateway, nor with other settings.
+    assert_eq!(monitor.report(HTTP, Rejected), ["ns/shop"]);
+    [Silent, Up].into_iter().for_each(|state| _ = monitor.report(IP, state));
+    monitor.set_service("shop", &[with_probe("http path=/other", backend(1, &[IP]))]);
+    monitor.wait(60_000);
+    assert_eq!([monitor.health("shop"), monitor.health("web")], [[Health::Down], [Health::Up]]);
+    monitor.set_service("shop", &[backend(1, &[IP])]);
+    assert_eq!((monitor.health("shop"), monitor.running()), (vec![Health::Up], vec![IP]));
+}
+
+#[test]
+fn a_host_name_has_one_verdict_for_all_its_ip_addresses() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let named = |ips| [ClusterBackend { hostnames: vec!["lb.example.com".into()], ..backend(1, ips) }];
+    let ips = ["104.16.9.1", "104.16.9.2", "104.16.9.3", "104.16.9.4"];
+    monitor.set_service("web", &named(&ips[1..]));
+    monitor.set_service("web", &named(&ips[..]));
+    assert_eq!(monitor.running(), ips[1..]);
+    assert_eq!([1, 2, 3].map(|n| monitor.report(ips[n], Rejected).len()), [0, 0, 1]);
+    monitor.set_service("web", &named(&ips[..2]));
+    monitor.wait(60_000);
+    assert_eq!(monitor.health("web"), [Health::Down; 2], "a new IP address is no success");
+    monitor.report(ips[0], Up);
+    monitor.wait(10_000);
+    assert_eq!(monitor.health("web"), [Health::Up; 2]);
+}
+
+#[test]
+fn an_address_that_nobody_reaches_follows_the_other_addresses_of_its_backend() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    monitor.set_service("web", &[backend(1, &[IP, "104.16.1.2", "2606:4700::1"])]);
+    for (ip, state, expected) in [
+        ("2606:4700::1", Silent, Health::Up),
+        ("104.16.1.2", Up, Health::Up),
+        (IP, Rejected, Health::Up),
+        ("104.16.1.2", Rejected, Health::Suspect),
+    ] {
+        monitor.report(ip, state);
+        assert_eq!(monitor.health("web")[2], expected, "{ip} is {state:?}");
+    }
+    assert!(monitor.inner.has_only_failures());
+    assert_eq!(monitor.report("2606:4700::1", Up), ["ns/web"]);
+    assert_eq!((monitor.health("web")[2], monitor.inner.has_only_failures()), (Health::Up, false));
+}
+
+#[test]
+fn a_cluster_has_one_vote_from_at_most_eight_ballots() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    let votes = |monitor: &TestMonitor| monitor.inner.votes(&address_in_b(IP));
+    (0..20).for_each(|n| monitor.receive("c", &format!("r{n}"), if n < 4 { Vote::Up } else { Vote::Down }));
+    assert_eq!(votes(&monitor), [Vote::Abstain, Vote::Abstain, Vote::Up], "a tie is up");
+    monitor.receive("c", "r0", Vote::Abstain);
+    monitor.receive("no-voter", "r0", Vote::Down);
+    monitor.receive("a", "own", Vote::Down);
+    assert_eq!(votes(&monitor), [Vote::Abstain, Vote::Abstain, Vote::Down], "the own vote comes from the probes");
+    assert_eq!((monitor.health("web"), monitor.inner.is_own_ballot_counted()), (vec![Health::Up], Some(true)));
+    monitor.receive("b", "r0", Vote::Down);
+    assert_eq!(monitor.health("web"), [Health::Down]);
+    monitor.set_service("new", &[backend(1, &["104.16.1.2"])]);
+    assert_eq!(monitor.health("new"), [Health::Up], "the voters do not know this address");
+    monitor.wait(7_000);
+    assert_eq!((votes(&monitor), monitor.inner.is_own_ballot_counted()), (vec![Vote::Abstain; 3], Some(false)));
+}
+
+#[test]
+fn ballots_are_sent_every_two_seconds_and_at_most_five_times_a_second() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    assert_eq!((0..100).filter(|_| monitor.wait(100).ballot.is_some()).count(), 5);
+    let while_flapping = (0..100).filter(|n| {
+        monitor.report(IP, if n % 2 == 0 { Up } else { Rejected });
+        monitor.wait(10).ballot.is_some()
+    });
+    assert_eq!(while_flapping.count(), 5);
+}
+
+#[test]
+fn verdicts_and_ballots_survive_a_change_of_the_configuration() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    monitor.set_service("gone", &[backend(2, &["104.16.2.1"])]);
+    monitor.report(IP, Rejected);
+    monitor.receive("b", "r0", Vote::Down);
+    let (config, health) = config(&["a", "d", "b"], QuorumConfig::Majority);
+    monitor.inner.reconfigure(config, &health);
+    monitor.set_service("web", &[backend(2, &[IP])]);
+    monitor.inner.remove_unused(monitor.now);
+    monitor.effects();
+    assert_eq!((monitor.health("web"), monitor.running()), (vec![Health::Down], vec![IP]));
+    assert_eq!(monitor.inner.votes(&address_in_b(IP)), [Vote::Down, Vote::Down, Vote::Abstain]);
+}

@@ -1,0 +1,163 @@
+//! Probes that the addresses need, and their latest results. Addresses with an equal probe share it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand};
+use crate::model::health::{BalancerHost, ProbedAddress};
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, Label, Protocol};
+use crate::settings::ClusterConfig;
+
+/// All probes. The order puts each shared TCP probe directly before the other probes of its IP address and port.
+///
+/// HTTP and gRPC probes pause while their shared probe is not up. One TCP probe thus finds a dead gateway, however many
+/// names it has.
+#[derive(Debug, Default)]
+pub struct ProbeTargets(BTreeMap<Probe, TargetState>);
+
+#[derive(Debug, Default)]
+struct TargetState {
+    is_running: bool,
+    /// Result since the probe was last started.
+    result: Option<ProbeState>,
+    /// Addresses that need the probe. Boxed, because most sets have one element.
+    addresses: BTreeSet<Box<ProbedAddress>>,
+}
+
+impl ProbeTargets {
+    /// Changes the probes of an address from `old` to `new`.
+    pub fn replace(
+        &mut self,
+        address: &ProbedAddress,
+        old: &[Probe],
+        new: &[Probe],
+        commands: &mut Vec<ProberCommand>,
+    ) {
+        for probe in new.iter().filter(|probe| !old.contains(probe)) {
+            let target = self.0.entry(probe.clone()).or_default();
+            target.addresses.insert(Box::new(address.clone()));
+            if target.is_running {
+                commands.push(ProberCommand::Start(probe.clone(), address.cluster.clone()));
+            }
+            self.start_or_stop(probe, commands);
+        }
+        for probe in old.iter().filter(|probe| !new.contains(probe)) {
+            let Some(target) = self.0.get_mut(probe) else { continue };
+            if target.addresses.remove(address) && target.addresses.is_empty() {
+                commands.extend(target.is_running.then(|| ProberCommand::Stop(probe.clone())));
+                self.0.remove(probe);
+                self.start_or_stop(probe, commands);
+            }
+        }
+    }
+
+    /// Stores a result, and returns the addresses that it affects.
+    pub fn record(&mut self, update: &ProbeUpdate, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
+        // The probe may have been stopped while this update was on its way.
+        let Some(target) = self.0.get_mut(&update.probe).filter(|target| target.is_running) else { return Vec::new() };
+        target.result = Some(update.state);
+        self.start_or_stop(&update.probe, commands);
+        let affected = self.0.range(&update.probe..).take_while(|(other, _)| affects(&update.probe, other));
+        affected.flat_map(|(_, target)| &target.addresses).map(|address| (**address).clone()).collect()
+    }
+
+    /// Starts or pauses `probe` and the probes that depend on it.
+    fn start_or_stop(&mut self, probe: &Probe, commands: &mut Vec<ProberCommand>) {
+        let is_port_up = self.0.get(&shared(probe)).is_none_or(|shared| shared.result == Some(ProbeState::Up));
+        for (other, target) in self.0.range_mut(probe..).take_while(|(other, _)| affects(probe, other)) {
+            let should_run = is_port_up || !other.sends_request();
+            match (std::mem::replace(&mut target.is_running, should_run), should_run) {
+                (false, true) => {
+                    let clusters: BTreeSet<&Label> = target.addresses.iter().map(|address| &address.cluster).collect();
+                    commands.extend(clusters.into_iter().map(|name| ProberCommand::Start(other.clone(), name.clone())));
+                }
+                (true, false) => {
+                    target.result = None;
+                    commands.push(ProberCommand::Stop(other.clone()));
+                }
+                (false, false) | (true, true) => {}
+            }
+        }
+    }
+
+    /// Returns the best result of an address's running probes. While they are undecided or paused, a `previous` failure
+    /// stays valid: only a success ends it.
+    pub fn conclude(&self, probes: &[Probe], previous: Option<ProbeState>) -> Option<ProbeState> {
+        let running = probes.iter().filter_map(|probe| self.0.get(probe)).filter(|target| target.is_running);
+        let is_decided = running.clone().all(|target| target.result.is_some());
+        let best = running.filter_map(|target| target.result).min();
+        best.filter(|best| is_decided || *best == ProbeState::Up).or(previous.filter(|state| *state != ProbeState::Up))
+    }
+
+    pub fn is_up(&self, probe: &Probe) -> bool {
+        self.0.get(probe).is_some_and(|target| target.result == Some(ProbeState::Up))
+    }
+
+    /// Reports whether this probe or its shared probe is in use.
+    pub fn is_probed(&self, probe: &Probe) -> bool {
+        self.0.contains_key(probe) || self.0.contains_key(&shared(probe))
+    }
+
+    /// Returns the cluster behind an IP address, or `None` if several clusters or none use it.
+    pub fn only_cluster_at(&self, ip: IpAddr) -> Option<&Label> {
+        let probes = self.0.range(Probe { address: ip, port: NonZeroU16::MIN, spec: None }..);
+        // Addresses are ordered by cluster.
+        let ends = probes.take_while(|(probe, _)| probe.address == ip);
+        let ends = ends.flat_map(|(_, target)| [target.addresses.first(), target.addresses.last()]);
+        let mut clusters = ends.flatten().map(|address| &address.cluster);
+        clusters.next().filter(|first| clusters.all(|other| other == *first))
+    }
+}
+
+fn shared(probe: &Probe) -> Probe {
+    Probe { spec: None, ..*probe }
+}
+
+/// Reports whether `probe` is `other` or its shared probe.
+fn affects(probe: &Probe, other: &Probe) -> bool {
+    probe == other || *probe == shared(other)
+}
+
+/// Function that finds the load balancer host name from which an IP address of a backend was resolved. It returns `None` if
+/// the Service's status contains the IP address directly.
+pub type BalancerNameLookup<'a> = dyn Fn(&ClusterBackend, IpAddr) -> Option<Arc<str>> + 'a;
+
+/// Returns the probes for one IP address of a service's backend in `cluster`: the shared TCP probe, the service's own probe,
+/// or both if that one sends a request.
+pub fn probes_of(
+    key: &FederatedKey,
+    backend: &ClusterBackend,
+    cluster: &Label,
+    ip: IpAddr,
+    hostname: &BalancerNameLookup<'_>,
+) -> impl Iterator<Item = (ProbedAddress, Probe)> {
+    let own = probe_port(backend).map(|port| Probe { address: ip, port, spec: backend.probe.clone() });
+    own.as_ref().filter(|own| own.sends_request()).map(shared).into_iter().chain(own).map(move |probe| {
+        let host = hostname(backend, ip).map_or(BalancerHost::Ip(ip), BalancerHost::Name);
+        let service = probe.spec.is_some().then(|| key.clone());
+        (ProbedAddress { cluster: cluster.clone(), host, port: probe.port, service }, probe)
+    })
+}
+
+/// Returns the port to probe: the one of the probe specification, or else the first TCP port. Returns `None`
+/// if the backend is not probed.
+fn probe_port(backend: &ClusterBackend) -> Option<NonZeroU16> {
+    let specified = match backend.probe.as_deref() {
+        Some(ProbeSpec { method: ProbeMethod::Disabled, .. }) => return None,
+        Some(spec) => spec.port,
+        None => None,
+    };
+    specified.or_else(|| backend.ports.iter().find(|port| port.protocol == Protocol::Tcp).map(|port| port.number))
+}
+
+/// Reports whether `address`, which `cluster` publishes, belongs to another cluster according to the configured load
+/// balancer ranges. An address within the ranges of `cluster` itself never does.
+///
+/// Clusters registered by Secrets never count as the owner, because they all share the same ranges.
+pub fn belongs_to_another_cluster(address: IpAddr, cluster: ClusterId, clusters: &[ClusterConfig]) -> bool {
+    let contains = |cluster: &ClusterConfig| cluster.ingress.contains(address);
+    !contains(&clusters[cluster.index()]) && clusters.iter().any(|other| !other.is_registered() && contains(other))
+}
