@@ -59,12 +59,32 @@ struct Election {
     leader_until: Option<Instant>,
 }
 
+/// Version of another instance's Lease, with the local times of its reads. The timestamps in a Lease come from another
+/// machine's clock, so only a new version shows that its holder runs.
 #[derive(Debug)]
-struct ObservedLease {
+pub struct ObservedLease {
     /// `metadata.resourceVersion`.
-    revision: String,
-    /// Time when this version was first read.
-    since: Instant,
+    pub revision: String,
+    /// First read of this version. It was written earlier.
+    pub since: Instant,
+    /// Last read of the previous version. This one was written later. `None`: no previous version was read.
+    pub written_after: Option<Instant>,
+    last_read: Instant,
+}
+
+impl ObservedLease {
+    /// Records a read at `now`. `known` is the result of the previous read.
+    pub fn read(known: Option<ObservedLease>, revision: String, now: Instant) -> ObservedLease {
+        match known {
+            Some(known) if known.revision == revision => ObservedLease { last_read: now, ..known },
+            _ => ObservedLease {
+                revision,
+                since: now,
+                written_after: known.map(|known| known.last_read),
+                last_read: now,
+            },
+        }
+    }
 }
 
 impl Election {
@@ -92,9 +112,7 @@ impl Election {
             return true;
         }
         let revision = lease.metadata.resource_version.clone().unwrap_or_default();
-        if self.other.as_ref().is_none_or(|other| other.revision != revision) {
-            self.other = Some(ObservedLease { revision, since: now });
-        }
+        self.other = Some(ObservedLease::read(self.other.take(), revision, now));
         self.is_free(now)
     }
 

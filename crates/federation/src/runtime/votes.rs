@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Client;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
+use signpost_kube::ObservedLease;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -34,12 +35,12 @@ const INSTANCE_DURATION: Duration = Duration::from_secs(60 * 60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Vote of one instance: the member clusters that it has lost.
-type Vote = BTreeSet<String>;
+type LostMembers = BTreeSet<String>;
 
 /// Returns the dead clusters: those that a majority of instances, including this one, has lost.
 /// `None` in `others` is an instance without a recent vote. Such an instance is assumed to agree with `before`, the
 /// previous result of this function.
-fn dead_clusters(own: &Vote, others: &[Option<&Vote>], before: &BTreeSet<String>) -> BTreeSet<String> {
+fn dead_clusters(own: &LostMembers, others: &[Option<&LostMembers>], before: &BTreeSet<String>) -> BTreeSet<String> {
     let is_dead = |cluster: &&String| {
         let confirmed = 1 + others.iter().flatten().filter(|vote| vote.contains(*cluster)).count();
         let missing = if before.contains(*cluster) { others.iter().filter(|vote| vote.is_none()).count() } else { 0 };
@@ -53,37 +54,25 @@ fn dead_clusters(own: &Vote, others: &[Option<&Vote>], before: &BTreeSet<String>
 struct Instances(BTreeMap<String, Instance>);
 
 struct Instance {
-    /// `metadata.resourceVersion`.
-    revision: String,
-    vote: Vote,
-    /// Time when this instance first read the Lease with this `resourceVersion`.
-    first_read: Instant,
-    last_read: Instant,
-    /// Time when this process last read the previous version of the Lease. The current vote is newer than this time.
-    /// `None`: this process has seen no previous version, so the age of the vote is unknown.
-    published_after: Option<Instant>,
+    lease: ObservedLease,
+    vote: LostMembers,
 }
 
 impl Instances {
     /// Replaces the Leases by those that were just read.
-    fn update(&mut self, now: Instant, leases: impl Iterator<Item = (String, String, Vote)>) {
+    fn update(&mut self, now: Instant, leases: impl Iterator<Item = (String, String, LostMembers)>) {
         let mut old = std::mem::take(&mut self.0);
-        let update = |(name, revision, vote): (String, String, Vote)| {
-            let instance = match old.remove(&name) {
-                Some(instance) if instance.revision == revision => Instance { last_read: now, ..instance },
-                instance => {
-                    let published_after = instance.map(|instance| instance.last_read);
-                    Instance { revision, vote, first_read: now, last_read: now, published_after }
-                }
-            };
-            (name, instance)
+        let update = |(name, revision, vote): (String, String, LostMembers)| {
+            let lease = ObservedLease::read(old.remove(&name).map(|known| known.lease), revision, now);
+            (name, Instance { lease, vote })
         };
         self.0 = leases.map(update).collect();
     }
 
     /// Returns the vote of each instance, or `None` if it is too old.
-    fn votes(&self, now: Instant) -> Vec<Option<&Vote>> {
-        let is_valid = |instance: &Instance| instance.published_after.is_some_and(|time| now - time <= VOTE_DURATION);
+    fn votes(&self, now: Instant) -> Vec<Option<&LostMembers>> {
+        let is_valid =
+            |instance: &Instance| instance.lease.written_after.is_some_and(|time| now - time <= VOTE_DURATION);
         let existing = self.0.values().filter(|instance| !instance.is_gone(now));
         existing.map(|instance| is_valid(instance).then_some(&instance.vote)).collect()
     }
@@ -91,7 +80,7 @@ impl Instances {
 
 impl Instance {
     fn is_gone(&self, now: Instant) -> bool {
-        now - self.first_read > INSTANCE_DURATION
+        now - self.lease.since > INSTANCE_DURATION
     }
 }
 
@@ -146,8 +135,8 @@ async fn exchange_votes(
     leases: &Api<Lease>,
     own_name: &str,
     identity: &str,
-    own: &Vote,
-) -> kube::Result<Vec<(String, String, Vote)>> {
+    own: &LostMembers,
+) -> kube::Result<Vec<(String, String, LostMembers)>> {
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
@@ -169,7 +158,7 @@ async fn exchange_votes(
 /// Deletes the Leases of instances that no longer exist.
 async fn delete_old(leases: &Api<Lease>, instances: &Instances) {
     for (name, instance) in instances.0.iter().filter(|(_, instance)| instance.is_gone(Instant::now())) {
-        let preconditions = Preconditions { resource_version: Some(instance.revision.clone()), uid: None };
+        let preconditions = Preconditions { resource_version: Some(instance.lease.revision.clone()), uid: None };
         let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         // The next round repeats a failed deletion.
         _ = timeout(REQUEST_TIMEOUT, leases.delete(name, &parameters)).await;
@@ -181,16 +170,16 @@ mod tests {
     use super::*;
 
     /// Returns a vote that has lost one cluster.
-    fn vote(cluster: &str) -> Vote {
-        Vote::from([cluster.into()])
+    fn vote(cluster: &str) -> LostMembers {
+        LostMembers::from([cluster.into()])
     }
 
     #[test]
     fn a_cluster_is_dead_if_this_instance_and_the_majority_cannot_reach_it() {
-        let (lost, other, fine) = (vote("a"), vote("b"), Vote::new());
+        let (lost, other, fine) = (vote("a"), vote("b"), LostMembers::new());
         let (lost_vote, other_vote, fine_vote) = (Some(&lost), Some(&other), Some(&fine));
         // Own vote, votes of the others, whether the cluster was dead before, and whether it is dead now.
-        let cases: [(&Vote, &[Option<&Vote>], bool, bool); 14] = [
+        let cases: [(&LostMembers, &[Option<&LostMembers>], bool, bool); 14] = [
             (&lost, &[], false, true),
             (&other, &[], false, false),
             (&fine, &[], true, false),
