@@ -44,7 +44,7 @@ clusters:
     inCluster: false
 
 # Clusters that are registered at run time by Secrets with the label signpost.dev/cluster in the federation API
-# (docs/registered-clusters.md). The labels of the Secret are the labels of the cluster. Without this section, clusters
+# (docs/clusters.md). The labels of the Secret are the labels of the cluster. Without this section, clusters
 # cannot be registered.
 clusterSecrets:
   # Namespace of the Secrets. Default: signpost-clusters.

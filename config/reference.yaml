@@ -27,7 +27,7 @@ zones:
     #   static: only the records of the zone file.
     schema: federation
     # Zone file (RFC 1035 section 5) with the SOA and NS records and any other static records
-    # (docs/reference/zone-files.md). Required for the schema static. Default: null, which means that SOA and
+    # (docs/zones.md). Required for the schema static. Default: null, which means that SOA and
     # NS records are generated from `nameServers`.
     file: ../zones/my-federation.my-domain.com.zone
     # TTL of service records and of NODATA answers. Seconds, 5 to 86400. Default: 30.
@@ -96,7 +96,7 @@ zones:
     # Domain in which ACME clients write their DNS challenges, for example acme.example.net. For each NAME in the
     # zone, _acme-challenge.NAME is then a CNAME record for NAME.acme.example.net. Default: none.
     acmeChallenges: null
-    # Signing with DNSSEC (docs/dnssec.md). Default: null, which means that the zone is not signed. It has one key:
+    # Signing with DNSSEC (docs/zones.md). Default: null, which means that the zone is not signed. It has one key:
     #   keys: required. Directory with the file ZONE.json, which `signpost keys generate` creates. The file is read
     #     again when it changes. All instances need the same file.
     dnssec: null
@@ -242,7 +242,7 @@ listeners:
     # view: false.
     clientSubnet: true
     # Proxies and load balancers that pass on the address of their client with the PROXY protocol, version 2
-    # (docs/proxies.md). All queries from these addresses must have a PROXY header, over UDP in each datagram.
+    # (docs/transports.md). All queries from these addresses must have a PROXY header, over UDP in each datagram.
     # Queries from other addresses must not. List only the proxies: they can choose the client's address, and
     # with it the view and the location. Not possible with quic. Up to 256 CIDRs. Default: none.
     proxyProtocol: []
@@ -481,7 +481,7 @@ clusterSecrets:
   export: loadBalancer
   weight: 100
 
-# Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges (docs/certificates.md). Only signed
+# Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges (docs/hosts.md). Only signed
 # changes of TXT records at _acme-challenge.NAME are accepted. All instances need the same keys. Each stores its
 # updates in `cluster`, or in memory if all clusters are read from manifests. Default: null, which
 # means that no updates are accepted.

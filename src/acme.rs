@@ -1,4 +1,4 @@
-//! Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges. docs/certificates.md has the rules.
+//! Dynamic updates (RFC 2136) with which ACME clients store their DNS challenges. docs/hosts.md has the rules.
 //!
 //! Updates arrive on an address of their own (`server`). The handler verifies an update (`message`), writes the
 //! signed message to a ConfigMap of this instance's cluster (`storage`), and only then replies. All instances read these

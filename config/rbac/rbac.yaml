@@ -94,7 +94,7 @@ subjects:
     name: signpost-pod
     namespace: signpost
 ---
-# Read access to the votes on endpoints, and to directives.
+# Read access to the votes on addresses, and to directives.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

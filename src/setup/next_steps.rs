@@ -31,12 +31,12 @@ pub(super) fn next_steps(record: &Record, paths: &Paths, examples: &[String]) ->
     let obstacles: String = record.clusters.iter().filter_map(|cluster| obstacle_for_pods(paths, cluster)).collect();
     format!(
         "\nLater, the steps A and B send real clients to Signpost. These clients then miss all other records of the\n\
-         zones, such as MX. Copy such records into a zone file first (docs/init.md).\n\n\
+         zones, such as MX. Copy such records into a zone file first (docs/zones.md).\n\n\
          A. The Internet. {}\
          Or keep the zones at Route 53, Cloud DNS or Cloudflare: add --publish CONTEXT to this command (docs/providers.md).\n\n\
          B. Pods. Run the commands in Signpost's directory. They need the image of `make image` in a registry: add\n\
          --set image.repository=NAME. k3s and AKS take the block in the ConfigMap coredns-custom; for GKE, see\n\
-         docs/cluster-dns.md. To serve all clusters from one address over TLS instead, see docs/transports.md.\n{obstacles}{installations}\n\
+         docs/clients.md. To serve all clusters from one address over TLS instead, see docs/transports.md.\n{obstacles}{installations}\n\
          Done. The tokens do not expire; `signpost init --remove{option}` revokes them.\n\
          Now start the server, or run `signpost reload{option}` if it is running:\n  signpost serve{option}\n{queries}",
         delegation(record, paths)
@@ -58,7 +58,7 @@ fn delegation(record: &Record, paths: &Paths) -> String {
     let ds_record = |zone| Some(format!("  {}\n", KeyFile::read(&paths.keys, zone).ok()?.1.active.ds_record(zone)));
     let signed = match zones.iter().filter_map(ds_record).collect::<String>() {
         records if records.is_empty() => records,
-        records => format!("When the delegation works, also add these (docs/dnssec.md):\n{records}"),
+        records => format!("When the delegation works, also add these (docs/zones.md):\n{records}"),
     };
     format!(
         "Let the instances listen on port 53, and add these records to the parent zone{condition}:\n{records}{signed}"

@@ -63,7 +63,7 @@ impl Plan {
         match &earlier {
             Some(record) if is_signed && !record.is_signed => {
                 return Err(
-                    "this directory is set up without DNSSEC: follow docs/dnssec.md to sign its zones".to_owned()
+                    "this directory is set up without DNSSEC: follow docs/zones.md to sign its zones".to_owned()
                 );
             }
             Some(record) => check_same_zones(record, selection, name_servers)?,

@@ -67,25 +67,25 @@ impl Step {
     }
 }
 
-/// Steps by page.
+/// Steps by page. A page with several topics has one list for each, and a key must be in only one of them.
 pub const PAGES: &[(&str, &[Step])] = &[
     ("README.md", first_steps::README),
-    ("docs/init.md", first_steps::INIT),
+    ("docs/setup.md", first_steps::INIT),
     ("docs/setup.md", SETUP),
     ("docs/deployment.md", DEPLOYMENT),
-    ("docs/cluster-dns.md", CLUSTER_DNS),
+    ("docs/clients.md", CLUSTER_DNS),
     ("docs/clients.md", CLIENTS),
-    ("docs/proxies.md", PROXIES),
     ("docs/transports.md", transports::STEPS),
+    ("docs/transports.md", PROXIES),
     ("docs/hosts.md", hosts::STEPS),
-    ("docs/certificates.md", CERTIFICATES),
-    ("docs/dnssec.md", DNSSEC),
+    ("docs/hosts.md", CERTIFICATES),
+    ("docs/zones.md", DNSSEC),
     ("docs/migration.md", migration::STEPS),
-    ("docs/load.md", LOAD),
-    ("docs/probes.md", PROBES),
+    ("docs/weights.md", LOAD),
+    ("docs/voting.md", PROBES),
     ("docs/voting.md", VOTING),
     ("docs/directives.md", DIRECTIVES),
-    ("docs/registered-clusters.md", REGISTERED_CLUSTERS),
+    ("docs/clusters.md", REGISTERED_CLUSTERS),
     ("docs/operations.md", OPERATIONS),
     ("docs/xdp.md", xdp::STEPS),
 ];
@@ -156,9 +156,9 @@ const DEPLOYMENT: &[Step] = &[
 const CLUSTER_DNS: &[Step] = &[
     // These two need a node with special addresses, or dnsmasq with the arguments of kube-dns.
     Step::example("# Beside the blocks of node-local-dns.", |_, _| {
-        is_used_by_resolvers_test("docs/cluster-dns.md", "NodeLocal DNSCache", "")
+        is_used_by_resolvers_test("docs/clients.md", "NodeLocal DNSCache", "")
     }),
-    Step::example("apiVersion: v1", |_, _| is_used_by_resolvers_test("docs/cluster-dns.md", "kube-dns", "")),
+    Step::example("apiVersion: v1", |_, _| is_used_by_resolvers_test("docs/clients.md", "kube-dns", "")),
     Step::example("stub-zone:", |w, example| {
         w.serve("signpost serve --config signpost.yaml")?;
         w.resolver =
@@ -192,9 +192,10 @@ const CLIENTS: &[Step] = &[
 
 /// These examples need a proxy on another host.
 const PROXIES: &[Step] = &[
-    Step::example("listeners:", |_, _| is_used_by_resolvers_test("docs/proxies.md", "Listener", "")),
-    Step::example("setLocal(\"192.0.2.1:53\")", |_, _| is_used_by_resolvers_test("docs/proxies.md", "dnsdist", "")),
-    Step::example("frontend dns", |_, _| is_used_by_resolvers_test("docs/proxies.md", "HAProxy", "")),
+    Step::example("setLocal(\"192.0.2.1:53\")", |_, _| {
+        is_used_by_resolvers_test("docs/transports.md", "Behind dnsdist", "")
+    }),
+    Step::example("frontend dns", |_, _| is_used_by_resolvers_test("docs/transports.md", "Behind HAProxy", "")),
 ];
 
 const LOAD: &[Step] = &[
@@ -229,8 +230,10 @@ const PROBES: &[Step] = &[
 ];
 
 const VOTING: &[Step] = &[
-    Step::example("health:", |w, example| w.write_config_with("voter.yaml", example)),
-    Step::command("kubectl --context berlin --namespace signpost get leases,configmaps --selector signpost.dev/health")
+    Step::example("cluster: berlin # the cluster for which this instance votes", |w, example| {
+        w.write_config_with("voter.yaml", example)
+    }),
+    Step::command("kubectl --context berlin --namespace signpost get leases --selector signpost.dev/health")
         .prepare(|w| {
             let config = w.machine().read("voter.yaml").replace("berlin.kubeconfig", "berlin-voter.kubeconfig");
             w.machine().write("voter.yaml", &config);

@@ -66,8 +66,8 @@ pub fn run(items: &[Item]) -> Vec<String> {
 }
 
 fn find_step(item: &Item) -> Option<&'static Step> {
-    let (_, steps) = PAGES.iter().find(|(file, _)| *file == item.file)?;
-    steps.iter().find(|step| step.key == item.key())
+    let mut steps = PAGES.iter().filter(|(file, _)| *file == item.file).flat_map(|(_, steps)| steps.iter());
+    steps.find(|step| step.key == item.key())
 }
 
 /// Returns an error for each step in `pages.rs` that is not on its page.

@@ -1,4 +1,4 @@
-//! Online signing (RFC 4033 to RFC 4035). `answer/signed.rs` writes the records; docs/dnssec.md has the rules.
+//! Online signing (RFC 4033 to RFC 4035). `answer/signed.rs` writes the records; docs/zones.md has the rules.
 //!
 //! Answers depend on place, load and health, so they cannot be signed in advance. But a signature covers only a set of
 //! records, not its order or a lower TTL, and a name has few different sets. [`Signatures`] therefore caches each signature

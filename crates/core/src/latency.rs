@@ -2,7 +2,7 @@
 //!
 //! An instance measures only from its own cluster. It sends the results with its ballots, and a report only counts
 //! for the cluster from which it was read. Readers check each time against the known distances.
-//! `docs/reference/latency.md` has the rules.
+//! `docs/locations.md` has the rules.
 
 mod clusters;
 mod estimate;

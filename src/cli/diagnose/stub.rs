@@ -40,7 +40,7 @@ pub fn check_forwarding(server: SocketAddr, zone: &ZoneData) -> Finding {
                 .to_owned(),
         ),
         (code, _) => Finding::failed(format!(
-            "answers {code}, so it does not forward the zone: see docs/cluster-dns.md"
+            "answers {code}, so it does not forward the zone: see docs/clients.md"
         )),
     }
 }

@@ -91,7 +91,7 @@ fn coredns_as_in_the_readme() {
 #[test]
 #[ignore = "needs other DNS servers: run `make test`"]
 fn unbound_as_in_the_documentation() {
-    let text = documented_block("docs/cluster-dns.md", "unbound", "");
+    let text = documented_block("docs/clients.md", "unbound", "");
     ClusterNode::start().resolves(&DnsServerConfig::Unbound { text: &text }, "127.0.0.1");
 }
 
@@ -106,7 +106,7 @@ fn node_local_dns_cache_as_in_the_documentation() {
     }
     // The add-on has another block with the same addresses for all other names. Its upstream is missing here.
     let rest = format!(".:53 {{\n    errors\n    bind {}\n    forward . 127.0.9.99\n}}\n", local.join(" "));
-    let text = documented_block("docs/cluster-dns.md", "NodeLocal DNSCache", "") + &rest;
+    let text = documented_block("docs/clients.md", "NodeLocal DNSCache", "") + &rest;
     let over_tcp = || {
         let metrics = site.signpost.http_get_in(&site.hub, "/metrics")?;
         let line = |line: &&str| line.starts_with("signpost_queries_total") && line.contains("transport=\"tcp\"");
@@ -129,7 +129,7 @@ fn node_local_dns_cache_as_in_the_documentation() {
 #[test]
 #[ignore = "needs other DNS servers: run `make test`"]
 fn kube_dns_as_in_the_documentation() {
-    let map: Value = serde_saphyr::from_str(&documented_block("docs/cluster-dns.md", "kube-dns", "")).expect("YAML");
+    let map: Value = serde_saphyr::from_str(&documented_block("docs/clients.md", "kube-dns", "")).expect("YAML");
     assert_eq!((&map["kind"], &map["metadata"]["name"]), (&"ConfigMap".into(), &"kube-dns".into()));
     let domains = map["data"]["stubDomains"].as_str().expect("stubDomains");
     let domains: Value = serde_json::from_str(domains).expect("kube-dns reads it as JSON");
@@ -223,7 +223,7 @@ fn assert_needs_exception(
 fn unbound_with_validation_as_in_the_documentation() {
     let site = ClusterNode::start();
     let (_parent, key) = start_signed_parent(&site.node);
-    let stub = documented_block("docs/cluster-dns.md", "unbound", "");
+    let stub = documented_block("docs/clients.md", "unbound", "");
     let exception = documented_block("docs/clients.md", "Zones without a delegation", "unbound, ");
     let config = format!(
         "server:\n  module-config: \"validator iterator\"\n  trust-anchor: \"my-domain.com. DNSKEY {key}\"\n\
@@ -312,7 +312,7 @@ const PROXY_CLIENT: &str = "198.51.100.7";
 
 impl ProxySite {
     fn start() -> ProxySite {
-        let documented = documented_block("docs/proxies.md", "Listener", "");
+        let documented = documented_block("docs/transports.md", "Behind a proxy", "");
         let documented: Value = serde_saphyr::from_str(&documented).expect("YAML");
         let listener = &documented["listeners"][0];
         assert_eq!(listener["addresses"][0], format!("{DOCUMENTED_ADDRESS}:53"));
@@ -381,7 +381,7 @@ impl ProxySite {
 #[test]
 #[ignore = "needs other DNS servers: run `make test`"]
 fn dnsdist_as_in_the_documentation() {
-    let config = documented_block("docs/proxies.md", "dnsdist", "");
+    let config = documented_block("docs/transports.md", "Behind dnsdist", "");
     let arguments = ["--supervised", "--disable-syslog", "--config", "proxy.conf"];
     ProxySite::start().passes_client_addresses(Path::new("dnsdist"), &arguments, &config, &["udp", "tcp"]);
 }
@@ -389,7 +389,7 @@ fn dnsdist_as_in_the_documentation() {
 #[test]
 #[ignore = "needs other DNS servers: run `make test`"]
 fn haproxy_in_front_of_signpost_as_in_the_documentation() {
-    let config = documented_block("docs/proxies.md", "HAProxy", "");
+    let config = documented_block("docs/transports.md", "Behind HAProxy", "");
     let arguments = ["-db", "-f", "proxy.conf"];
     ProxySite::start().passes_client_addresses(&system_program("haproxy"), &arguments, &config, &["tcp"]);
 }

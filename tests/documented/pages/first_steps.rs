@@ -1,4 +1,4 @@
-//! Steps of the README and of `docs/init.md`.
+//! Steps of the README and of the sections on `signpost init` and the shell in `docs/setup.md`.
 
 use signpost_testkit::helper_process::start_backend;
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use signpost_testkit::cluster::testbed_directory;
 use signpost_testkit::repository;
 
-use super::{Step, use_coredns};
+use super::{Step, is_used_by_resolvers_test, use_coredns};
 use crate::walkthrough::contains;
 
 const QUIC_QUERY: &str =
@@ -14,6 +14,10 @@ const QUIC_QUERY: &str =
 
 pub const STEPS: &[Step] = &[
     Step::example("listeners:", |w, example| {
+        // The listener behind a proxy has the same first line.
+        if example.contains("proxyProtocol") {
+            return is_used_by_resolvers_test("docs/transports.md", "Behind a proxy", "");
+        }
         w.write_config_with("transports.yaml", example)?;
         w.serve("signpost serve --config transports.yaml")
     }),

@@ -1,4 +1,4 @@
-//! Steps of `docs/xdp.md`. The page follows the one that starts Signpost with systemd.
+//! Steps of `docs/xdp.md`. They need the server that `docs/operations.md` has started with systemd.
 
 use signpost_testkit::dig::Dig;
 use signpost_testkit::namespace::NetworkNamespace;
