@@ -103,6 +103,19 @@ fn a_directive_ends_by_the_wall_clock() {
 }
 
 #[test]
+fn force_up_keeps_an_address_that_is_down_until_the_directive_is_deleted() {
+    let (mut control, answer) = synced();
+    control.send(Event::WallClock(Timestamp::UNIX_EPOCH));
+    control.assume_health(B.into(), crate::model::Health::Down);
+    let up = Directive { service: None, action: DirectiveAction::ForceUp, from: None, until: None, reason: "".into() };
+    let key = ObjectKey { namespace: "signpost".into(), name: "up".into() };
+    control.apply_all(1, Update::Apply(Object::Directive(key.clone(), up)));
+    assert_eq!(answer(), [A, B]);
+    control.apply_all(1, Update::Delete(ObjectKind::Directive, key));
+    assert_eq!(answer(), [A]);
+}
+
+#[test]
 fn many_short_updates_are_compiled_in_several_turns() {
     let (mut control, _) = synced();
     let before = control.publisher.name_count();
