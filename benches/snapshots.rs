@@ -11,7 +11,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use signpost::snapshot::{self, ClusterSnapshot, SnapshotDraft};
+use signpost::files::snapshot::{self, ClusterSnapshot, SnapshotDraft};
 use signpost_core::index::{Index, ObjectKind, SlicePolicy};
 use signpost_core::model::{ClusterId, Moment};
 use signpost_testkit::bench::large_federation::LargeFederation;

@@ -5,13 +5,12 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`files`] | watches files, and replaces them atomically |
+//! | [`files`] | watches files, replaces them atomically, and stores snapshots of the clusters |
 //! | [`mailbox`] | passes accumulated changes to a slower task |
 //! | [`pacing`] | yields the processor core during long-running work |
 //! | [`config`] | parses and validates the configuration |
 //! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
 //! | [`diagnose`] | checks the connections to the clusters and the permissions in them |
-//! | [`snapshot`] | saves cluster data on disk, for a start while an API server is down |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
@@ -48,5 +47,4 @@ pub mod publish;
 pub mod query_log;
 pub mod report;
 pub mod setup;
-pub mod snapshot;
 pub mod source;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use signpost_core::model::Label;
 use signpost_core::settings::Config;
 
-use crate::snapshot;
+use crate::files::snapshot;
 
 /// UIDs of the namespaces `kube-system`, by the name of their cluster.
 pub struct KnownUids(BTreeMap<String, KnownUid>);

@@ -29,8 +29,8 @@ use self::status::PublishedCluster;
 use super::ballot_writer::instance_name;
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use super::wait_until;
+use crate::files::snapshot::{self, ClusterSnapshot};
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
-use crate::snapshot::{self, ClusterSnapshot};
 use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceMessage};
 

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::files::snapshot::{self, SnapshotDraft, SnapshotHeader};
 use crate::report::{Inspector, InspectorClient};
-use crate::snapshot::{self, SnapshotDraft, SnapshotHeader};
 
 /// Minimum time between two snapshots of one cluster.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);

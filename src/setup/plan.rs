@@ -319,7 +319,7 @@ impl Plan {
                     ));
                 }
             }
-            let snapshot = crate::snapshot::path(&plan.paths.state, &known.choice.name);
+            let snapshot = crate::files::snapshot::path(&plan.paths.state, &known.choice.name);
             plan.last_files.extend([snapshot, file].into_iter().filter_map(FileChange::deletion));
             removed.push(known.clone());
         }

@@ -1,7 +1,6 @@
 //! Status of one cluster's source: counters for the metrics, and the point up to which its API server's data
 //! is known.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,6 +14,7 @@ use signpost_kube::{ApiClient, ApiConnection, Expiry, ReflectorActivity};
 use strum::VariantArray;
 
 use super::conditions::Conditions;
+use crate::files::snapshot::SyncPoint;
 
 /// Status of the source that reads one cluster. The module `index` decides whether the cluster has synced.
 #[derive(Debug)]
@@ -35,15 +35,6 @@ pub struct SourceStatus {
     restored: Mutex<Option<SyncPoint>>,
     /// Ends of the credentials for the API server, the earliest first.
     expiries: Mutex<Vec<Expiry>>,
-}
-
-/// UID of a cluster and the latest resourceVersions received from it, from which watches can resume.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SyncPoint {
-    /// UID of the namespace `kube-system`, which identifies the cluster.
-    pub cluster_uid: Option<String>,
-    /// Latest resourceVersion of each kind and watched namespace.
-    pub resource_versions: BTreeMap<(ObjectKind, Option<Label>), String>,
 }
 
 impl SourceStatus {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use signpost::snapshot::{self, SnapshotDraft};
+use signpost::files::snapshot::{self, SnapshotDraft};
 use signpost_core::model::Label;
 use signpost_testkit::dig::Dig;
 use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi};

@@ -21,7 +21,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("quinn::", &["net/encrypted/quic.rs"]),
     ("hyper::", &["daemon/prober/"]),
     ("tokio_rustls", &["daemon/prober/", "net/encrypted"]),
-    ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "snapshot.rs"]),
+    ("ring::", &["admin/page.rs", "config/keys.rs", "cli/directive.rs", "files/snapshot.rs"]),
     ("base64::", &["acme/", "admin/page.rs", "config/", "net/encrypted/https.rs", "setup/", "source/access.rs"]),
     ("notify::", &["files/watch.rs"]),
     ("sd_notify", &["daemon", "net/activation.rs"]),

@@ -23,6 +23,7 @@
 //! requires a new `format`. A snapshot is written to a temporary file that then replaces the old one, so a
 //! complete file always exists.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, IntoInnerError, Write};
 use std::path::{Path, PathBuf};
@@ -44,7 +45,6 @@ use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
 
 use crate::files::atomic::{self, FileReplacement};
-use crate::source::status::SyncPoint;
 
 /// Format of the snapshots that this version writes, and the only one that it reads.
 pub const FORMAT: u32 = 1;
@@ -71,6 +71,15 @@ struct KindVersion {
     kind: String,
     namespace: Option<Label>,
     resource_version: String,
+}
+
+/// UID of a cluster and the latest resourceVersions received from it, from which watches can resume.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SyncPoint {
+    /// UID of the namespace `kube-system`, which identifies the cluster.
+    pub cluster_uid: Option<String>,
+    /// Latest resourceVersion of each kind and watched namespace.
+    pub resource_versions: BTreeMap<(ObjectKind, Option<Label>), String>,
 }
 
 /// Content of a snapshot.
