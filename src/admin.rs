@@ -1,7 +1,9 @@
 //! HTTP server for operators and kubelets: status page, metrics, health checks, and explanations of answers.
 
+pub mod client;
 mod control_plane;
 mod page;
+pub mod reload;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

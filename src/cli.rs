@@ -1,15 +1,12 @@
 //! Command line interface.
 
-mod check;
-mod diagnose;
-mod directive;
+mod directives;
 mod dump;
 mod explain;
 mod federate;
+mod findings;
 mod init;
 mod keys;
-mod known_uids;
-mod reload;
 mod server;
 mod signals;
 mod status;
@@ -21,15 +18,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use directive::{DirectiveCommand, DirectiveOptions, DirectiveTarget};
+use directives::DirectiveArgs;
 use ipnet::IpNet;
 use serde::Serialize;
 use server::ServerArgs;
-use tokio::runtime::Runtime;
 use tracing_subscriber::EnvFilter;
 
+use crate::admin::reload;
 use crate::config::{ConfigOrigin, DEFAULT_FILE, parse_path};
 use crate::daemon;
+use crate::diagnose::{self, check};
+use crate::directives::{DirectiveCommand, DirectiveOptions};
 use crate::report::dump::DumpRequest;
 use crate::report::explain::ExplainRequest;
 use crate::setup::Selection;
@@ -193,7 +192,7 @@ enum Command {
     /// during a gradual one, answers have a TTL of 5 s.
     Drain {
         #[command(flatten)]
-        target: DirectiveTarget,
+        target: DirectiveArgs,
         #[command(flatten)]
         options: DirectiveOptions,
         /// Move the traffic away gradually during this time, such as 30m.
@@ -203,12 +202,12 @@ enum Command {
     /// Delete the directive that `drain` or `force-up` wrote.
     Undrain {
         #[command(flatten)]
-        target: DirectiveTarget,
+        target: DirectiveArgs,
     },
     /// Treat endpoints as up, regardless of probes and votes.
     ForceUp {
         #[command(flatten)]
-        target: DirectiveTarget,
+        target: DirectiveArgs,
         #[command(flatten)]
         options: DirectiveOptions,
     },
@@ -357,7 +356,7 @@ fn run(command: Command) -> Result<ExitCode, String> {
         Command::Reload { server, output } => output.text(&reload::run(&server.server()?)?),
         Command::Diagnose { config, stub, output } => {
             handle_signals(None)?;
-            return Ok(diagnose::run(&config.path()?, &stub, output.format));
+            return Ok(findings::run(&config.path()?, &stub, output.format));
         }
         Command::Status { server, output, watch } => return Ok(status::run(&server.server()?, output.format, watch)),
         Command::Dump { zone, server, client: ClientArgs { client, cluster, subnet }, offline, output } => {
@@ -395,8 +394,8 @@ fn run_logged<E: Display>(logging: &LogArgs, command: impl FnOnce() -> Result<()
     command().map(|()| ExitCode::SUCCESS).map_err(|error| error.to_string())
 }
 
-fn run_directive(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
-    handle_signals(None).and_then(|()| directive::run(target, command))
+fn run_directive(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, String> {
+    handle_signals(None).and_then(|()| directives::run(target, command))
 }
 
 /// Makes termination signals also kill running credential plugins, and print `advice`. Commands that may start a plugin call
@@ -407,12 +406,6 @@ fn handle_signals(advice: Option<&'static str>) -> Result<(), String> {
 
 fn to_json(report: &impl Serialize) -> Result<String, String> {
     serde_json::to_string_pretty(report).map(|text| text + "\n").map_err(|error| error.to_string())
-}
-
-/// Creates a runtime on which a command waits for its requests.
-fn runtime() -> Result<Runtime, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
 }
 
 /// Prints the error on standard error, with the program's name on each line.

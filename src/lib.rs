@@ -10,7 +10,6 @@
 //! | [`pacing`] | yields the processor core during long-running work |
 //! | [`config`] | parses and validates the configuration |
 //! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
-//! | [`diagnose`] | checks the connections to the clusters and the permissions in them |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
@@ -20,8 +19,10 @@
 //! | [`publish`] | writes the names as DNSEndpoint objects for ExternalDNS (`signpost publish`) |
 //! | [`daemon`] | starts, reloads and stops the server, and drives the state machine of the core |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
-//! | [`setup`] | creates the accounts and files for a first configuration (`signpost init`) |
-//! | [`cli`] | implements the commands |
+//! | [`diagnose`] | checks the configuration, the clusters, the running server and the delegation |
+//! | [`setup`] | creates the accounts and files for a first configuration (`signpost init`), and replaces DNSSEC keys |
+//! | [`directives`] | writes and deletes directives such as drains, and confirms their effect |
+//! | [`cli`] | parses the arguments of the commands, and prints their results |
 //!
 //! # Invariants
 //!
@@ -37,6 +38,7 @@ pub mod cli;
 pub mod config;
 pub mod daemon;
 pub mod diagnose;
+pub mod directives;
 pub mod federate;
 pub mod files;
 pub mod mailbox;

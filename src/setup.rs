@@ -22,6 +22,7 @@ mod files;
 mod next_steps;
 mod plan;
 mod record;
+pub mod rollover;
 mod selection;
 mod survey;
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use signpost_core::model::parse_duration;
 
-use super::{ConfigFile, handle_signals, runtime};
+use super::{ConfigFile, handle_signals};
 use crate::config::{DEFAULT_FILE, parse_path};
 use crate::setup::{self, Account, Cluster, ContextChoice, Plan, Selection};
+use crate::source::access::runtime;
 
 #[derive(Debug, Args)]
 pub struct InitArgs {

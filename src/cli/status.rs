@@ -4,8 +4,8 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::server::Server;
 use super::{OutputFormat, print_result};
+use crate::admin::client::Server;
 use crate::report::status::ServerStatus;
 
 /// Time between two refreshes with `--watch`.

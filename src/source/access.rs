@@ -141,6 +141,12 @@ fn digest_context(kubeconfig: &Kubeconfig, context: Option<&str>) -> Option<u64>
     Some(hasher.finish())
 }
 
+/// Creates a runtime on which a command waits for its requests.
+pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

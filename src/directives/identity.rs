@@ -9,8 +9,8 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
 use super::store;
-use crate::cli::known_uids::{KnownUid, KnownUids};
 use crate::config::{config_option, parse_path, shell_word};
+use crate::diagnose::known_uids::{KnownUid, KnownUids};
 use crate::setup::own_credentials;
 use crate::source::access::{KubeContext, open};
 

@@ -10,7 +10,7 @@ use signpost_core::model::FederatedKey;
 use signpost_core::settings::{ClusterConfig, Config};
 
 use super::target::nearest_names;
-use crate::cli::server::Server;
+use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;

@@ -1,132 +1,77 @@
 //! `signpost diagnose`: checks the environment of an instance. Each finding about a problem suggests a fix.
 
-pub mod dnssec;
-mod encrypted;
-mod lookup;
-mod provider;
-mod stub;
-mod xdp;
-
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
-use std::process::ExitCode;
-use std::time::Duration;
 
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, RecordType};
-use ipnet::IpNet;
-use serde_json::json;
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RecordType;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{Label, View, ViewRule, count_of};
 use signpost_core::settings::{ClusterConfig, Config, Schema};
-use signpost_core::wire::{LOCAL_PROXY_HEADER, rtype};
+use signpost_core::wire::rtype;
 use signpost_core::zonefile::ZoneData;
 
+use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
-use super::server::Server;
-use super::{EXIT_FAILURE, OutputFormat, print_result, runtime, to_json};
+use super::query::{DNS_PORT, query_tcp, query_udp, serial, system_resolver};
+use super::{Finding, FindingSink, dnssec, encrypted, provider, stub, xdp};
+use crate::admin::client::Server;
 use crate::config::config_option;
 use crate::daemon::LoadedConfig;
-use crate::diagnose::{Finding, FindingLevel, diagnose_cluster, diagnose_voters};
 use crate::files::atomic::{self, FileReplacement};
 use crate::report::describe_address;
 use crate::report::directives::ClusterDirectives;
 use crate::report::status::{HealthSummary, ServerStatus, SyncState};
+use crate::source::access::runtime;
 use crate::source::dispatch;
 use crate::source::secrets::{LABEL, SecretError, list_once as list_secrets};
 
-/// Time limit for one query over one transport.
-const TIMEOUT: Duration = Duration::from_secs(2);
-const DNS_PORT: u16 = 53;
-
-/// Printer of findings. As text, it shows each finding immediately, because some checks take seconds.
-struct FindingPrinter {
-    output: OutputFormat,
-    /// Findings so far, each with its subject.
-    findings: Vec<(String, Finding)>,
-}
-
-impl FindingPrinter {
-    fn print(&mut self, subject: &str, finding: &Finding) {
-        let level = match finding.level {
-            FindingLevel::Passed => "passed",
-            FindingLevel::Warned => "WARNED",
-            FindingLevel::Failed => "FAILED",
-        };
-        if let OutputFormat::Table = self.output {
-            // The reader may have closed the pipe. The exit code still counts.
-            let _ = writeln!(io::stdout(), "{level}  {subject}: {}", finding.text);
-        }
-        self.findings.push((subject.to_owned(), finding.clone()));
-    }
-
-    /// Prints the numbers of findings, and in JSON also the findings themselves.
-    fn finish(self) -> ExitCode {
-        let count = |level| self.findings.iter().filter(|(_, finding)| finding.level == level).count();
-        let [passed, warned, failed] = [FindingLevel::Passed, FindingLevel::Warned, FindingLevel::Failed].map(count);
-        let entry = |(subject, finding): &(_, Finding)| json!({"level": finding.level, "subject": subject, "text": finding.text});
-        let findings: Vec<_> = self.findings.iter().map(entry).collect();
-        let code = print_result(match self.output {
-            OutputFormat::Table => Ok(format!("{passed} passed, {warned} warned, {failed} failed\n")),
-            OutputFormat::Json => {
-                to_json(&json!({"passed": passed, "warned": warned, "failed": failed, "findings": findings}))
-            }
-        });
-        if failed == 0 { code } else { ExitCode::from(EXIT_FAILURE) }
-    }
-}
-
-pub use lookup::find_name_servers;
-pub use stub::parse_address as parse_stub;
-
 /// Runs all checks. `stubs` are DNS servers inside clusters that must forward the zones to Signpost.
-pub fn run(path: &Path, stubs: &[SocketAddr], output: OutputFormat) -> ExitCode {
-    let mut printer = FindingPrinter { output, findings: Vec::new() };
+pub fn run(path: &Path, stubs: &[SocketAddr], report: &mut FindingSink<'_>) {
     match LoadedConfig::load(path) {
         Err(error) => {
             // Each line is one problem, and begins with its file.
             for problem in error.to_string().lines() {
-                printer.print("configuration", &Finding::failed(problem));
+                report("configuration", &Finding::failed(problem));
             }
         }
         Ok(mut loaded) => {
             let text = format!("{} and its zone files are valid", path.display());
-            printer.print("configuration", &Finding::passed(text));
+            report("configuration", &Finding::passed(text));
             if let Some(error) = loaded.location_files.take_unusable_file() {
-                printer.print("location", &Finding::warned(error.to_string()));
+                report("location", &Finding::warned(error.to_string()));
             }
             for warning in loaded.location_files.errors.iter().filter(|error| error.is_warning()) {
-                printer.print("location", &Finding::warned(warning.to_string()));
+                report("location", &Finding::warned(warning.to_string()));
             }
-            check_environment(&loaded, &mut printer);
+            check_environment(&loaded, report);
             for (server, zone) in stubs.iter().flat_map(|server| loaded.zones.iter().map(move |zone| (server, zone))) {
-                printer.print(&format!("stub {server}, zone {}", zone.apex), &stub::check_forwarding(*server, zone));
+                report(&format!("stub {server}, zone {}", zone.apex), &stub::check_forwarding(*server, zone));
             }
         }
     }
-    printer.finish()
 }
 
-fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
+fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
     let LoadedConfig { config, zones, .. } = loaded;
     let mut config = if config.publish.is_some() { (**config).clone().for_publishing() } else { (**config).clone() };
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
-        printer.print("zone file", &Finding::warned(warning.to_string()));
+        report("zone file", &Finding::warned(warning.to_string()));
     }
     for warning in config.listener_warnings().into_iter().chain(loaded.certificates.warnings()) {
-        printer.print("listener", &Finding::warned(warning));
+        report("listener", &Finding::warned(warning));
     }
     for (interface, finding) in xdp::check_interfaces(&config.listeners) {
-        printer.print(&format!("XDP on {interface}"), &finding);
+        report(&format!("XDP on {interface}"), &finding);
     }
-    printer.print("state", &check_state_directory(&config));
-    check_cluster_secrets(&mut config, printer);
+    report("state", &check_state_directory(&config));
+    check_cluster_secrets(&mut config, report);
     let config = &config;
     let mut warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
-    check_clusters(config, printer);
-    diagnose_voters(config).iter().for_each(|finding| printer.print("voters", finding));
+    check_clusters(config, report);
+    diagnose_voters(config).iter().for_each(|finding| report("voters", finding));
     let server = Server::of(config);
     match server.json::<ServerStatus>("/status", ()) {
         Ok(status) => {
@@ -136,24 +81,24 @@ fn check_environment(loaded: &LoadedConfig, printer: &mut FindingPrinter) {
                     warnings.push(warning.clone());
                 }
             }
-            check_server(&status).iter().for_each(|finding| printer.print("server", finding));
-            check_listeners(config, printer);
+            check_server(&status).iter().for_each(|finding| report("server", finding));
+            check_listeners(config, report);
         }
-        Err(error) => printer.print("server", &Finding::warned(format!("not running: {error}"))),
+        Err(error) => report("server", &Finding::warned(format!("not running: {error}"))),
     }
     let resolver = config.resolvers.first().copied().or_else(system_resolver);
     if let Some(publish) = &config.publish {
-        return provider::check(config, publish, resolver, printer);
+        return provider::check(config, publish, resolver, report);
     }
     for warning in warnings {
-        printer.print("location", &Finding::warned(warning));
+        report("location", &Finding::warned(warning));
     }
     for (zone, data) in config.zones.iter().zip(zones.iter()).filter(|(zone, _)| zone.schema != Schema::Mcs) {
         let subject = format!("zone {}", zone.name);
-        check_name_servers(data).iter().for_each(|finding| printer.print(&subject, finding));
-        printer.print(&subject, &check_delegation(resolver, data));
+        check_name_servers(data).iter().for_each(|finding| report(&subject, finding));
+        report(&subject, &check_delegation(resolver, data));
         let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
-        dnssec::check(zone, servers.collect(), resolver).iter().for_each(|finding| printer.print(&subject, finding));
+        dnssec::check(zone, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
     }
 }
 
@@ -176,7 +121,7 @@ fn check_state_directory(config: &Config) -> Finding {
     }
 }
 
-fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
+fn check_clusters(config: &Config, report: &mut FindingSink<'_>) {
     // The response has the UIDs of all clusters, whichever one is requested.
     let of_server = Server::of(config).json("/directives", [("cluster", "")]);
     let of_server: ClusterDirectives = of_server.unwrap_or_default();
@@ -185,7 +130,7 @@ fn check_clusters(config: &Config, printer: &mut FindingPrinter) {
     for cluster in &config.clusters {
         let subject = format!("cluster {}", cluster.name);
         let findings = check_cluster(cluster, config, |uid| check_uid(&cluster.name, uid, &known, &mut owners));
-        findings.iter().for_each(|finding| printer.print(&subject, finding));
+        findings.iter().for_each(|finding| report(&subject, finding));
     }
 }
 
@@ -227,11 +172,11 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnc
 }
 
 /// Checks the Secrets that register clusters, and adds their clusters to `config` for the following checks.
-fn check_cluster_secrets(config: &mut Config, printer: &mut FindingPrinter) {
+fn check_cluster_secrets(config: &mut Config, report: &mut FindingSink<'_>) {
     let Some(cluster_secrets) = config.cluster_secrets.clone() else { return };
     let secrets = match runtime() {
         Ok(runtime) => runtime.block_on(list_secrets(&cluster_secrets)),
-        Err(error) => return printer.print("clusterSecrets", &Finding::failed(error)),
+        Err(error) => return report("clusterSecrets", &Finding::failed(error)),
     };
     let secrets = match secrets {
         Ok(secrets) => secrets,
@@ -241,21 +186,21 @@ fn check_cluster_secrets(config: &mut Config, printer: &mut FindingPrinter) {
                  permissions in config/rbac/registration",
                 cluster_secrets.namespace
             );
-            return printer.print("clusterSecrets", &Finding::failed(text));
+            return report("clusterSecrets", &Finding::failed(text));
         }
     };
     let count = count_of(secrets.len(), "Secret");
     let text = format!("{count} with the label {LABEL} in {}", cluster_secrets.namespace);
-    printer.print("clusterSecrets", &Finding::passed(text));
+    report("clusterSecrets", &Finding::passed(text));
     let mut registrations = BTreeMap::new();
     for (name, secret) in secrets {
         match secret {
             Ok((name, registration)) => drop(registrations.insert(name, registration)),
-            Err(error) => printer.print(&format!("Secret {name}"), &Finding::failed(error.to_string())),
+            Err(error) => report(&format!("Secret {name}"), &Finding::failed(error.to_string())),
         }
     }
     for (name, error) in config.set_registered(&registrations) {
-        printer.print(&format!("Secret {name}"), &Finding::failed(SecretError::from(error).to_string()));
+        report(&format!("Secret {name}"), &Finding::failed(SecretError::from(error).to_string()));
     }
 }
 
@@ -293,12 +238,12 @@ fn check_server(status: &ServerStatus) -> Vec<Finding> {
 }
 
 /// Queries each listener for each zone, over UDP and TCP. Encrypted listeners are only contacted.
-fn check_listeners(config: &Config, printer: &mut FindingPrinter) {
+fn check_listeners(config: &Config, report: &mut FindingSink<'_>) {
     for listener in &config.listeners {
         let address = local_address(listener.address);
         if listener.tls.is_some() {
             let finding = encrypted::check_listener(address, listener.protocol());
-            printer.print(&format!("listener {}", describe_address(listener)), &finding);
+            report(&format!("listener {}", describe_address(listener)), &finding);
             continue;
         }
         let internal = matches!(listener.policy.view, ViewRule::Fixed(View::Internal(_)));
@@ -309,9 +254,9 @@ fn check_listeners(config: &Config, printer: &mut FindingPrinter) {
             }
             let (subject, name) = (format!("listener {}", listener.address), zone.name.to_string());
             let udp = query_udp(address, &listener.proxies, &name, RecordType::SOA);
-            printer.print(&subject, &describe_answer(&name, "UDP", udp));
+            report(&subject, &describe_answer(&name, "UDP", udp));
             let tcp = query_tcp(address, &listener.proxies, &name, RecordType::SOA);
-            printer.print(&subject, &describe_answer(&name, "TCP", tcp));
+            report(&subject, &describe_answer(&name, "TCP", tcp));
         }
     }
 }
@@ -373,13 +318,6 @@ fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
     name_server_addresses(zone).map(check).collect()
 }
 
-fn serial(message: &Message) -> Option<u32> {
-    message.answers.iter().find_map(|record| match &record.data {
-        RData::SOA(soa) => Some(soa.serial),
-        _ => None,
-    })
-}
-
 /// Compares the name servers that a resolver finds with those in the zone file.
 fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
     let Some(resolver) = resolver else {
@@ -415,60 +353,4 @@ fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
 fn ns_records(message: &Message) -> BTreeSet<String> {
     let records = message.answers.iter().filter(|record| record.record_type() == RecordType::NS);
     records.map(|record| record.data.to_string().to_lowercase()).collect()
-}
-
-/// Returns the system's first resolver.
-pub fn system_resolver() -> Option<SocketAddr> {
-    let (config, _) = hickory_resolver::system_conf::read_system_conf().ok()?;
-    config.name_servers().first().map(|server| SocketAddr::new(server.ip, DNS_PORT))
-}
-
-fn encode_query(name: &str, rtype: RecordType) -> io::Result<Vec<u8>> {
-    let name = Name::from_ascii(name).map_err(io::Error::other)?;
-    let mut message = Message::new(std::process::id() as u16, MessageType::Query, OpCode::Query);
-    message.metadata.recursion_desired = true;
-    message.add_query(Query::query(name, rtype));
-    message.to_vec().map_err(io::Error::other)
-}
-
-/// Returns the PROXY protocol header for a query sent from `own`. It is empty unless `own` is in the listener's `proxies`.
-fn proxy_header(own: SocketAddr, proxies: &[IpNet]) -> &'static [u8] {
-    if proxies.iter().any(|proxy| proxy.contains(&own.ip())) { &LOCAL_PROXY_HEADER } else { &[] }
-}
-
-fn query_udp(server: SocketAddr, proxies: &[IpNet], name: &str, rtype: RecordType) -> io::Result<Message> {
-    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
-    socket.connect(server)?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
-    let query = encode_query(name, rtype)?;
-    let datagram = [proxy_header(socket.local_addr()?, proxies), &query].concat();
-    let mut answer = vec![0; 4096];
-    // Try twice, because a datagram may get lost.
-    for _ in 0..2 {
-        socket.send(&datagram)?;
-        match socket.recv(&mut answer) {
-            Ok(length) if answer[..2] == query[..2] => {
-                return Message::from_vec(&answer[..length]).map_err(io::Error::other);
-            }
-            Ok(_) => {}
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"))
-}
-
-fn query_tcp(server: SocketAddr, proxies: &[IpNet], name: &str, rtype: RecordType) -> io::Result<Message> {
-    let mut stream = TcpStream::connect_timeout(&server, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    let query = encode_query(name, rtype)?;
-    let length = u16::try_from(query.len()).map_err(io::Error::other)?.to_be_bytes();
-    stream.write_all(&[proxy_header(stream.local_addr()?, proxies), &length, &query].concat())?;
-    let mut length = [0; 2];
-    stream.read_exact(&mut length)?;
-    let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-    stream.read_exact(&mut answer)?;
-    Message::from_vec(&answer).map_err(io::Error::other)
 }

@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 use signpost_core::settings::Listener;
 
-use crate::diagnose::Finding;
+use super::Finding;
 use signpost_xdp::interface::{DriverFeatures, Interface, driver_name};
 use signpost_xdp::socket::LOCKED_MEMORY;
 use signpost_xdp::{XdpError, missing_capabilities};

@@ -6,7 +6,7 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Record, RecordType};
 use signpost_core::names::Name;
 
-use super::{DNS_PORT, query_tcp, query_udp};
+use super::query::{DNS_PORT, query_tcp, query_udp};
 
 /// Returns one address of each name server of the first of `names` that is a zone. IPv4 is preferred, because most machines
 /// have a route for it.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 
-use super::server::Server;
+use crate::admin::client::Server;
 use crate::report::reloads::{ProcessIdentity, ReloadStatus};
 
 /// Time limit for a reload. The table of a million services takes some seconds.

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 
 use signpost_core::settings::Protocol;
 
-use super::TIMEOUT;
-use crate::diagnose::Finding;
+use super::Finding;
+use super::query::TIMEOUT;
 
 /// Start of a QUIC packet with a reserved version, to which a server replies with its versions (RFC 9000 section 6).
 const RESERVED_VERSION: &[u8] = b"\xc0\x1a\x2a\x3a\x4a\x08signpost\x08diagnose";

@@ -12,37 +12,15 @@ use std::time::Duration;
 
 use clap::Args;
 use confirmation::Confirmation;
-use identity::ClusterAccess;
+pub use identity::ClusterAccess;
 use jiff::{SignedDuration, Timestamp};
 use signpost_core::model::{FederatedKey, HostName, Label, ServiceKey, parse_duration};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
 use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
-use super::known_uids::KnownUids;
-use super::{ConfigFile, Output, OutputFormat, to_json};
-use crate::config::{config_option, shell_word};
+use crate::diagnose::known_uids::KnownUids;
 use crate::source::directive::{self, DirectiveData};
-
-#[derive(Debug, Args)]
-pub struct DirectiveTarget {
-    /// Cluster, or one service or host name of it.
-    #[arg(value_name = "CLUSTER[/NAMESPACE/SERVICE|/HOST]")]
-    target: String,
-    #[command(flatten)]
-    config: ConfigFile,
-    #[command(flatten)]
-    access: ClusterAccess,
-    /// Time to wait until the running server has changed its answers.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
-    timeout: Duration,
-    /// Do not require a running server: check neither whether the target exists, nor whether the answers have changed.
-    /// The identity of the cluster is still verified.
-    #[arg(long)]
-    no_wait: bool,
-    #[command(flatten)]
-    output: Output,
-}
 
 #[derive(Debug, Args)]
 pub struct DirectiveOptions {
@@ -66,48 +44,31 @@ pub enum DirectiveCommand {
 }
 
 /// Maximum length of an object's name. Kubernetes allows 253 octets, but the name of a temporary manifest file adds up to
-/// 26, and must not exceed 255.
+/// 29, and must not exceed 255.
 const MAX_OBJECT_NAME: usize = 220;
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 5m".to_owned())
-}
-
-/// Writes or deletes a directive (operator's override, such as a drain). Returns the output for the user.
-pub fn run(target: DirectiveTarget, command: DirectiveCommand) -> Result<String, String> {
-    let config = crate::config::load(&target.config.path()?).map_err(|errors| errors.to_string())?;
-    let (cluster, service) = find(&config, &target.target, target.access.is_given())?;
+/// Writes or deletes the directive of `target`, and waits up to `wait` for the running server; `None` needs no server.
+/// Returns the written directive, and its state as text.
+pub fn apply(
+    config: &Config,
+    target: &str,
+    command: &DirectiveCommand,
+    access: &ClusterAccess,
+    wait: Option<Duration>,
+) -> Result<(Option<DirectiveData>, String), String> {
+    let (cluster, service) = find(config, target, access.is_given())?;
     let name = object_name(service.as_ref());
-    let data = data(&command, service.as_ref(), Timestamp::now())?;
-    let confirmation = Confirmation { config: &config, cluster: &cluster, service: service.as_ref() };
-    let state = execute(&target, &confirmation, &name, data.as_ref());
-    let state = state.map_err(|error| format!("{}: {error}", target.target))?;
-    let undo = data.is_some().then(|| undo_command(&target, &config));
-    if let OutputFormat::Json = target.output.format {
-        return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
-    }
-    let Some((data, undo)) = data.zip(undo) else {
-        return Ok(format!("{}: directive deleted ({state})\n", target.target));
-    };
-    let mut text = format!("{}: {} from {}", target.target, data["action"], data["from"]);
-    for key in ["over", "until"] {
-        if let Some(value) = data.get(key) {
-            text += &format!(" {key} {value}");
-        }
-    }
-    Ok(text + &format!(" ({state}); to undo: {undo}\n"))
-}
-
-/// Returns the command that deletes the directive again. It repeats all options that it needs, so that it can be pasted.
-fn undo_command(target: &DirectiveTarget, config: &Config) -> String {
-    let no_wait = if target.no_wait { " --no-wait" } else { "" };
-    let (config, access) = (config_option(&config.path), target.access.options());
-    format!("signpost undrain {}{config}{access}{no_wait}", shell_word(&target.target))
+    let data = data(command, service.as_ref(), Timestamp::now())?;
+    let confirmation = Confirmation { config, cluster: &cluster, service: service.as_ref() };
+    let state =
+        execute(access, wait, &confirmation, &name, data.as_ref()).map_err(|error| format!("{target}: {error}"))?;
+    Ok((data, state))
 }
 
 /// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
 fn execute(
-    target: &DirectiveTarget,
+    access: &ClusterAccess,
+    wait: Option<Duration>,
     confirmation: &Confirmation<'_>,
     name: &str,
     data: Option<&DirectiveData>,
@@ -115,7 +76,7 @@ fn execute(
     let Confirmation { config, cluster, service } = *confirmation;
     // Validate the directive with the parser of the instances that will read it.
     let directive = data.map(directive::read).transpose().map_err(|problem| problem.to_string())?;
-    let (known, uids) = if target.no_wait {
+    let (known, uids) = if wait.is_none() {
         // A server that happens to run is still the best source for the identity of the cluster.
         (None, confirmation.ask().map(|known| known.uids).unwrap_or_default())
     } else {
@@ -128,7 +89,7 @@ fn execute(
         (Some(known), uids)
     };
     let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
-    let store = DirectiveStore::open(config, cluster, &target.access, &KnownUids::collect(config, names, uids))?;
+    let store = DirectiveStore::open(config, cluster, access, &KnownUids::collect(config, names, uids))?;
     match data {
         Some(data) => {
             match service.zip(known.and_then(|known| known.service)) {
@@ -144,10 +105,8 @@ fn execute(
             }
         }
     }
-    if target.no_wait {
-        return Ok("not confirmed".to_owned());
-    }
-    confirmation.wait(name, data, target.timeout)
+    let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
+    confirmation.wait(name, data, timeout)
 }
 
 /// Returns an error if an operator's override would do nothing, such as a drain of a cluster that exports no Services.

@@ -13,7 +13,7 @@ use signpost_kube::{ApiClient, ApiError, Collection};
 use tokio::runtime::Runtime;
 
 use super::identity::{ClusterAccess, verify};
-use crate::cli::known_uids::KnownUids;
+use crate::diagnose::known_uids::KnownUids;
 use crate::files::atomic;
 use crate::source::directive::{self, DirectiveData};
 use crate::source::kube::collection;
@@ -43,7 +43,7 @@ impl DirectiveStore {
             return Ok(DirectiveStore::Manifests(directory.to_owned()));
         }
         let namespace = namespace(cluster)?.clone();
-        let runtime = crate::cli::runtime()?;
+        let runtime = crate::source::access::runtime()?;
         let api = Box::new(runtime.block_on(verify(config, cluster, access, known))?);
         Ok(DirectiveStore::ApiServer { runtime, api, namespace })
     }

@@ -9,6 +9,7 @@ use signpost_core::settings::{ClusterConfig, Config, ExportRule, QuorumConfig};
 use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject, ErrorReason, Timing};
 use tokio::time::Instant;
 
+use super::Finding;
 use crate::source::access::{self, KubeContext};
 use crate::source::convert::CLUSTER_ANNOTATION;
 use crate::source::kube::collection;
@@ -20,36 +21,6 @@ const MAX_CLOCK_DIFFERENCE: f64 = 5.0;
 const MAX_LEASES: u32 = 50;
 /// Age above which a ballot Lease is ignored. Stopped or reconfigured instances leave their old Leases behind.
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
-
-/// Outcome of a connectivity or permission check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum FindingLevel {
-    Passed,
-    Warned,
-    Failed,
-}
-
-/// Result of a check with an explanation, and the remedy if it did not pass.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub level: FindingLevel,
-    pub text: String,
-}
-
-impl Finding {
-    pub fn passed(text: impl Into<String>) -> Finding {
-        Finding { level: FindingLevel::Passed, text: text.into() }
-    }
-
-    pub fn warned(text: impl Into<String>) -> Finding {
-        Finding { level: FindingLevel::Warned, text: text.into() }
-    }
-
-    pub fn failed(text: impl Into<String>) -> Finding {
-        Finding { level: FindingLevel::Failed, text: text.into() }
-    }
-}
 
 /// Checks the API server of `cluster`, which is one of `clusters`. `check_uid` judges the UID of its namespace
 /// kube-system. If the server cannot be reached, no further checks follow.

@@ -10,9 +10,9 @@ use signpost_core::names::Name;
 use signpost_core::settings::{Config, PublishConfig};
 use signpost_kube::{Collection, Timing};
 
+use super::cluster::describe_failure;
 use super::lookup::{ask, find_name_servers};
-use super::{FindingPrinter, runtime};
-use crate::diagnose::{Finding, describe_failure};
+use super::{Finding, FindingSink};
 use crate::publish::{CLIENT_NAME, Content, DNS_ENDPOINTS, StoredObject, WILDCARD_REPLACEMENT, describe_error};
 use crate::source::access;
 
@@ -25,18 +25,18 @@ pub(super) fn check(
     config: &Config,
     publish: &PublishConfig,
     resolver: Option<SocketAddr>,
-    printer: &mut FindingPrinter,
+    report: &mut FindingSink<'_>,
 ) {
-    let objects = match runtime().and_then(|runtime| runtime.block_on(read_objects(publish))) {
+    let objects = match access::runtime().and_then(|runtime| runtime.block_on(read_objects(publish))) {
         Ok(objects) => objects,
-        Err(error) => return printer.print("publish", &Finding::failed(error)),
+        Err(error) => return report("publish", &Finding::failed(error)),
     };
     let count = count_of(objects.len(), "DNSEndpoint");
-    printer.print("publish", &Finding::passed(format!("{count} of Signpost in {}", publish.namespace)));
+    report("publish", &Finding::passed(format!("{count} of Signpost in {}", publish.namespace)));
     for zone in &config.zones {
         let is_own = |name: &str| HostName::parse(name).is_ok_and(|host| config.zone_of(&host) == Some(zone));
         let objects = Vec::from_iter(objects.iter().filter(|(name, _)| is_own(name)));
-        let mut print = |finding| printer.print(&format!("zone {}", zone.name), &finding);
+        let mut print = |finding| report(&format!("zone {}", zone.name), &finding);
         if let Some(Err(error)) = (!objects.is_empty()).then(|| check_zone(resolver, &zone.name, &objects, &mut print))
         {
             print(Finding::failed(format!("the provider's name servers cannot be asked: {error}")));

@@ -9,8 +9,8 @@ use signpost_core::dnssec::{SigningKey, ZoneKeys};
 use signpost_core::names::Name;
 use signpost_core::settings::ZoneConfig;
 
+use super::Finding;
 use super::lookup::{ask, find_name_servers};
-use crate::diagnose::Finding;
 
 /// Checks a zone. `servers` are the addresses of its name servers in the zone file.
 pub(super) fn check(zone: &ZoneConfig, mut servers: Vec<SocketAddr>, resolver: Option<SocketAddr>) -> Vec<Finding> {

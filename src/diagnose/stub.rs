@@ -6,8 +6,8 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use signpost_core::zonefile::ZoneData;
 
-use super::{DNS_PORT, query_udp, serial};
-use crate::diagnose::Finding;
+use super::Finding;
+use super::query::{DNS_PORT, query_udp, serial};
 
 /// Parses `ADDRESS` or `ADDRESS:PORT`. An IPv6 address with a port needs brackets.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
