@@ -32,7 +32,7 @@ use tracing::{info, warn};
 use self::log::{LoggedUpdate, UpdateLog};
 use self::message::{ClientMessage, Rejection, UpdateResult};
 pub use self::server::AcmeSockets;
-use self::storage::Storage;
+use self::storage::ChallengeStorage;
 use crate::config::SharedConfig;
 use crate::mailbox::Mailbox;
 use crate::metrics::{Counters, LabelSet, Metrics};
@@ -58,7 +58,7 @@ pub struct Acme {
     source: SourceLookup,
     log: Mutex<UpdateLog>,
     /// Writer to the cluster. Its lock also keeps two updates from passing the checks for replays and limits together.
-    storage: tokio::sync::Mutex<Storage>,
+    storage: tokio::sync::Mutex<ChallengeStorage>,
     /// Permits to wait for `storage`.
     queue: Semaphore,
     results: Arc<Counters<UpdateResult>>,

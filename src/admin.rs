@@ -37,7 +37,7 @@ use crate::report::status::ServerStatus;
 use crate::source::status::SourceStatus;
 
 /// Readiness of this instance (`/readyz`).
-pub struct Readiness(Mutex<ReadinessState>);
+pub struct ServerReadiness(Mutex<ReadinessState>);
 
 struct ReadinessState {
     stopping: bool,
@@ -46,11 +46,11 @@ struct ReadinessState {
     pauses: Vec<String>,
 }
 
-impl Readiness {
+impl ServerReadiness {
     /// Creates the state "not ready", which lasts until [`set`](Self::set) is called.
-    pub fn new() -> Arc<Readiness> {
+    pub fn new() -> Arc<ServerReadiness> {
         let reasons = vec!["starting".to_owned()];
-        Arc::new(Readiness(Mutex::new(ReadinessState { stopping: false, reasons, pauses: Vec::new() })))
+        Arc::new(ServerReadiness(Mutex::new(ReadinessState { stopping: false, reasons, pauses: Vec::new() })))
     }
 
     /// Sets the reasons for not being ready, such as `cluster-2: not synced`. Without any, the instance is
@@ -95,7 +95,7 @@ const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /
 pub struct AdminState {
     pub config: SharedConfig,
     pub metrics: Arc<Metrics>,
-    pub readiness: Arc<Readiness>,
+    pub readiness: Arc<ServerReadiness>,
     pub reports: Arc<ReportSources>,
     pub rate_limit: Arc<LimitReports>,
     pub control_plane: Arc<ControlPlaneClient>,
@@ -260,7 +260,7 @@ mod tests {
 
     struct RunningAdmin {
         address: SocketAddr,
-        readiness: Arc<Readiness>,
+        readiness: Arc<ServerReadiness>,
         /// False while dumps wait for the list of services.
         has_services: watch::Sender<bool>,
         stop: CancellationToken,
@@ -271,7 +271,7 @@ mod tests {
     fn start(limits: AdminLimits) -> RunningAdmin {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let (readiness, stop) = (Readiness::new(), CancellationToken::new());
+        let (readiness, stop) = (ServerReadiness::new(), CancellationToken::new());
         let zone = ZoneConfig::named("example.com");
         let zones = Arc::new(vec![ZoneData::minimal(&zone.name)]);
         let admin_hosts = vec!["signpost.example".to_owned()];

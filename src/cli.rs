@@ -31,7 +31,7 @@ use crate::diagnose::{self, check};
 use crate::directives::{DirectiveCommand, DirectiveOptions};
 use crate::report::dump::DumpRequest;
 use crate::report::explain::ExplainRequest;
-use crate::setup::Selection;
+use crate::setup::ContextSelection;
 
 /// Exit code for a failed command or a check that found problems.
 const EXIT_FAILURE: u8 = 1;
@@ -70,7 +70,7 @@ enum Command {
         #[command(flatten)]
         config: ConfigFile,
         #[command(flatten)]
-        selection: Selection,
+        selection: ContextSelection,
         #[command(flatten)]
         logging: LogArgs,
     },

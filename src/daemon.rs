@@ -49,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::acme::{Acme, AcmeSockets};
-use crate::admin::{self, AdminLimits, AdminState, Readiness};
+use crate::admin::{self, AdminLimits, AdminState, ServerReadiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
@@ -221,7 +221,7 @@ impl Daemon {
             config: active,
             rate_limit: Arc::new(LimitReports::new(metrics.clone())),
             metrics,
-            readiness: Readiness::new(),
+            readiness: ServerReadiness::new(),
             control_plane: Arc::default(),
             changes: driver_status.changes.clone(),
             reloads,

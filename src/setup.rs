@@ -30,4 +30,4 @@ pub use self::accounts::{Account, write_kubeconfig};
 pub use self::cluster::Cluster;
 pub use self::files::own_credentials;
 pub use self::plan::Plan;
-pub use self::selection::{ContextChoice, Selection};
+pub use self::selection::{ContextChoice, ContextSelection};

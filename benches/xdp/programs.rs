@@ -2,10 +2,10 @@
 
 use std::io;
 
-use signpost_xdp::assembler::Condition::{AtLeast, Equal, Greater, Less, NotEqual};
+use signpost_xdp::assembler::JumpCondition::{AtLeast, Equal, Greater, Less, NotEqual};
 use signpost_xdp::assembler::Register::{R0, R1, R2, R3, R4, R6, R7, R8, R9};
 use signpost_xdp::assembler::Size::{U8, U16, U32, U64};
-use signpost_xdp::assembler::{Action, Assembler, Helper, Label, Register, context};
+use signpost_xdp::assembler::{Assembler, Helper, JumpLabel, Register, XdpAction, context};
 use signpost_xdp::bpf::{Program, SharedMemory};
 
 /// Port of the servers.
@@ -78,12 +78,12 @@ pub fn generator(memory: &Memory, header: &[u8; 10]) -> io::Result<Program> {
     increment(&mut code, State::Wrong);
     code.place(checked).load(U64, R1, address(State::Stopping)).jump_if(R1, Equal, 0, send);
     store_answer(&mut code, memory, drop);
-    code.place(drop).exit_with(Action::Drop).place(send);
+    code.place(drop).exit_with(XdpAction::Drop).place(send);
     send_query(&mut code, memory);
     Program::load(&code.finish())
 }
 
-fn store_answer(code: &mut Assembler, memory: &Memory, failed: Label) {
+fn store_answer(code: &mut Assembler, memory: &Memory, failed: JumpLabel) {
     code.load(U64, R1, address(State::Stored)).jump_if(R1, AtLeast, WINDOW as i32, failed);
     code.multiply(R1, SLOT).set_address(R9, memory.answers.map(), 0).add(R9, R1).store(U64, (R9, 0), R8);
     copy_frame(code, Helper::XdpLoadBytes, R8, failed);
@@ -99,11 +99,11 @@ fn send_query(code: &mut Assembler, memory: &Memory) {
     code.multiply(R2, SLOT).set_address(R9, memory.queries.map(), 0).add(R9, R2).load(U64, R7, (R9, 0));
     code.set(R1, R6).set(R2, R7).subtract(R2, R8).call(Helper::XdpAdjustTail).jump_if(R0, NotEqual, 0, failed);
     copy_frame(code, Helper::XdpStoreBytes, R7, failed);
-    code.exit_with(Action::Transmit).place(failed).exit_with(Action::Drop);
+    code.exit_with(XdpAction::Transmit).place(failed).exit_with(XdpAction::Drop);
 }
 
 /// Copies between the frame and the slot at `R9`. The helper determines the direction.
-fn copy_frame(code: &mut Assembler, helper: Helper, length: Register, failed: Label) {
+fn copy_frame(code: &mut Assembler, helper: Helper, length: Register, failed: JumpLabel) {
     code.jump_if(length, Less, 1, failed).jump_if(length, Greater, SLOT - WORD, failed);
     code.set(R1, R6).set(R2, 0).set(R3, R9).add(R3, WORD).set(R4, length).call(helper).jump_if(R0, NotEqual, 0, failed);
 }
@@ -128,13 +128,13 @@ pub fn reflector() -> io::Result<Program> {
         code.store(size, (R2, first), R4).store(size, (R2, second), R3);
     }
     code.load(U8, R3, (R2, FLAGS)).or(R3, 0x80).store(U8, (R2, FLAGS), R3).store(U16, (R2, UDP_CHECKSUM), 0);
-    code.exit_with(Action::Transmit).place(pass).exit_with(Action::Pass);
+    code.exit_with(XdpAction::Transmit).place(pass).exit_with(XdpAction::Pass);
     Program::load(&code.finish())
 }
 
 /// Jumps unless the frame has IPv4, UDP and room for a DNS header. Expects the context in `R1`, and sets `R2` and `R3`
 /// to the start and the end of the frame.
-fn require_udp(code: &mut Assembler, otherwise: Label) {
+fn require_udp(code: &mut Assembler, otherwise: JumpLabel) {
     code.load(U32, R2, (R1, context::DATA)).load(U32, R3, (R1, context::DATA_END));
     code.set(R1, R2).add(R1, DNS_HEADER_END).jump_if(R1, Greater, R3, otherwise);
     code.jump_unless_octets((R2, ETHER_TYPE), &[8, 0], R1, otherwise);

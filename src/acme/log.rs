@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use signpost_core::names::Name;
 use signpost_core::table::{ChallengePublisher, Challenges};
 
-use super::message::{Change, ClientMessage, Rejection, UpdateResult};
+use super::message::{ChallengeChange, ClientMessage, Rejection, UpdateResult};
 use crate::config::ActiveConfig;
 
 /// Seconds for which an update counts, from the time of its signature.
@@ -31,7 +31,7 @@ pub struct LoggedUpdate {
     signed_at: u64,
     /// Unix time in milliseconds at which an instance received the update. It orders the updates of one second.
     pub received_at: i64,
-    changes: Vec<Change>,
+    changes: Vec<ChallengeChange>,
 }
 
 impl LoggedUpdate {
@@ -60,9 +60,9 @@ impl LoggedUpdate {
 
     /// Returns the changes for the log, such as `add _acme-challenge.example.com.`.
     pub fn describe(&self) -> String {
-        let describe = |change: &Change| match change {
-            Change::Add(name, _) => format!("add {name}"),
-            Change::Delete(name, _) | Change::DeleteAll(name) => format!("delete {name}"),
+        let describe = |change: &ChallengeChange| match change {
+            ChallengeChange::Add(name, _) => format!("add {name}"),
+            ChallengeChange::Delete(name, _) | ChallengeChange::DeleteAll(name) => format!("delete {name}"),
         };
         Vec::from_iter(self.changes.iter().map(describe)).join(", ")
     }
@@ -85,8 +85,9 @@ impl UpdateLog {
     pub fn admit(&self, update: &LoggedUpdate) -> Result<(), Rejection> {
         let known = || self.updates.get(&update.key).into_iter().flat_map(BTreeMap::values);
         let too_many = |(_, values): &(_, BTreeSet<_>)| values.len() > MAX_VALUES;
-        let is_added =
-            |name: &Name| update.changes.iter().any(|change| matches!(change, Change::Add(own, _) if own == name));
+        let is_added = |name: &Name| {
+            update.changes.iter().any(|change| matches!(change, ChallengeChange::Add(own, _) if own == name))
+        };
         if known().any(|known| known.mac == update.mac) {
             Err(UpdateResult::Replayed.because("the same message was received before"))
         } else if known().count() >= MAX_UPDATES {
@@ -138,9 +139,9 @@ fn values<'a>(updates: impl Iterator<Item = &'a LoggedUpdate>) -> BTreeMap<&'a N
     let mut values = BTreeMap::<_, BTreeSet<&[u8]>>::new();
     for change in updates.into_iter().flat_map(|update| &update.changes) {
         match change {
-            Change::Add(name, value) => drop(values.entry(name).or_default().insert(value)),
-            Change::Delete(name, value) => drop(values.entry(name).or_default().remove(&value[..])),
-            Change::DeleteAll(name) => drop(values.remove(name)),
+            ChallengeChange::Add(name, value) => drop(values.entry(name).or_default().insert(value)),
+            ChallengeChange::Delete(name, value) => drop(values.entry(name).or_default().remove(&value[..])),
+            ChallengeChange::DeleteAll(name) => drop(values.remove(name)),
         }
     }
     values
@@ -153,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn logged(signed_at: u64, received_at: i64, change: fn(Name, Vec<u8>) -> Change) -> LoggedUpdate {
+    fn logged(signed_at: u64, received_at: i64, change: fn(Name, Vec<u8>) -> ChallengeChange) -> LoggedUpdate {
         let (changes, mac) = (vec![change(Name::root(), b"v".to_vec())], received_at.to_be_bytes().to_vec());
         LoggedUpdate { key: "k".to_owned(), octets: Vec::new(), mac, signed_at, received_at, changes }
     }
@@ -161,8 +162,8 @@ mod tests {
     #[test]
     fn the_clock_of_the_client_orders_updates_before_those_of_the_instances() {
         let exists = |updates: [LoggedUpdate; 2]| values(updates.iter()).values().any(|values| !values.is_empty());
-        assert!(!exists([logged(2, 1_500, Change::Delete), logged(1, 9_000, Change::Add)]));
-        assert!(exists([logged(1, 1_002, Change::Add), logged(1, 1_001, Change::Delete)]));
+        assert!(!exists([logged(2, 1_500, ChallengeChange::Delete), logged(1, 9_000, ChallengeChange::Add)]));
+        assert!(exists([logged(1, 1_002, ChallengeChange::Add), logged(1, 1_001, ChallengeChange::Delete)]));
     }
 
     #[test]
@@ -173,7 +174,7 @@ mod tests {
         let now = Timestamp::now().as_second().unsigned_abs();
         log.update(
             active.clone(),
-            [logged(now - LIFETIME + 60, 1, Change::Add), logged(now - LIFETIME - 1, 2, Change::Add)],
+            [logged(now - LIFETIME + 60, 1, ChallengeChange::Add), logged(now - LIFETIME - 1, 2, ChallengeChange::Add)],
         );
         assert_eq!(log.updates["k"].len(), 1);
         log.updates.values_mut().flat_map(BTreeMap::values_mut).for_each(|update| update.signed_at -= 120);

@@ -74,7 +74,7 @@ impl UpdateResult {
 
 /// Change of the challenges that one key has at a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum ChallengeChange {
     Add(Name, Vec<u8>),
     Delete(Name, Vec<u8>),
     DeleteAll(Name),
@@ -120,7 +120,7 @@ impl ClientMessage {
     }
 
     /// Returns the changes of a verified update, if its key may make all of them (RFC 2136 section 3).
-    pub fn changes(&self, active: &ActiveConfig) -> Result<Vec<Change>, Rejection> {
+    pub fn changes(&self, active: &ActiveConfig) -> Result<Vec<ChallengeChange>, Rejection> {
         let (message, (key, _)) = (&self.message, self.signer.as_ref().expect("the signature was verified"));
         let ([zone], OpCode::Update) = (&message.queries[..], message.metadata.op_code) else {
             return Err(UpdateResult::Malformed.because("an update needs exactly one zone"));
@@ -156,10 +156,12 @@ impl ClientMessage {
             // RFC 2136 section 2.5: the class selects the operation.
             match (record.dns_class, &record.data) {
                 (DNSClass::IN, RData::TXT(txt)) if txt.txt_data.len() == 1 => {
-                    Ok(Change::Add(name, txt.txt_data.concat()))
+                    Ok(ChallengeChange::Add(name, txt.txt_data.concat()))
                 }
-                (DNSClass::NONE, RData::TXT(txt)) => Ok(Change::Delete(name, txt.txt_data.concat())),
-                (DNSClass::ANY, RData::Update0(RecordType::TXT | RecordType::ANY)) => Ok(Change::DeleteAll(name)),
+                (DNSClass::NONE, RData::TXT(txt)) => Ok(ChallengeChange::Delete(name, txt.txt_data.concat())),
+                (DNSClass::ANY, RData::Update0(RecordType::TXT | RecordType::ANY)) => {
+                    Ok(ChallengeChange::DeleteAll(name))
+                }
                 _ => forbidden("only TXT records with one string can be changed"),
             }
         };

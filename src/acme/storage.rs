@@ -22,9 +22,9 @@ use crate::source::status::SourceStatus;
 
 /// Writer to this instance's cluster. It keeps its client as long as the configuration stays the same.
 #[derive(Default)]
-pub struct Storage(Option<(Arc<Config>, ApiClient)>);
+pub struct ChallengeStorage(Option<(Arc<Config>, ApiClient)>);
 
-impl Storage {
+impl ChallengeStorage {
     /// Stores an update, unless no cluster has an API server. `source` returns the status of a cluster's source.
     pub async fn write(
         &mut self,

@@ -10,13 +10,13 @@ use signpost_core::model::parse_duration;
 
 use super::{ConfigFile, handle_signals};
 use crate::config::{DEFAULT_FILE, parse_path};
-use crate::setup::{self, Account, Cluster, ContextChoice, Plan, Selection};
+use crate::setup::{self, Account, Cluster, ContextChoice, ContextSelection, Plan};
 use crate::source::access::runtime;
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
     #[command(flatten)]
-    selection: Selection,
+    selection: ContextSelection,
     /// Public address of an instance of Signpost, for the NS records. Repeat it for each instance.
     #[arg(long = "name-server", value_name = "ADDRESS")]
     name_servers: Vec<IpAddr>,

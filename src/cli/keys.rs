@@ -82,12 +82,12 @@ impl From<AlgorithmName> for Algorithm {
 /// Output of all commands.
 #[derive(Serialize)]
 struct KeysReport {
-    zones: Vec<ZoneReport>,
+    zones: Vec<ZoneKeysReport>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ZoneReport {
+struct ZoneKeysReport {
     zone: String,
     file: PathBuf,
     keys: Vec<KeyReport>,
@@ -107,7 +107,7 @@ struct KeyReport {
 
 impl Display for KeysReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for ZoneReport { zone, file, keys, ds, next_step, .. } in &self.zones {
+        for ZoneKeysReport { zone, file, keys, ds, next_step, .. } in &self.zones {
             writeln!(f, "zone {zone} in {}", file.display())?;
             for KeyReport { tag, algorithm, role } in keys {
                 writeln!(f, "  {role} key: {tag}, algorithm {algorithm}")?;
@@ -156,7 +156,7 @@ fn list_zones(directory: &Path) -> Result<Vec<Name>, String> {
 }
 
 /// Describes the file of a zone. `step` is the advice if no rollover is in progress.
-fn report(directory: &Path, zone: &Name, step: Option<String>) -> Result<ZoneReport, String> {
+fn report(directory: &Path, zone: &Name, step: Option<String>) -> Result<ZoneKeysReport, String> {
     let (file, keys) = KeyFile::read(directory, zone)?;
     let command = format!("signpost keys rollover --zone {zone} --directory {}", shell_word(directory.display()));
     let (role, stage, task) = match file.next {
@@ -169,7 +169,7 @@ fn report(directory: &Path, zone: &Name, step: Option<String>) -> Result<ZoneRep
         Some(end) => format!("Wait until {end}, or longer if the zone has TTLs above {} s", file.ttl),
     };
     let describe = |(key, role): (&SigningKey, _)| KeyReport { tag: key.tag, algorithm: key.algorithm as u8, role };
-    Ok(ZoneReport {
+    Ok(ZoneKeysReport {
         zone: zone.to_string(),
         file: KeyFile::path(directory, zone),
         keys: keys.all().zip(["signing", role]).map(describe).collect(),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use signpost_core::settings::Listener;
-use signpost_xdp::{Batch, Handler, Server, XdpMetrics};
+use signpost_xdp::{FrameBatch, FrameHandler, XdpHost, XdpMetrics};
 
 use super::datagram::AnswerHandler;
 use super::{Resources, udp};
 
-impl Server for Resources {
-    fn handler(&self, listener: &Listener) -> io::Result<Box<dyn Handler>> {
+impl XdpHost for Resources {
+    fn handler(&self, listener: &Listener) -> io::Result<Box<dyn FrameHandler>> {
         Ok(Box::new(self.datagram_handler(listener)?))
     }
 
@@ -24,8 +24,8 @@ impl Server for Resources {
     }
 }
 
-impl Handler for AnswerHandler {
-    fn handle(&mut self, batch: &mut Batch) {
+impl FrameHandler for AnswerHandler {
+    fn handle(&mut self, batch: &mut FrameBatch) {
         self.answer(batch);
     }
 

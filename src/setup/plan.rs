@@ -18,7 +18,7 @@ use super::files::{FileChange, Paths, check_unused, read};
 use super::next_steps::next_steps;
 use super::record::{self, Format, Record, RecordedCluster};
 use super::survey::Survey;
-use super::{Cluster, ContextChoice, Selection};
+use super::{Cluster, ContextChoice, ContextSelection};
 use crate::config::{KeyFile, config_option};
 use crate::files::atomic;
 
@@ -53,7 +53,7 @@ impl Plan {
     /// an earlier run. `publish` is the context for the DNSEndpoint objects. Nothing is changed.
     pub async fn for_setup(
         config: &Path,
-        selection: &Selection,
+        selection: &ContextSelection,
         name_servers: &[IpAddr],
         publish: Option<&str>,
         is_signed: bool,
@@ -173,7 +173,7 @@ impl Plan {
     }
 
     /// Plans the account with which `signpost publish` writes to the cluster of `context`.
-    async fn add_publishing(&mut self, context: &str, selection: &Selection) -> Result<(), String> {
+    async fn add_publishing(&mut self, context: &str, selection: &ContextSelection) -> Result<(), String> {
         let (account, name) = (Account::SignpostPublish, Account::SignpostPublish.name());
         let kubeconfig = selection.kubeconfig.as_ref().and_then(|file| std::path::absolute(file).ok());
         let choice = ContextChoice { context: context.into(), kubeconfig, ..ContextChoice::named_after(&name) };
@@ -296,7 +296,7 @@ impl Plan {
 /// Planning of a removal.
 impl Plan {
     /// Plans the removal of the clusters in `selection`, or without any of the whole setup. Nothing is changed.
-    pub async fn for_removal(config: &Path, selection: &Selection) -> Result<Plan, String> {
+    pub async fn for_removal(config: &Path, selection: &ContextSelection) -> Result<Plan, String> {
         let paths = Paths::beside(config);
         let Some(earlier) = paths.read_record()? else {
             let record = paths.record();
@@ -482,7 +482,7 @@ impl fmt::Display for ClusterChange {
 
 /// Returns the clusters that a run concerns: those in the options, or else all that are known. A known context keeps its
 /// name and its kubeconfig, unless the options give others.
-fn choose_clusters(record: Option<&Record>, selection: &Selection) -> Result<Vec<ContextChoice>, String> {
+fn choose_clusters(record: Option<&Record>, selection: &ContextSelection) -> Result<Vec<ContextChoice>, String> {
     selection.check_distinct()?;
     let known: Vec<ContextChoice> =
         record.iter().flat_map(|record| &record.clusters).map(|known| known.choice.clone()).collect();
@@ -505,7 +505,7 @@ fn choose_clusters(record: Option<&Record>, selection: &Selection) -> Result<Vec
 }
 
 /// Checks that the options do not contradict an earlier run, whose files the user may have edited since.
-fn check_same_zones(record: &Record, selection: &Selection, name_servers: &[IpAddr]) -> Result<(), String> {
+fn check_same_zones(record: &Record, selection: &ContextSelection, name_servers: &[IpAddr]) -> Result<(), String> {
     let is_same = selection.zones.iter().all(|zone| record.zones.contains(&record::text(zone)))
         && selection.hosts.iter().all(|zone| record.hosts.contains_key(&record::text(zone)))
         && (name_servers.is_empty() || name_servers == record.name_servers);

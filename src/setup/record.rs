@@ -13,7 +13,7 @@ use signpost_core::names::Name;
 use signpost_core::settings::NameServer;
 
 use super::accounts::{Account, NAMESPACE};
-use super::{Cluster, ContextChoice, Selection};
+use super::{Cluster, ContextChoice, ContextSelection};
 
 /// Directory of the kubeconfigs and the record, beside the configuration file.
 pub(super) const CREDENTIALS: &str = "signpost-credentials";
@@ -74,7 +74,7 @@ impl Record {
     ///
     /// Without `--hosts`, each name beside the zone of `--zone` becomes a zone of its own, such as shop.example.com beside
     /// fed.example.com. It can then be delegated without the other records of its domain.
-    pub fn new<'h>(selection: &Selection, routes: &'h BTreeSet<(HostName, Label)>) -> Record {
+    pub fn new<'h>(selection: &ContextSelection, routes: &'h BTreeSet<(HostName, Label)>) -> Record {
         let mut names: Vec<(Name, &Label)> = Vec::new();
         for (host, namespace) in routes {
             names.extend(
@@ -334,8 +334,11 @@ mod tests {
 
     fn record(zone: &str, hosts: &[&str], routes: &[(&str, &str)]) -> Record {
         let name = |text: &&str| Name::parse(text).unwrap();
-        let selection =
-            Selection { zones: vec![name(&zone)], hosts: hosts.iter().map(name).collect(), ..Selection::default() };
+        let selection = ContextSelection {
+            zones: vec![name(&zone)],
+            hosts: hosts.iter().map(name).collect(),
+            ..ContextSelection::default()
+        };
         let route =
             |(host, namespace): &(&str, &str)| (HostName::parse(host).unwrap(), Label::parse(namespace).unwrap());
         Record::new(&selection, &routes.iter().map(route).collect())

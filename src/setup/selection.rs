@@ -16,7 +16,7 @@ const PRIVATE_RANGES: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/1
 
 // Options of `signpost init` and `signpost serve`. clap would show a documentation comment in the help.
 #[derive(Debug, Default, clap::Args)]
-pub struct Selection {
+pub struct ContextSelection {
     /// Zone for the Services of type LoadBalancer, which get the names SERVICE.NAMESPACE.ZONE.
     #[arg(long = "zone", value_name = "ZONE", value_parser = zone_name)]
     pub(super) zones: Vec<Name>,
@@ -32,7 +32,7 @@ pub struct Selection {
     pub(super) kubeconfig: Option<PathBuf>,
 }
 
-impl Selection {
+impl ContextSelection {
     pub fn is_empty(&self) -> bool {
         self.zones.is_empty() && self.hosts.is_empty() && self.contexts.is_empty() && self.kubeconfig.is_none()
     }
@@ -152,7 +152,7 @@ mod tests {
         let trial = |zone: &str, contexts: &[&str]| {
             let contexts = contexts.iter().map(|text| ContextChoice::parse(text).unwrap()).collect();
             let (zones, hosts) = (vec![zone_name(zone).unwrap()], vec![zone_name("example.com").unwrap()]);
-            Selection { zones, hosts, contexts, kubeconfig: None }.trial()
+            ContextSelection { zones, hosts, contexts, kubeconfig: None }.trial()
         };
         let config = trial("fed.example.com", &["a", "x@b"]).unwrap().load().unwrap();
         assert_eq!((config.zones.len(), config.listeners[0].address.to_string().as_str()), (2, "127.0.0.1:8053"));

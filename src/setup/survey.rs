@@ -10,7 +10,7 @@ use signpost_core::model::{ClusterAddress, ClusterPlace, Gateway, HostName, Labe
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::Collection;
 
-use super::{Cluster, ContextChoice, Selection};
+use super::{Cluster, ContextChoice, ContextSelection};
 use crate::source::convert::{self, Converted};
 use crate::source::kube::{collection, fetch_place};
 
@@ -35,7 +35,11 @@ impl Survey {
         let place = fetch_place(&cluster.api).await.map_err(|error| cluster.failure("list the nodes", &error))?;
         // These settings make the conversion keep all Services and routes.
         let hosts = vec![signpost_core::names::Name::parse("example").expect("a valid name")];
-        let trial = Selection { hosts, contexts: vec![ContextChoice::named_after("any")], ..Selection::default() };
+        let trial = ContextSelection {
+            hosts,
+            contexts: vec![ContextChoice::named_after("any")],
+            ..ContextSelection::default()
+        };
         let config = trial.trial()?.load().map_err(|errors| errors.to_string())?.clusters.remove(0);
         let mut objects = Vec::new();
         let has_hosts = |kind: &ObjectKind| kind.spec().requirement == Requirement::Hosts;

@@ -58,7 +58,7 @@ pub enum Size {
 
 /// Condition of a jump.
 #[derive(Debug, Clone, Copy)]
-pub enum Condition {
+pub enum JumpCondition {
     Equal = 0x10,
     NotEqual = 0x50,
     Greater = 0x20,
@@ -80,7 +80,7 @@ pub enum Helper {
 
 /// Result of an XDP program.
 #[derive(Debug, Clone, Copy)]
-pub enum Action {
+pub enum XdpAction {
     Drop = 1,
     /// The kernel's network stack gets the frame.
     Pass = 2,
@@ -97,7 +97,7 @@ pub mod context {
 
 /// Target of jumps.
 #[derive(Debug, Clone, Copy)]
-pub struct Label(usize);
+pub struct JumpLabel(usize);
 
 /// One BPF instruction, in the layout of the kernel's `struct bpf_insn`.
 #[derive(Debug, Clone, Copy)]
@@ -130,7 +130,7 @@ pub struct Assembler {
     /// Position of each label; `None`: not placed yet.
     labels: Vec<Option<usize>>,
     /// Position and target of each jump.
-    jumps: Vec<(usize, Label)>,
+    jumps: Vec<(usize, JumpLabel)>,
 }
 
 macro_rules! arithmetic {
@@ -188,34 +188,40 @@ impl Assembler {
         self.push(EXIT, Register::R0, 0, 0, 0)
     }
 
-    pub fn exit_with(&mut self, action: Action) -> &mut Self {
+    pub fn exit_with(&mut self, action: XdpAction) -> &mut Self {
         self.set(Register::R0, action as i32).exit()
     }
 
     /// Returns a new label, which must be placed once.
-    pub fn label(&mut self) -> Label {
+    pub fn label(&mut self) -> JumpLabel {
         self.labels.push(None);
-        Label(self.labels.len() - 1)
+        JumpLabel(self.labels.len() - 1)
     }
 
     /// Places a label at the next instruction.
-    pub fn place(&mut self, label: Label) -> &mut Self {
+    pub fn place(&mut self, label: JumpLabel) -> &mut Self {
         self.labels[label.0] = Some(self.instructions.len());
         self
     }
 
-    pub fn jump(&mut self, to: Label) -> &mut Self {
+    pub fn jump(&mut self, to: JumpLabel) -> &mut Self {
         self.jumps.push((self.instructions.len(), to));
         self.push(JUMP, Register::R0, 0, 0, 0)
     }
 
-    pub fn jump_if(&mut self, left: Register, condition: Condition, right: impl Into<Operand>, to: Label) -> &mut Self {
+    pub fn jump_if(
+        &mut self,
+        left: Register,
+        condition: JumpCondition,
+        right: impl Into<Operand>,
+        to: JumpLabel,
+    ) -> &mut Self {
         self.jumps.push((self.instructions.len(), to));
         self.push_with_operand(JUMP | condition as u8, left, right.into())
     }
 
     /// Jumps to `to` unless the memory at `at` equals `octets`, whose length must be even. Overwrites register `scratch`.
-    pub fn jump_unless_octets(&mut self, at: Address, octets: &[u8], scratch: Register, to: Label) -> &mut Self {
+    pub fn jump_unless_octets(&mut self, at: Address, octets: &[u8], scratch: Register, to: JumpLabel) -> &mut Self {
         for (part, offset) in octets.chunks(4).zip((at.1..).step_by(4)) {
             let (size, value) = match *part {
                 [a, b, c, d] => (Size::U32, i32::from_ne_bytes([a, b, c, d])),
@@ -224,7 +230,7 @@ impl Assembler {
             };
             self.load(size, scratch, (at.0, offset));
             self.jumps.push((self.instructions.len(), to));
-            self.push_with_operand(JUMP_32 | Condition::NotEqual as u8, scratch, value.into());
+            self.push_with_operand(JUMP_32 | JumpCondition::NotEqual as u8, scratch, value.into());
         }
         self
     }

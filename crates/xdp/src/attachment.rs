@@ -10,14 +10,14 @@ use std::time::Duration;
 use rustix::thread::{CapabilitySet, capabilities};
 use signpost_core::settings::Listener;
 
-use super::assembler::{Action, Assembler};
+use super::assembler::{Assembler, XdpAction};
 use super::bpf::{Link, Map, Program};
 use super::interface::Interface;
 use super::program;
 use super::socket::{MAX_ZERO_COPY_MTU, SocketHandle, XdpSocket};
 use super::worker::Worker;
 use crate::metrics::{XdpCounter, XdpMetrics};
-use crate::{Server, XdpError};
+use crate::{XdpError, XdpHost};
 
 /// Time for which the XDP program may still redirect frames to an AF_XDP socket after its removal from the socket map.
 const REDIRECT_GRACE: Duration = Duration::from_millis(20);
@@ -37,7 +37,7 @@ pub fn missing_capabilities() -> Vec<&'static str> {
 }
 
 /// XDP program and workers that run on one interface. Dropping it blocks until the remaining frames are answered.
-pub(super) struct Attachment {
+pub(super) struct InterfaceAttachment {
     interface: Interface,
     socket_map: Map,
     queues: Vec<Queue>,
@@ -53,16 +53,16 @@ struct Queue {
     counted: [u64; 5],
 }
 
-impl Attachment {
+impl InterfaceAttachment {
     /// Starts XDP for the `listeners` on the network interface `name`. `link` is the kernel's attachment of an earlier XDP
     /// program, if any. It is reused if it is on this interface, and replaced otherwise.
     pub fn start(
         name: &str,
         listeners: &[Listener],
         link: &mut Option<Link>,
-        server: &Arc<dyn Server>,
+        server: &Arc<dyn XdpHost>,
         metrics: &Arc<XdpMetrics>,
-    ) -> Result<Attachment, XdpError> {
+    ) -> Result<InterfaceAttachment, XdpError> {
         let interface = Interface::find(name)?;
         let missing = missing_capabilities();
         if !missing.is_empty() {
@@ -80,7 +80,7 @@ impl Attachment {
         // The map is still empty, so the sockets get all queries until the workers run.
         link.replace(&program).map_err(failed("attach the XDP program"))?;
         let (queues, stopping, metrics) = (Vec::new(), Arc::default(), metrics.clone());
-        let mut attachment = Attachment { interface, socket_map, queues, stopping, metrics };
+        let mut attachment = InterfaceAttachment { interface, socket_map, queues, stopping, metrics };
         for socket in sockets {
             attachment.start_worker(socket, listeners, server).map_err(failed("start a worker"))?;
         }
@@ -90,7 +90,7 @@ impl Attachment {
     }
 
     /// Starts the worker of the next queue.
-    fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], server: &Arc<dyn Server>) -> io::Result<()> {
+    fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], server: &Arc<dyn XdpHost>) -> io::Result<()> {
         let (queue, handle) = (self.queues.len(), socket.handle().clone());
         let worker = Worker::new(socket, listeners, &**server, self.metrics.clone())?;
         let (server, queues, stopping) = (server.clone(), self.interface.queues as usize, self.stopping.clone());
@@ -144,7 +144,7 @@ impl Attachment {
     }
 }
 
-impl Drop for Attachment {
+impl Drop for InterfaceAttachment {
     fn drop(&mut self) {
         for queue in 0..self.interface.queues {
             // After an error, the kernel removes the socket when it is closed.
@@ -175,7 +175,7 @@ fn reserve(interface: u32, link: &mut Option<Link>) -> Result<&Link, XdpError> {
         return Ok(link.insert(existing));
     }
     let mut code = Assembler::default();
-    code.exit_with(Action::Pass);
+    code.exit_with(XdpAction::Pass);
     let program = Program::load(&code.finish()).map_err(failed("load the XDP program"))?;
     let new = Link::attach(&program, interface).map_err(|error| match error.raw_os_error() {
         Some(libc::EBUSY | libc::EEXIST) => XdpError::OtherProgram,

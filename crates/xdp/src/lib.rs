@@ -3,9 +3,9 @@
 //!
 //! - [`XdpService`] keeps an `attachment` running on each configured interface.
 //! - `program` generates the XDP program with the [`assembler`], and [`bpf`] loads it.
-//! - A `worker` answers the frames of one [`socket`] with a [`Handler`]. `frame` reads and writes the headers.
+//! - A `worker` answers the frames of one [`socket`] with a [`FrameHandler`]. `frame` reads and writes the headers.
 //!
-//! The crate only moves datagrams. The program that uses it provides the answers, as a [`Server`].
+//! The crate only moves datagrams. The program that uses it provides the answers, as a [`XdpHost`].
 
 pub mod assembler;
 mod attachment;
@@ -31,9 +31,9 @@ use signpost_core::settings::Listener;
 pub use self::attachment::missing_capabilities;
 pub use self::error::XdpError;
 pub use self::metrics::XdpMetrics;
-pub use self::server::{Handler, Server};
+pub use self::server::{FrameHandler, XdpHost};
 use self::supervisor::{Request, Supervisor};
-pub use self::worker::Batch;
+pub use self::worker::FrameBatch;
 
 /// Handle of the thread that attaches XDP programs and repeats failed attempts. Dropping it stops XDP.
 pub struct XdpService {
@@ -43,7 +43,7 @@ pub struct XdpService {
 
 impl XdpService {
     /// Starts the thread, in the network namespace of the calling thread. It sleeps until a listener uses XDP.
-    pub fn start(server: impl Server + 'static) -> io::Result<XdpService> {
+    pub fn start(server: impl XdpHost + 'static) -> io::Result<XdpService> {
         let (sender, requests) = mpsc::channel();
         let thread = thread::Builder::new().name("xdp-supervisor".into());
         let thread = thread.spawn(move || Supervisor::new(Arc::new(server)).run(&requests))?;

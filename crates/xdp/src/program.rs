@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use signpost_core::settings::Listener;
 
-use super::assembler::Condition::{AtLeast, AtMost, Equal, Greater, HasBits, NotEqual};
+use super::assembler::JumpCondition::{AtLeast, AtMost, Equal, Greater, HasBits, NotEqual};
 use super::assembler::Register::{R1, R2, R3, R4, R5, R6};
 use super::assembler::Size::{U8, U16, U32};
-use super::assembler::{Action, Address, Assembler, Helper, Instruction, Label, context};
+use super::assembler::{Address, Assembler, Helper, Instruction, JumpLabel, XdpAction, context};
 use super::bpf::Map;
 use super::frame::{DESTINATION_PORT, ETHER_TYPE, IP, IPV4, IPV6, Layout, SOURCE_MAC, UDP, UDP_LENGTH};
 
@@ -43,15 +43,15 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map) -> V
         }
         code.jump(pass).place(other_version);
     }
-    code.place(pass).exit_with(Action::Pass);
+    code.place(pass).exit_with(XdpAction::Pass);
     // The third argument is the action if the queue has no socket.
     code.place(redirect).set_map(R1, sockets).load(U32, R2, (R6, context::RX_QUEUE_INDEX));
-    code.set(R3, Action::Pass as i32).call(Helper::RedirectMap).exit();
+    code.set(R3, XdpAction::Pass as i32).call(Helper::RedirectMap).exit();
     code.finish()
 }
 
 /// Emits code that jumps to `pass` unless the frame is an unfragmented UDP packet whose source can receive a reply.
-fn check_headers(code: &mut Assembler, layout: &Layout, pass: Label) {
+fn check_headers(code: &mut Assembler, layout: &Layout, pass: JumpLabel) {
     if layout.is_ipv4 {
         // Version 4 without options.
         code.load(U8, R4, in_frame(IP)).jump_if(R4, NotEqual, 0x45, pass);
@@ -77,13 +77,13 @@ fn check_headers(code: &mut Assembler, layout: &Layout, pass: Label) {
 
 /// Emits code that loads the frame's start and end into `R2` and `R3`, from the XDP context in `R6`. The code jumps to
 /// `too_short` if the frame has fewer than `length` octets, and overwrites `R4`.
-fn load_frame(code: &mut Assembler, length: usize, too_short: Label) {
+fn load_frame(code: &mut Assembler, length: usize, too_short: JumpLabel) {
     code.load(U32, R2, (R6, context::DATA)).load(U32, R3, (R6, context::DATA_END));
     require_length(code, length, too_short);
 }
 
 /// Emits a jump to `too_short` unless the frame (`R2` to `R3`) has `length` octets or more, as the BPF verifier demands.
-fn require_length(code: &mut Assembler, length: usize, too_short: Label) {
+fn require_length(code: &mut Assembler, length: usize, too_short: JumpLabel) {
     code.set(R4, R2).add(R4, length as i32).jump_if(R4, Greater, R3, too_short);
 }
 

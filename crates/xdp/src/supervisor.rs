@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use signpost_core::settings::Listener;
 use tracing::{info, warn};
 
-use super::attachment::Attachment;
+use super::attachment::InterfaceAttachment;
 use super::bpf::Link;
 use crate::metrics::{XdpCounter, XdpMetrics};
-use crate::{Server, XdpError};
+use crate::{XdpError, XdpHost};
 
 /// Time between checks of an interface, and between updates of the metrics that the kernel counts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ pub(super) type Request = Box<dyn FnOnce(&mut Supervisor) + Send>;
 
 /// State of the thread behind [`XdpService`](super::XdpService).
 pub(super) struct Supervisor {
-    server: Arc<dyn Server>,
+    server: Arc<dyn XdpHost>,
     interfaces: BTreeMap<String, Supervised>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Supervisor {
 struct Supervised {
     /// DNS listeners whose addresses are on this interface; at least one.
     listeners: Vec<Listener>,
-    attachment: Option<Attachment>,
+    attachment: Option<InterfaceAttachment>,
     /// BPF link that attaches a program to the interface. While XDP restarts, it holds a program that passes all packets to
     /// the kernel. Declared after `attachment`, so that the workers finish before the link is dropped.
     link: Option<Link>,
@@ -52,7 +52,7 @@ struct Supervised {
 }
 
 impl Supervisor {
-    pub fn new(server: Arc<dyn Server>) -> Supervisor {
+    pub fn new(server: Arc<dyn XdpHost>) -> Supervisor {
         Supervisor { server, interfaces: BTreeMap::new() }
     }
 
@@ -116,7 +116,7 @@ impl Supervisor {
 
 impl Supervised {
     /// Checks that XDP still works on the interface `name`, or tries to start it. Returns the time until the next call.
-    fn maintain(&mut self, name: &str, server: &Arc<dyn Server>) -> Duration {
+    fn maintain(&mut self, name: &str, server: &Arc<dyn XdpHost>) -> Duration {
         let result = match &mut self.attachment {
             Some(attachment) => attachment.check(name),
             None => self.attach(name, server),
@@ -145,8 +145,8 @@ impl Supervised {
         delay
     }
 
-    fn attach(&mut self, name: &str, server: &Arc<dyn Server>) -> Result<(), XdpError> {
-        let attachment = Attachment::start(name, &self.listeners, &mut self.link, server, &self.metrics)?;
+    fn attach(&mut self, name: &str, server: &Arc<dyn XdpHost>) -> Result<(), XdpError> {
+        let attachment = InterfaceAttachment::start(name, &self.listeners, &mut self.link, server, &self.metrics)?;
         info!(queues = attachment.queues(), zero_copy = attachment.is_zero_copy(), "XDP is active on {name}");
         (self.attachment, self.attached_at) = (Some(attachment), Instant::now());
         Ok(())

@@ -12,7 +12,7 @@ use signpost_core::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_
 use super::frame::{self, FrameError};
 use super::socket::{Frame, XdpSocket};
 use crate::metrics::{XdpCounter, XdpMetrics};
-use crate::{Handler, Server};
+use crate::{FrameHandler, XdpHost};
 
 /// Maximum time that a worker sleeps. It bounds the shutdown delay, because a sleeping worker cannot check its stop flag.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
@@ -35,14 +35,14 @@ pub(super) struct Worker {
 /// Listener with its queries of the current batch.
 struct ListenerQueue {
     address: SocketAddr,
-    handler: Box<dyn Handler>,
-    batch: Batch,
+    handler: Box<dyn FrameHandler>,
+    batch: FrameBatch,
 }
 
 /// Queries to one listener that were received together. They are copies, because the handler needs [`SLOT_SIZE`]
 /// octets for each, which is more than a frame has.
-pub struct Batch {
-    slots: Box<[Slot]>,
+pub struct FrameBatch {
+    slots: Box<[FrameSlot]>,
     /// Received frame (packet buffer) from which each query in `slots` was copied, at the same index.
     frames: Vec<Frame>,
 }
@@ -50,7 +50,7 @@ pub struct Batch {
 /// Buffer of one query. Its size is no power of two, so that the slots use different sets of the CPU's cache.
 #[derive(Clone)]
 #[repr(C, align(64))]
-struct Slot {
+struct FrameSlot {
     buffer: [u8; SLOT_SIZE],
     /// Sender of the query; `None` if the query was discarded.
     source: Option<SocketAddr>,
@@ -63,13 +63,13 @@ impl Worker {
     pub fn new(
         socket: XdpSocket,
         listeners: &[Listener],
-        server: &dyn Server,
+        server: &dyn XdpHost,
         metrics: Arc<XdpMetrics>,
     ) -> io::Result<Worker> {
         let queue = |listener: &Listener| {
             let handler = server.handler(listener)?;
-            let slot = Slot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
-            let batch = Batch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) };
+            let slot = FrameSlot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
+            let batch = FrameBatch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) };
             Ok(ListenerQueue { address: listener.address, handler, batch })
         };
         let listeners = listeners.iter().map(queue).collect::<io::Result<_>>()?;
@@ -156,7 +156,7 @@ impl Worker {
     }
 }
 
-impl DatagramBatch for Batch {
+impl DatagramBatch for FrameBatch {
     #[inline]
     fn received(&self) -> usize {
         self.frames.len()
@@ -169,7 +169,7 @@ impl DatagramBatch for Batch {
 
     #[inline]
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>> {
-        let Slot { buffer, source, length, .. } = &mut self.slots[index];
+        let FrameSlot { buffer, source, length, .. } = &mut self.slots[index];
         Some(Datagram { source: (*source)?, is_group_destination: false, truncated: false, length: *length, buffer })
     }
 

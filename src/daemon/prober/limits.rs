@@ -118,7 +118,7 @@ pub struct Delay {
 
 /// State of all limits.
 pub struct ProbeLimits {
-    rates: RateLimiter,
+    rates: ProbeRateLimiter,
     max_running: usize,
     running: RunningProbes,
     running_requests: RunningProbes,
@@ -128,7 +128,7 @@ pub struct ProbeLimits {
 impl ProbeLimits {
     pub fn new(max_running: usize) -> ProbeLimits {
         ProbeLimits {
-            rates: RateLimiter::default(),
+            rates: ProbeRateLimiter::default(),
             max_running,
             running: RunningProbes::default(),
             running_requests: RunningProbes::default(),
@@ -229,14 +229,14 @@ impl RunningProbes {
 ///
 /// A cluster has two queues, so that its shared TCP probes never wait behind the services' own probes.
 #[derive(Default)]
-struct RateLimiter {
+struct ProbeRateLimiter {
     /// For each destination: its queues by cluster and kind of probe, each with the time at which it will have drained.
     destinations: HashMap<Destination, Vec<((Requester, bool), Instant)>>,
     /// Size of `destinations` at which the entries without recent or waiting probes are next removed.
     cleanup_size: usize,
 }
 
-impl RateLimiter {
+impl ProbeRateLimiter {
     /// Returns the earliest time at which a probe may start, and reserves it. `rate` is the number of probes per second.
     fn reserve(
         &mut self,

@@ -12,7 +12,7 @@ const OPTION_HEADER_LENGTH: usize = 4;
 /// Padded responses have a multiple of this length (RFC 8467 section 4.1).
 const BLOCK: usize = 468;
 
-struct Record {
+struct TlsRecord {
     rtype: u16,
     ttl: u32,
     /// Position of the RDATA in the message.
@@ -48,12 +48,12 @@ pub fn lowest_ttl(response: &[u8]) -> u32 {
 }
 
 /// Returns the records of a message with one question, up to the first malformed one.
-fn records(message: &[u8]) -> impl Iterator<Item = Record> {
+fn records(message: &[u8]) -> impl Iterator<Item = TlsRecord> {
     let read = move |start| {
         let at = skip_name(message, start)?;
         let data = at + 10..at + 10 + usize::from(read_u16(message, at + 8)?);
         let ttl = u32::from_be_bytes(*message.get(at + 4..data.end)?.first_chunk()?);
-        Some(Record { rtype: read_u16(message, at)?, ttl, data })
+        Some(TlsRecord { rtype: read_u16(message, at)?, ttl, data })
     };
     let name_end = skip_name(message, HEADER_LENGTH).filter(|_| read_u16(message, 4) == Some(1));
     iter::successors(name_end.and_then(|end| read(end + 4)), move |previous| read(previous.data.end))

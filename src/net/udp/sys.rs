@@ -36,7 +36,7 @@ pub struct Batch {
 struct Storage {
     slots: [Slot; BATCH],
     addresses: [RawAddress; BATCH],
-    controls: [Control; BATCH],
+    controls: [ControlBuffer; BATCH],
     receive_vectors: [iovec; BATCH],
     send_vectors: [iovec; BATCH],
     receive: [mmsghdr; BATCH],
@@ -59,7 +59,7 @@ union RawAddress {
 }
 
 /// Buffer for one IP_PKTINFO (28 octets) or IPV6_PKTINFO (36 octets) control message, aligned as cmsghdr(3) requires.
-type Control = [u64; 8];
+type ControlBuffer = [u64; 8];
 
 impl Batch {
     /// Creates a batch for this socket. The batch must not be used with other sockets.
@@ -108,7 +108,7 @@ impl Batch {
                 let header = &raw mut (*s).receive[index].msg_hdr;
                 (*header).msg_namelen = size_of::<RawAddress>() as socklen_t;
                 if self.control {
-                    (*header).msg_controllen = size_of::<Control>() as _;
+                    (*header).msg_controllen = size_of::<ControlBuffer>() as _;
                 }
             }
         }
@@ -176,7 +176,7 @@ impl Batch {
         let s = self.storage.as_ptr();
         // SAFETY: `msg_control` and `msg_controllen` describe what the kernel wrote into `controls[index]`;
         // CMSG_FIRSTHDR is null if that is shorter than a header. The payload is read and written only where
-        // the level, type and length say that it is the structure; `Control` is aligned for it.
+        // the level, type and length say that it is the structure; `ControlBuffer` is aligned for it.
         unsafe {
             let header = &raw const (*s).receive[index].msg_hdr;
             let message = libc::CMSG_FIRSTHDR(header);

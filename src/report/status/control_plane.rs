@@ -31,26 +31,26 @@ pub enum ControlPlaneStatus {
 
 /// Severity of a federated object's propagation state in a member cluster, ordered from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Severity {
+enum NoticeSeverity {
     Synced,
     Pending,
     Unreachable,
     Problem,
 }
 
-impl Severity {
-    fn of(state: &str) -> Severity {
+impl NoticeSeverity {
+    fn of(state: &str) -> NoticeSeverity {
         match state {
-            "synced" => Severity::Synced,
-            "pending" => Severity::Pending,
-            "unreachable" => Severity::Unreachable,
-            _ => Severity::Problem,
+            "synced" => NoticeSeverity::Synced,
+            "pending" => NoticeSeverity::Pending,
+            "unreachable" => NoticeSeverity::Unreachable,
+            _ => NoticeSeverity::Problem,
         }
     }
 
     /// Returns the worst state of an object.
-    fn of_object(object: &ObjectStatus) -> Severity {
-        object.clusters.iter().map(|(_, state)| Severity::of(state)).max().unwrap_or(Severity::Synced)
+    fn of_object(object: &ObjectStatus) -> NoticeSeverity {
+        object.clusters.iter().map(|(_, state)| NoticeSeverity::of(state)).max().unwrap_or(NoticeSeverity::Synced)
     }
 }
 
@@ -62,7 +62,7 @@ impl ControlPlaneStatus {
             // Only the leader knows the state of objects in the members.
             status.objects.clear();
         }
-        status.objects.sort_by_key(|object| Reverse(Severity::of_object(object)));
+        status.objects.sort_by_key(|object| Reverse(NoticeSeverity::of_object(object)));
         let more_objects = status.objects.len().saturating_sub(MAX_OBJECTS);
         status.objects.truncate(MAX_OBJECTS);
         status.namespaces.sort_by_key(|namespace| namespace.survives);
@@ -144,7 +144,7 @@ fn object_name(object: &ObjectStatus) -> String {
 /// Returns a text with the object's state in each cluster where it is not synced, and the count of synced clusters.
 fn describe_clusters(object: &ObjectStatus) -> String {
     let (synced, others): (Vec<_>, Vec<_>) =
-        object.clusters.iter().partition(|(_, state)| Severity::of(state) == Severity::Synced);
+        object.clusters.iter().partition(|(_, state)| NoticeSeverity::of(state) == NoticeSeverity::Synced);
     let others = others.iter().map(|(cluster, state)| format!("{cluster}: {state}"));
     others.chain((!synced.is_empty()).then(|| format!("synced in {}", synced.len()))).collect::<Vec<_>>().join("; ")
 }

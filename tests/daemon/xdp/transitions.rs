@@ -3,7 +3,7 @@
 use signpost_testkit::frames::FrameClient;
 use signpost_testkit::veth::{SERVER, VethPair};
 use signpost_testkit::{check_equal, wait_for};
-use signpost_xdp::assembler::{Action, Assembler};
+use signpost_xdp::assembler::{Assembler, XdpAction};
 use signpost_xdp::bpf::{Link, Program};
 use signpost_xdp::interface::Interface;
 use signpost_xdp::socket::XdpSocket;
@@ -85,7 +85,7 @@ fn a_killed_process_leaves_no_program_behind() {
 fn the_sockets_answer_while_another_program_is_attached() {
     let pair = VethPair::new(QUEUES);
     let mut code = Assembler::default();
-    code.exit_with(Action::Pass);
+    code.exit_with(XdpAction::Pass);
     let other = Program::load(&code.finish()).expect("a valid program");
     let interface = pair.server.enter(|| Interface::find(SERVER.interface)).expect("the interface exists");
     let link = pair.server.enter(|| Link::attach(&other, interface.index)).expect("the interface has no program");

@@ -21,9 +21,9 @@ const CHUNK: usize = 1 << 14;
 const INDEX_MASK: u32 = (1 << 18) - 1;
 
 pub struct SignatureCache {
-    buckets: Box<[Bucket]>,
+    buckets: Box<[CacheBucket]>,
     /// A chunk is allocated when its first entry is needed.
-    chunks: Box<[OnceLock<Box<[Entry]>>]>,
+    chunks: Box<[OnceLock<Box<[CacheEntry]>>]>,
     /// Number of entries in use. The lock also makes each entry have only one writer.
     used: Mutex<usize>,
 }
@@ -31,12 +31,12 @@ pub struct SignatureCache {
 /// Each way has a tag, which is a part of the key's hash and only a hint, and the index of an entry. 0 marks an unused way.
 #[derive(Default)]
 #[repr(align(64))]
-struct Bucket([AtomicU32; WAYS]);
+struct CacheBucket([AtomicU32; WAYS]);
 
 /// Signature and key under a sequence lock: a reader ignores what it has read if `state` has changed meanwhile.
 #[derive(Default)]
 #[repr(C, align(128))]
-struct Entry {
+struct CacheEntry {
     /// From the highest bits: number of writes (24 bits), length of the key (8), and inception (32). The length is 0 during
     /// a write.
     state: AtomicU64,
@@ -52,7 +52,7 @@ fn words(octets: &[u8]) -> impl Iterator<Item = u64> {
     whole.iter().map(|word| u64::from_ne_bytes(*word)).chain((!rest.is_empty()).then_some(last))
 }
 
-impl Entry {
+impl CacheEntry {
     #[inline]
     fn read(&self, key: &[u8]) -> Option<Signature> {
         let (state, mut octets) = (self.state.load(Acquire), [0; SIGNATURE_LENGTH]);
@@ -81,7 +81,7 @@ impl SignatureCache {
     pub fn new(capacity: usize) -> SignatureCache {
         assert!(capacity.is_power_of_two() && (WAYS..=INDEX_MASK as usize + 1).contains(&capacity));
         SignatureCache {
-            buckets: (0..capacity / WAYS).map(|_| Bucket::default()).collect(),
+            buckets: (0..capacity / WAYS).map(|_| CacheBucket::default()).collect(),
             chunks: (0..capacity.div_ceil(CHUNK)).map(|_| OnceLock::new()).collect(),
             used: Mutex::new(0),
         }
@@ -94,13 +94,13 @@ impl SignatureCache {
     }
 
     #[inline]
-    fn entry(&self, way: u32) -> Option<&Entry> {
+    fn entry(&self, way: u32) -> Option<&CacheEntry> {
         let index = (way & INDEX_MASK) as usize;
         self.chunks[index / CHUNK].get().map(|chunk| &chunk[index % CHUNK])
     }
 
     #[inline]
-    fn find(&self, hash: u64, key: &[u8]) -> Option<(&Entry, Signature)> {
+    fn find(&self, hash: u64, key: &[u8]) -> Option<(&CacheEntry, Signature)> {
         let (ways, tag) = self.bucket(hash);
         let mut candidates = ways.iter().map(|way| way.load(Relaxed)).filter(|way| way & !INDEX_MASK == tag);
         candidates.find_map(|way| self.entry(way).and_then(|entry| Some((entry, entry.read(key)?))))
@@ -123,8 +123,8 @@ impl SignatureCache {
         let way = unused.unwrap_or(&ways[usize::from(signature.octets[1]) % WAYS]);
         let index = if unused.is_some() { *used } else { (way.load(Relaxed) & INDEX_MASK) as usize };
         *used += usize::from(unused.is_some());
-        let chunk =
-            self.chunks[index / CHUNK].get_or_init(|| into_huge_pages((0..CHUNK).map(|_| Entry::default()).collect()));
+        let chunk = self.chunks[index / CHUNK]
+            .get_or_init(|| into_huge_pages((0..CHUNK).map(|_| CacheEntry::default()).collect()));
         chunk[index % CHUNK].write(key, signature);
         way.store(tag | index as u32, Relaxed);
     }

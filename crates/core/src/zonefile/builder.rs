@@ -21,7 +21,14 @@ impl<'a> ZoneBuilder<'a> {
     }
 
     /// Adds a record to its RRset. `data` is in wire format.
-    pub fn add(&mut self, owner: Name, rtype: u16, ttl: u32, data: Vec<u8>, at: Position) -> Result<(), ZoneFileFault> {
+    pub fn add(
+        &mut self,
+        owner: Name,
+        rtype: u16,
+        ttl: u32,
+        data: Vec<u8>,
+        at: EntryPosition,
+    ) -> Result<(), ZoneFileFault> {
         let name = || type_name(rtype);
         if rtype == rtype::SOA && owner != *self.apex {
             return Err(ZoneFileFault::SoaBelowApex { owner, zone: self.apex.clone() });
@@ -61,8 +68,8 @@ impl<'a> ZoneBuilder<'a> {
     pub fn finish(self, files: &[PathBuf]) -> Result<ZoneData, LocatedFault> {
         let ZoneBuilder { apex, sets, mut warnings } = self;
         let at_apex = |rtype| sets.get(apex).and_then(|types| types.get(&rtype));
-        let soa =
-            at_apex(rtype::SOA).ok_or_else(|| (Position::WHOLE_ZONE, ZoneFileFault::NoSoa { zone: apex.clone() }))?;
+        let soa = at_apex(rtype::SOA)
+            .ok_or_else(|| (EntryPosition::WHOLE_ZONE, ZoneFileFault::NoSoa { zone: apex.clone() }))?;
         let soa_data = soa.rdatas.first().expect("every parsed RRset has a record").clone();
         let soa = Soa {
             ttl: soa.ttl,
@@ -72,7 +79,7 @@ impl<'a> ZoneBuilder<'a> {
         };
         check_cnames(&sets)?;
         if at_apex(rtype::NS).is_none() {
-            return Err((Position::WHOLE_ZONE, ZoneFileFault::NoNs { zone: apex.clone() }));
+            return Err((EntryPosition::WHOLE_ZONE, ZoneFileFault::NoNs { zone: apex.clone() }));
         }
         for (owner, types) in &sets {
             for (&rtype, set) in types.iter().filter(|(_, set)| set.mixed_ttl) {
@@ -96,15 +103,15 @@ impl<'a> ZoneBuilder<'a> {
 
 /// Place in the zone file or in an included file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
+pub(super) struct EntryPosition {
     /// Index of the file, in the order in which the files were opened. The zone file has the index 0.
     pub file: usize,
     /// Line, counted from 1; `None` for the whole file.
     pub line: Option<u32>,
 }
 
-impl Position {
-    const WHOLE_ZONE: Position = Position { file: 0, line: None };
+impl EntryPosition {
+    const WHOLE_ZONE: EntryPosition = EntryPosition { file: 0, line: None };
 
     /// Returns an error or warning at this place. `files` are the paths of all files in the order of their indexes.
     pub fn locate<T>(self, reason: T, files: &[PathBuf]) -> InFile<T> {
@@ -113,12 +120,12 @@ impl Position {
 }
 
 /// Fault with the place in a file that causes it.
-pub(super) type LocatedFault = (Position, ZoneFileFault);
+pub(super) type LocatedFault = (EntryPosition, ZoneFileFault);
 
 /// RRset while the file is parsed.
 struct ParsedSet {
     /// Place of the first record.
-    at: Position,
+    at: EntryPosition,
     ttl: u32,
     rdatas: BTreeSet<Vec<u8>>,
     /// Size of the records in a message.
@@ -132,12 +139,12 @@ type ParsedSets = BTreeMap<Name, BTreeMap<u16, ParsedSet>>;
 /// Warnings that the parser has found so far, limited to [`MAX_WARNINGS`].
 #[derive(Default)]
 pub(super) struct WarningList {
-    list: Vec<(Position, WarningKind)>,
+    list: Vec<(EntryPosition, WarningKind)>,
     more: usize,
 }
 
 impl WarningList {
-    pub fn push(&mut self, at: Position, kind: WarningKind) {
+    pub fn push(&mut self, at: EntryPosition, kind: WarningKind) {
         if self.list.len() < MAX_WARNINGS {
             self.list.push((at, kind));
         } else {
@@ -148,7 +155,7 @@ impl WarningList {
     fn into_list(mut self, files: &[PathBuf]) -> Vec<ZoneWarning> {
         self.list.sort_by_key(|(at, _)| *at);
         if self.more > 0 {
-            self.list.push((Position::WHOLE_ZONE, WarningKind::More { count: self.more }));
+            self.list.push((EntryPosition::WHOLE_ZONE, WarningKind::More { count: self.more }));
         }
         self.list.into_iter().map(|(at, kind)| at.locate(kind, files)).collect()
     }

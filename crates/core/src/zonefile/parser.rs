@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::builder::{LocatedFault, Position, SOA_MINIMUM, ZoneBuilder, soa_number};
+use super::builder::{EntryPosition, LocatedFault, SOA_MINIMUM, ZoneBuilder, soa_number};
 use super::rdata::encode;
 use super::text::{self, EntryReader, Token, ZoneFileEntry};
 use super::types::parse_type;
@@ -101,7 +101,7 @@ impl<'a> ZoneParser<'a> {
 
     fn read_file(&mut self, text: &str, file: usize) -> Result<(), LocatedFault> {
         let mut entries = EntryReader::new(text);
-        let at = |(line, reason)| (Position { file, line: Some(line) }, reason);
+        let at = |(line, reason)| (EntryPosition { file, line: Some(line) }, reason);
         while let Some(entry) = entries.next_entry().map_err(at)? {
             let first = entry.tokens[0];
             if entry.inherits_owner || first.quoted || !first.raw.starts_with('$') {
@@ -141,7 +141,7 @@ impl<'a> ZoneParser<'a> {
     /// Handles `$INCLUDE`: parses the named file, starting with the current origin and owner name. Both are restored
     /// afterwards (RFC 1035 section 5.1 for the origin). A `$TTL` in the included file stays in effect, as in BIND.
     fn include(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), LocatedFault> {
-        let at = |reason| (Position { file, line: Some(tokens[0].line) }, reason);
+        let at = |reason| (EntryPosition { file, line: Some(tokens[0].line) }, reason);
         let (name, origin) = match tokens {
             [_, name] => (name, None),
             [_, name, origin] => (name, Some(origin)),
@@ -166,7 +166,7 @@ impl<'a> ZoneParser<'a> {
                 let why = "it is not a regular file".to_owned();
                 at(ZoneFileFault::UnopenedInclude { path: path.clone(), why })
             }
-            reason => (Position { file: included, line }, reason),
+            reason => (EntryPosition { file: included, line }, reason),
         });
         self.files.push(path);
         let text = text?;
@@ -220,7 +220,7 @@ impl<'a> ZoneParser<'a> {
             // The line of the data is more precise. If there is no data, the line of the record is used.
             (tokens.get(head.data).map_or(line, |t| t.line), reason)
         })?;
-        let at = Position { file, line: Some(line) };
+        let at = EntryPosition { file, line: Some(line) };
         let ttl = self.resolve_ttl(&head, &data, at).map_err(|reason| (line, reason))?;
         self.zone.add(owner, head.rtype, ttl, data, at).map_err(|reason| (line, reason))
     }
@@ -275,7 +275,7 @@ impl<'a> ZoneParser<'a> {
         }
     }
 
-    fn resolve_ttl(&mut self, head: &RecordHeader, data: &[u8], at: Position) -> Result<u32, ZoneFileFault> {
+    fn resolve_ttl(&mut self, head: &RecordHeader, data: &[u8], at: EntryPosition) -> Result<u32, ZoneFileFault> {
         if head.ttl.is_some() {
             self.last_ttl = head.ttl;
         }
