@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 use signpost::metrics::Metrics;
 use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp::{self, Batch, Handler, WaitMode};
+use signpost_core::dns::wire::MAX_UDP_PAYLOAD;
+use signpost_core::dns::wire::batch::DatagramBatch;
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};
@@ -26,8 +28,6 @@ use signpost_core::random::Random;
 use signpost_core::settings::AnswerMode;
 use signpost_core::table::{GeoMap, RuntimeOverrides};
 use signpost_core::test_support::{TestServer, cluster, config, key, load_balancer, zone};
-use signpost_core::wire::MAX_UDP_PAYLOAD;
-use signpost_core::wire::batch::DatagramBatch;
 use signpost_testkit::bench::client_networks;
 use signpost_testkit::bench::queries::{self, CLUSTERS, Mix, SERVICES, ZONE};
 

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use signpost_core::control::{Control, Environment, Event};
+use signpost_core::dns::zonefile;
 use signpost_core::index::{Object, ObjectKind, Update};
+use signpost_core::memory;
 use signpost_core::model::{
     Condition, Exposure, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HostName,
     ListenerProtocol, Moment, Route, RouteBackend, RouteKey, RouteKind, RouteParent, RouteRule, Service,
@@ -16,7 +18,6 @@ use signpost_core::model::{
 use signpost_core::settings::{ClaimRule, Schema};
 use signpost_core::table::Publisher;
 use signpost_core::test_support::{self, ZONE, ZONE_FILE, label};
-use signpost_core::{memory, zonefile};
 use signpost_testkit::bench::large_federation::LargeFederation;
 use signpost_testkit::bench::usage;
 

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use signpost_core::answer::{AnswerOutcome, Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::control::{Control, Environment, Event};
+use signpost_core::dns::zonefile;
 use signpost_core::index::{Object, ObjectKey, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::model::{ClusterId, Moment, ServiceKey, View, ViewRule};
@@ -31,7 +32,6 @@ use signpost_core::random::Random;
 use signpost_core::settings::ClusterSource;
 use signpost_core::table::{Publisher, TableReader};
 use signpost_core::test_support::{self, ZONE, ZONE_FILE};
-use signpost_core::zonefile;
 use signpost_testkit::bench::large_federation::LargeFederation;
 
 /// Default numbers of services.

@@ -245,9 +245,9 @@ mod tests {
     use std::time::Duration;
 
     use signpost_core::control::{Control, Environment};
+    use signpost_core::dns::zonefile::ZoneData;
     use signpost_core::settings::{Config, ZoneConfig};
     use signpost_core::table::Publisher;
-    use signpost_core::zonefile::ZoneData;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::sync::watch;

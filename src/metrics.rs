@@ -18,9 +18,9 @@ pub(crate) use labels::label_set;
 pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
 use signpost_admin::{MetricsText, encode_metrics};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
+use signpost_core::dns::wire::batch::DatagramDrop;
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::Protocol;
-use signpost_core::wire::batch::DatagramDrop;
 use signpost_xdp::XdpMetrics;
 
 /// Metrics of this process.

@@ -224,7 +224,7 @@ fn question(message: &[u8]) -> (String, String) {
     match read {
         Ok(query) if message.get(4..6) != Some(&[0, 0]) => {
             let rtype = match query.query_type() {
-                RecordType::Unknown(number) => signpost_core::zonefile::type_name(number),
+                RecordType::Unknown(number) => signpost_core::dns::zonefile::type_name(number),
                 known => known.to_string(),
             };
             (query.name().to_string(), rtype)

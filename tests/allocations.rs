@@ -17,7 +17,8 @@ use signpost::net::datagram::AnswerHandler;
 use signpost::net::proxy_protocol::Proxies;
 use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
-use signpost_core::dnssec::Algorithm;
+use signpost_core::dns::dnssec::Algorithm;
+use signpost_core::dns::wire::LOCAL_PROXY_HEADER;
 use signpost_core::load::Shedding;
 use signpost_core::model::{
     Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName,
@@ -28,7 +29,6 @@ use signpost_core::table::{RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::{headless, parse_query};
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
-use signpost_core::wire::LOCAL_PROXY_HEADER;
 
 /// Minimum number of publications during the test with a concurrent writer.
 const MIN_PUBLICATIONS: u32 = 500;

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use signpost::net::udp::{self, Batch, WaitMode};
+use signpost_core::dns::wire::batch::DatagramBatch;
 use signpost_core::random::Random;
-use signpost_core::wire::batch::DatagramBatch;
 use signpost_testkit::bench::queries::{
     Cookie, ExpectedAddresses, Mix, TAG_MASK, check_answer, request_cookie, set_cookie, write_burst,
 };

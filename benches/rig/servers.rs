@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use signpost::metrics::{Metrics, UdpCounters};
 use signpost::net::udp::{self, Batch, Handler, UdpWorker};
+use signpost_core::dns::wire::batch::DatagramBatch;
 use signpost_core::random::Random;
-use signpost_core::wire::batch::DatagramBatch;
 use signpost_testkit::bench::browsers::{self, Gateways};
 use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, check_answer, write_burst};
 use signpost_testkit::bench::server_data::{self, RECEIVE_BUFFER};

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use signpost::config::KeyFile;
-use signpost_core::dnssec::Algorithm;
-use signpost_core::names::Name;
+use signpost_core::dns::dnssec::Algorithm;
+use signpost_core::dns::names::Name;
 use signpost_testkit::bench::browsers::{self, Gateways, ZONE};
 use signpost_testkit::bench::queries::{ExpectedAddresses, Mix, ZONE as SERVICE_ZONE};
 use signpost_testkit::{free_port, loopback};

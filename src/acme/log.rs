@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use signpost_core::names::Name;
+use signpost_core::dns::names::Name;
 use signpost_core::table::{ChallengePublisher, Challenges};
 
 use super::message::{ChallengeChange, ClientMessage, Rejection, UpdateResult};

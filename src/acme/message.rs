@@ -7,10 +7,10 @@ use hickory_proto::rr::rdata::tsig::{TSIG, TsigAlgorithm, TsigError, make_tsig_r
 use hickory_proto::rr::{DNSClass, RData, Record, RecordType, TSigner};
 use hickory_proto::serialize::binary::BinEncodable;
 use jiff::Timestamp;
-use signpost_core::names::Name;
+use signpost_core::dns::names::Name;
+use signpost_core::dns::wire::rtype;
 use signpost_core::settings::{AcmeKey, Config};
 use signpost_core::table::CHALLENGE_LABEL;
-use signpost_core::wire::rtype;
 
 use crate::config::ActiveConfig;
 use crate::metrics::label_set;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::{Subcommand, ValueEnum};
 use jiff::Timestamp;
 use serde::Serialize;
-use signpost_core::dnssec::{Algorithm, SigningKey};
-use signpost_core::names::Name;
+use signpost_core::dns::dnssec::{Algorithm, SigningKey};
+use signpost_core::dns::names::Name;
 
 use super::{Output, OutputFormat};
 use crate::config::{KeyFile, parse_path, shell_word};

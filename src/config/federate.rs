@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use signpost_core::dns::names::Name;
 use signpost_core::model::{Label, are_labels};
-use signpost_core::names::Name;
 use signpost_core::settings::document::Key;
 use signpost_core::settings::values::{default_label, is_not, is_topology, pod_name, zone_name};
 use signpost_core::settings::{

@@ -13,8 +13,8 @@ use jiff::Timestamp;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
-use signpost_core::dnssec::{Algorithm, SigningKey, ZoneKeys};
-use signpost_core::names::Name;
+use signpost_core::dns::dnssec::{Algorithm, SigningKey, ZoneKeys};
+use signpost_core::dns::names::Name;
 
 use super::machine::read_secret_file;
 use super::shell_word;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use signpost_core::dnssec::ZoneKeys;
+use signpost_core::dns::dnssec::ZoneKeys;
+use signpost_core::dns::names::Name;
 use signpost_core::model::{CookieSecret, CookieSecrets};
-use signpost_core::names::Name;
 use signpost_core::settings::TsigSecret;
 use signpost_core::settings::document::{Machine, PathKind};
 

@@ -21,11 +21,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::model::count_of;
 use signpost_core::settings::document::{ConfigProblem, Document, Key, Node, Position};
 pub use signpost_core::settings::values::is_topology;
 use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
-use signpost_core::zonefile::ZoneData;
 
 pub use self::federate::{FederateConfig, MemberConfig, SECRET_NAMESPACE};
 pub use self::keys::{KeyFile, PrivateKey};

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-use signpost_core::names::Name;
+use signpost_core::dns::names::Name;
+use signpost_core::dns::zonefile::{self, ZoneData, ZoneFileError, ZoneFileFault};
 use signpost_core::settings::{Config, ZoneConfig};
-use signpost_core::zonefile::{self, ZoneData, ZoneFileError, ZoneFileFault};
 
 /// Returns the static records of a zone: those of its zone file, or else generated ones. This blocks the thread.
 pub fn zone_data(config: &Config, zone: &ZoneConfig) -> Result<ZoneData, ZoneFileError> {
@@ -34,7 +34,7 @@ fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>, ZoneFileFault> {
 
 #[cfg(test)]
 mod tests {
-    use signpost_core::zonefile::{MAX_INCLUDED_FILES, MAX_RECORDS, MAX_ZONE_FILE_SIZE};
+    use signpost_core::dns::zonefile::{MAX_INCLUDED_FILES, MAX_RECORDS, MAX_ZONE_FILE_SIZE};
 
     use super::*;
 

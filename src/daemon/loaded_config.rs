@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::dnssec::check_zone_data;
+use signpost_core::dns::dnssec::check_zone_data;
+use signpost_core::dns::zonefile::{self, ZoneData, ZoneFileError};
 use signpost_core::settings::Config;
 use signpost_core::table::GeoMap;
-use signpost_core::zonefile::{self, ZoneData, ZoneFileError};
 use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use signpost_core::control::{Control, Environment};
+use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::model::Moment;
 use signpost_core::settings::Config;
 use signpost_core::table::{Publisher, TableReader};
-use signpost_core::zonefile::ZoneData;
 
 use super::{DaemonError, LoadedConfig};
 use crate::report::Inspector;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
+use signpost_core::dns::names::service_name;
+use signpost_core::dns::zonefile::{self, ZoneData};
 use signpost_core::model::{
     Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, count_of,
 };
-use signpost_core::names::service_name;
 use signpost_core::settings::{Config, Schema, ZoneConfig};
 use signpost_core::table::{IngressAddresses, is_exported_to};
-use signpost_core::zonefile::{self, ZoneData};
 
 use crate::daemon::{self, LoadedConfig, Offline};
 use crate::net::Certificates;

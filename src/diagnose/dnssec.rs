@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use hickory_proto::rr::{Record, RecordType};
 use hickory_proto::serialize::binary::BinEncodable;
-use signpost_core::dnssec::{SigningKey, ZoneKeys};
-use signpost_core::names::Name;
+use signpost_core::dns::dnssec::{SigningKey, ZoneKeys};
+use signpost_core::dns::names::Name;
 use signpost_core::settings::ZoneConfig;
 
 use super::Finding;

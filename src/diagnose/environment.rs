@@ -7,11 +7,11 @@ use std::path::Path;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
+use signpost_core::dns::wire::rtype;
+use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{Label, View, ViewRule, count_of};
 use signpost_core::settings::{ClusterConfig, Config, Schema};
-use signpost_core::wire::rtype;
-use signpost_core::zonefile::ZoneData;
 
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
@@ -282,13 +282,13 @@ fn local_address(address: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the names in the NS records of a zone's apex.
-fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::names::Name> {
+fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::dns::names::Name> {
     let rdatas = zone.set(&zone.apex, rtype::NS).into_iter().flat_map(|set| &set.rdatas);
-    rdatas.filter_map(|rdata| signpost_core::names::Name::from_wire(rdata).ok())
+    rdatas.filter_map(|rdata| signpost_core::dns::names::Name::from_wire(rdata).ok())
 }
 
 /// Returns the name servers that have an address in the zone file, once for each address.
-fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (signpost_core::names::Name, IpAddr)> {
+fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (signpost_core::dns::names::Name, IpAddr)> {
     name_servers(zone).flat_map(|host| {
         let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
         let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));

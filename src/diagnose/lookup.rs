@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Record, RecordType};
-use signpost_core::names::Name;
+use signpost_core::dns::names::Name;
 
 use super::query::{DNS_PORT, query_tcp, query_udp};
 

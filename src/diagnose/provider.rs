@@ -5,8 +5,8 @@ use std::iter::successors;
 use std::net::SocketAddr;
 
 use hickory_proto::rr::RecordType;
+use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, count_of};
-use signpost_core::names::Name;
 use signpost_core::settings::{Config, PublishConfig};
 use signpost_kube::{Collection, Timing};
 

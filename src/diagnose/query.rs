@@ -7,7 +7,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
 use ipnet::IpNet;
-use signpost_core::wire::LOCAL_PROXY_HEADER;
+use signpost_core::dns::wire::LOCAL_PROXY_HEADER;
 
 /// Time limit for one query over one transport.
 pub const TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
-use signpost_core::zonefile::ZoneData;
+use signpost_core::dns::zonefile::ZoneData;
 
 use super::Finding;
 use super::query::{DNS_PORT, query_udp, serial};

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use signpost_core::answer::{DropReason, RcodeClass, Transport, ViewClass};
+use signpost_core::dns::wire::batch::DatagramDrop;
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::Protocol;
-use signpost_core::wire::batch::DatagramDrop;
 
 /// Treatment of a response that exceeds the response rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,9 @@
 use std::hint::cold_path;
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::dns::wire::batch::{BATCH, DatagramBatch};
 use signpost_core::model::ListenerPolicy;
 use signpost_core::table::{PinnedTable, TableReader};
-use signpost_core::wire::batch::{BATCH, DatagramBatch};
 
 use crate::metrics::{LabelSet, UdpCounters};
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};

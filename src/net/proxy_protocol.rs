@@ -8,10 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use signpost_core::wire::{ProxyHeader, ProxyHeaderError};
+use signpost_core::dns::wire::{ProxyHeader, ProxyHeaderError};
 
 use crate::metrics::{CloseReason, UdpCounters};
-use signpost_core::wire::batch::{BATCH, DatagramBatch, DatagramDrop};
+use signpost_core::dns::wire::batch::{BATCH, DatagramBatch, DatagramDrop};
 
 /// Networks of the trusted proxies. Their queries must have a PROXY protocol header; those of other peers must not.
 #[derive(Clone)]

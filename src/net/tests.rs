@@ -7,10 +7,10 @@ mod streams;
 use std::net::UdpSocket;
 use std::time::Duration;
 
+use signpost_core::dns::wire::{LOCAL_PROXY_HEADER, MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 use signpost_core::model::{ClusterId, View, ViewRule};
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::Publisher;
-use signpost_core::wire::{LOCAL_PROXY_HEADER, MAX_PROXY_HEADER, MAX_UDP_PAYLOAD};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-use signpost_core::wire::batch::{DatagramBatch, TIMING_INTERVAL};
+use signpost_core::dns::wire::batch::{DatagramBatch, TIMING_INTERVAL};
 
 pub use self::socket::{Socket, bind, share};
 pub use self::sys::{Batch, WaitMode};

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_service};
+use signpost_core::dns::names::Name;
+use signpost_core::dns::wire::Question;
 use signpost_core::location::aws_regions;
 use signpost_core::model::{FederatedKey, Health, Label, View};
-use signpost_core::names::Name;
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
-use signpost_core::wire::Question;
 
 use super::clusters::Knowledge;
 use super::names_of;

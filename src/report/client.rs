@@ -7,10 +7,10 @@ use hickory_proto::op::Message;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{Client, Responder, Transport};
+use signpost_core::dns::wire;
 use signpost_core::model::{ClusterId, ListenerPolicy, View, ViewRule};
 use signpost_core::settings::Config;
 use signpost_core::table::{ClientAddress, ClientContext, PinnedTable, TableReader, Zone};
-use signpost_core::wire;
 
 use super::message::{decode_answer, encode_query};
 

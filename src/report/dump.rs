@@ -16,14 +16,14 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_admin::compute;
 use signpost_core::answer::{ServiceName, ServiceRecordType, has_service_name};
+use signpost_core::dns::names::Name;
+use signpost_core::dns::wire::rtype;
+use signpost_core::dns::zonefile::{RrSet, ZoneData, type_number};
 use signpost_core::model::{
     FederatedKey, FederatedService, HTTPS_PORT, HTTPS_SCHEME, HostName, Label, ServiceBinding, ServiceKey, count_of,
 };
-use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
-use signpost_core::wire::rtype;
-use signpost_core::zonefile::{RrSet, ZoneData, type_number};
 
 use super::client::{ExplainError, ExplainRequest, TableClient, TableQuery, random_seed};
 use super::message::{self, record_text};

@@ -20,8 +20,8 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
 use signpost_core::control::Control;
+use signpost_core::dns::names::Name;
 use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule};
-use signpost_core::names::Name;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
 

@@ -10,7 +10,7 @@ use hickory_proto::rr::rdata::svcb::{SVCB, SvcParamValue};
 use hickory_proto::rr::{Name as QueryName, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinEncodable};
 use signpost_core::answer::ResponseAction;
-use signpost_core::{wire, zonefile};
+use signpost_core::dns::{wire, zonefile};
 
 use super::client::{ExplainError, ExplainRequest};
 use super::strings;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use signpost_core::names::Name;
+use signpost_core::dns::names::Name;
 use signpost_core::settings::{ClusterSource, DEFAULT_LISTENER, NameServer};
 
 use super::accounts::NAMESPACE;

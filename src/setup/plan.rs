@@ -9,9 +9,9 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use signpost_core::dnssec::Algorithm;
+use signpost_core::dns::dnssec::Algorithm;
+use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, Label, count_of};
-use signpost_core::names::Name;
 
 use super::accounts::{self, Account, KubeObject};
 use super::files::{FileChange, Paths, check_unused, read};

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, Label};
-use signpost_core::names::Name;
 use signpost_core::settings::NameServer;
 
 use super::accounts::{Account, NAMESPACE};

@@ -7,8 +7,8 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
 use jiff::{SignedDuration, Timestamp};
-use signpost_core::dnssec::{Algorithm, ZoneKeys};
-use signpost_core::names::Name;
+use signpost_core::dns::dnssec::{Algorithm, ZoneKeys};
+use signpost_core::dns::names::Name;
 
 use crate::config::{KeyFile, PrivateKey};
 use crate::diagnose::{dnssec, find_name_servers, system_resolver};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use signpost_core::dns::names::Name;
 use signpost_core::model::Label;
-use signpost_core::names::Name;
 use signpost_core::settings::ClusterSource;
 use signpost_core::settings::values::zone_name;
 

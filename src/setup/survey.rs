@@ -34,7 +34,7 @@ impl Survey {
     pub async fn read(cluster: &Cluster) -> Result<Survey, String> {
         let place = fetch_place(&cluster.api).await.map_err(|error| cluster.failure("list the nodes", &error))?;
         // These settings make the conversion keep all Services and routes.
-        let hosts = vec![signpost_core::names::Name::parse("example").expect("a valid name")];
+        let hosts = vec![signpost_core::dns::names::Name::parse("example").expect("a valid name")];
         let trial = ContextSelection {
             hosts,
             contexts: vec![ContextChoice::named_after("any")],

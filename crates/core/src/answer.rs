@@ -27,17 +27,17 @@ pub use outcome::{AnswerOutcome, RcodeClass, ResponseAction, ResponseClass, View
 pub use service::{ServiceName, ServiceRecordType};
 use signed::SigningBuffers;
 
+pub use crate::dns::wire::DropReason;
+use crate::dns::wire::response::{ResponseOptions, cookie_option};
+use crate::dns::wire::{
+    self, COOKIE_LENGTH, HEADER_LENGTH, MessageWriter, NamePart, PlainQuery, QueryCookie, Question, RequestHeader,
+    rtype,
+};
 use crate::location::LookupProgress;
 use crate::model::{ListenerPolicy, View, ViewRule};
 use crate::random::Random;
 use crate::routing::Scratch;
 use crate::table::{ClientAddress, NameHash, PinnedTable, ServiceEntry, Zone, ZoneIndex};
-pub use crate::wire::DropReason;
-use crate::wire::response::{ResponseOptions, cookie_option};
-use crate::wire::{
-    self, COOKIE_LENGTH, HEADER_LENGTH, MessageWriter, NamePart, PlainQuery, QueryCookie, Question, RequestHeader,
-    rtype,
-};
 
 /// Sender of a query, and properties of its connection.
 #[derive(Debug, Clone, Copy)]

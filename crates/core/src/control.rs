@@ -46,6 +46,7 @@ pub use self::overrides::backend_shedding;
 use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
+use crate::dns::zonefile::ZoneData;
 use crate::health::{HealthEffects, HealthMonitor, SavedHealth};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
@@ -59,7 +60,6 @@ use crate::model::{
 use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
-use crate::zonefile::ZoneData;
 
 /// Maximum number of different warnings about clusters or services that exceed a size limit.
 const MAX_LIMIT_WARNINGS: usize = 100;

@@ -12,10 +12,7 @@
 //! | [`text`] | shortens texts for messages |
 //! | [`metrics`] | collects the values of metrics |
 //! | [`model`] | defines the types that all modules share |
-//! | [`names`] | defines domain names |
-//! | [`wire`] | parses queries and writes responses |
-//! | [`zonefile`] | parses zone files |
-//! | [`dnssec`] | holds the keys of signed zones, caches signatures, and computes the spans of denials |
+//! | [`dns`] | defines domain names, messages, zone files and DNSSEC |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
 //! | [`settings`] | defines the validated configuration |
@@ -41,7 +38,7 @@ pub mod answer;
 pub mod control;
 pub mod defects;
 pub mod directives;
-pub mod dnssec;
+pub mod dns;
 pub mod health;
 pub mod index;
 pub mod latency;
@@ -50,15 +47,12 @@ pub mod location;
 pub mod memory;
 pub mod metrics;
 pub mod model;
-pub mod names;
 pub mod pacing;
 pub mod random;
 pub mod routing;
 pub mod settings;
 pub mod table;
 pub mod text;
-pub mod wire;
-pub mod zonefile;
 
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use signpost_core::dns::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE, TIMING_INTERVAL};
 use signpost_core::settings::Listener;
-use signpost_core::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE, TIMING_INTERVAL};
 
 use super::frame::{self, FrameError};
 use super::socket::{Frame, XdpSocket};

@@ -3,7 +3,7 @@
 use std::iter;
 use std::ops::Range;
 
-use signpost_core::wire::{HEADER_LENGTH, rtype};
+use signpost_core::dns::wire::{HEADER_LENGTH, rtype};
 
 /// Code of the EDNS option Padding (RFC 7830).
 const PADDING: u16 = 12;

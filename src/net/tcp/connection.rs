@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use signpost_core::answer::{DropReason, ResponseAction};
-use signpost_core::wire::MAX_TCP_MESSAGE;
+use signpost_core::dns::wire::MAX_TCP_MESSAGE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

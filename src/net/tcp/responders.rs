@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::dns::wire::MAX_TCP_MESSAGE;
 use signpost_core::model::{Label, View, ViewRule};
 use signpost_core::settings::Protocol;
 use signpost_core::table::TableReader;
-use signpost_core::wire::MAX_TCP_MESSAGE;
 
 use super::TcpService;
 use crate::metrics::LabelSet;

@@ -12,7 +12,7 @@ use libc::{c_int, c_uint, c_void, iovec, mmsghdr, sockaddr_in, sockaddr_in6, soc
 
 use super::Socket;
 use crate::metrics::UdpCounters;
-use signpost_core::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE};
+use signpost_core::dns::wire::batch::{Admitted, BATCH, Datagram, DatagramBatch, SLOT_SIZE};
 
 /// Behaviour of [`Batch::receive`] if no datagram has arrived. It never waits for a second datagram.
 #[derive(Clone, Copy)]

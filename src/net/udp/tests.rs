@@ -9,7 +9,7 @@ use socket2::{Domain, Type};
 
 use super::*;
 use crate::metrics::Metrics;
-use signpost_core::wire::batch::BATCH;
+use signpost_core::dns::wire::batch::BATCH;
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 pub(super) const ANY_PORT: &str = "127.0.0.1:0";

@@ -13,7 +13,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use signpost::config::KeyFile;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
-use signpost_core::dnssec::Algorithm;
+use signpost_core::dns::dnssec::Algorithm;
 use signpost_core::table::TableReader;
 use signpost_testkit::validators::Validators;
 use tempfile::TempDir;
@@ -31,8 +31,10 @@ const TYPES: [RecordType; 9] = {
 
 /// Creates a key. Returns its directory and its DS record.
 fn create_key(algorithm: Algorithm) -> (TempDir, String) {
-    let (directory, zone) =
-        (tempfile::tempdir().expect("a temporary directory"), signpost_core::names::Name::parse(ZONE).expect("a name"));
+    let (directory, zone) = (
+        tempfile::tempdir().expect("a temporary directory"),
+        signpost_core::dns::names::Name::parse(ZONE).expect("a name"),
+    );
     let keys = KeyFile::create(directory.path(), &zone, algorithm, 3600).expect("a writable directory");
     (directory, keys.active.ds_record(&zone))
 }
@@ -141,7 +143,7 @@ fn check_type_bitmaps(case: &Case, test: &mut TestResponder) -> Result<(), Strin
 #[test]
 fn signed_answers_have_the_same_records_and_true_type_bitmaps() {
     let (keys, _) = create_key(Algorithm::Ed25519);
-    let zone = signpost_core::names::Name::parse(ZONE).expect("a name");
+    let zone = signpost_core::dns::names::Name::parse(ZONE).expect("a name");
     let dnskey = &KeyFile::read(keys.path(), &zone).expect("valid keys").1.active.dnskey[4..].to_vec();
     let key = hickory_proto::dnssec::PublicKeyBuf::new(dnskey.clone(), hickory_proto::dnssec::Algorithm::ED25519);
     let key = DNSKEY::from_key(&key);

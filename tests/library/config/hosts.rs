@@ -1,7 +1,7 @@
 //! Settings of zones with the schema `hosts`.
 
+use signpost_core::dns::names::Name;
 use signpost_core::model::{FederatedKey, Label};
-use signpost_core::names::Name;
 use signpost_core::settings::{ClaimRule, Config, Namespaces};
 
 use super::{ConfigDirectory, expand};

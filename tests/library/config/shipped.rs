@@ -121,7 +121,7 @@ fn the_demo_configuration_is_valid() {
 #[test]
 fn the_shipped_zone_files_fit_a_zone_of_any_name() {
     const DEMO_ZONE_FILE: &str = "my-federation.my-domain.com.zone";
-    let apex = signpost_core::names::Name::parse("fed.example.net").expect("a name");
+    let apex = signpost_core::dns::names::Name::parse("fed.example.net").expect("a name");
     let shipped = ["clusterset.local.zone", "example.com.zone", DEMO_ZONE_FILE].map(|file| format!("zones/{file}"));
     for file in &shipped {
         let path = repository().join(file);

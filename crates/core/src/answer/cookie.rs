@@ -8,9 +8,9 @@ use std::net::IpAddr;
 
 use siphasher::sip::SipHasher24;
 
+use crate::dns::names::octets_at;
+use crate::dns::wire::{COOKIE_LENGTH, QueryCookie, ServerCookieForm};
 use crate::model::{CookieSecret, CookieSecrets};
-use crate::names::octets_at;
-use crate::wire::{COOKIE_LENGTH, QueryCookie, ServerCookieForm};
 
 /// Version of the server cookie format (RFC 9018 section 4.1).
 const VERSION: u8 = 1;

@@ -4,17 +4,17 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::search::hosts::HostTree;
 use super::service::{ServiceLookup, look_up_service};
+use crate::dns::names::{Name, NameLabels};
+use crate::dns::wire::{Question, rtype};
 use crate::load::Shedding;
 use crate::location::DistanceRank;
 use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
-use crate::names::{Name, NameLabels};
 use crate::random::Random;
 use crate::routing::{
     Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
 };
 use crate::table::entry::{CandidateEntry, flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
-use crate::wire::{Question, rtype};
 
 /// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,16 +16,16 @@ use std::mem;
 use super::service::srv::{SRV_HEADER, write_srv_header, write_target_address, write_target_labels};
 use super::static_records::write_soa;
 use super::{RcodeClass, ServiceRecordType};
-use crate::names::{NameLabels, copy_short};
+use crate::dns::names::{NameLabels, copy_short};
+use crate::dns::wire::record::{A_RECORD, ARecordHeader, rr_header};
+use crate::dns::wire::{
+    self, COOKIE_LENGTH, ClientSubnet, Edns, HEADER_LENGTH, MAX_UDP_PAYLOAD, MIN_UDP_PAYLOAD, NamePart, OPT_LENGTH,
+    PlainQuery, QUESTION_POINTER, pointer_to, rtype,
+};
 use crate::random::Random;
 use crate::routing::{CandidateLoads, EqualCandidates, RankedAddress, ServiceView, UniformTargets};
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, Zone};
-use crate::wire::record::{A_RECORD, ARecordHeader, rr_header};
-use crate::wire::{
-    self, COOKIE_LENGTH, ClientSubnet, Edns, HEADER_LENGTH, MAX_UDP_PAYLOAD, MIN_UDP_PAYLOAD, NamePart, OPT_LENGTH,
-    PlainQuery, QUESTION_POINTER, pointer_to, rtype,
-};
 
 /// Number of labels in `SERVICE.NAMESPACE`, the part of a service's name before the zone.
 const SERVICE_LABELS: usize = 2;

@@ -14,15 +14,15 @@ use super::service::{RrsetEncoder, ServiceRrset};
 use super::signed::SigningBuffers;
 use super::static_records::{AdditionalRecords, write_soa, write_static, write_static_additional};
 use super::{AnswerOutcome, RcodeClass, ReadStage, Responder, ResponseAction, Transport};
-use crate::names::{MAX_NAME_LENGTH, NameLabels};
+use crate::dns::names::{MAX_NAME_LENGTH, NameLabels};
+use crate::dns::wire::record::{RR_HEADER, rr_header};
+use crate::dns::wire::response::{MessageSection, ResponseOptions};
+use crate::dns::wire::{
+    self, ExtendedError, FormatError, HEADER_LENGTH, MessageWriter, Question, RequestHeader, class, pointer_to, rtype,
+};
 use crate::random::Random;
 use crate::routing::{Scratch, ServiceView, TieBreaker};
 use crate::table::{CHALLENGE_LABEL, ClientContext, NameHash, PinnedTable, ServiceEntry, Zone, ZoneIndex, ZoneNode};
-use crate::wire::record::{RR_HEADER, rr_header};
-use crate::wire::response::{MessageSection, ResponseOptions};
-use crate::wire::{
-    self, ExtendedError, FormatError, HEADER_LENGTH, MessageWriter, Question, RequestHeader, class, pointer_to, rtype,
-};
 
 /// Maximum number of CNAME and DNAME records that are followed for one answer. Longer chains are usually
 /// loops.

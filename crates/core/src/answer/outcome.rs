@@ -1,8 +1,8 @@
 //! Result of answering a query, for the transport, the response rate limit and the metrics.
 
+use crate::dns::wire::{self, DropReason};
 use crate::model::View;
 use crate::table::ZoneIndex;
-use crate::wire::{self, DropReason};
 
 /// Action that the transport takes after a query was processed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

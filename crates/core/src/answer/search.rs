@@ -7,13 +7,13 @@ use std::net::IpAddr;
 
 use super::service::explanation::EXPLAIN_LABEL;
 use super::service::{ServiceLookup, ServiceRrset, look_up_service};
+use crate::dns::names::{Name, NameLabels};
+use crate::dns::wire::{Question, rtype};
 use crate::model::{Protocol, is_label};
-use crate::names::{Name, NameLabels};
 use crate::routing::{Scratch, ServiceView, TieBreaker};
 use crate::table::{
     ClientContext, NameHash, PinnedTable, PreparedRrset, PreparedRrsets, ServiceEntry, StaticMatch, Zone, ZoneNode,
 };
-use crate::wire::{Question, rtype};
 
 /// Search for a name and type in one zone, for one client.
 #[derive(Clone, Copy)]

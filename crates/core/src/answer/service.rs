@@ -12,14 +12,14 @@ pub(super) mod srv;
 pub(super) mod svcb;
 
 use self::svcb::RequestedBinding;
+use crate::dns::names::NameLabels;
+use crate::dns::wire::{MessageWriter, rtype};
 use crate::model::{HTTPS_PORT, HTTPS_SCHEME, Protocol};
-use crate::names::NameLabels;
 use crate::random::Random;
 use crate::routing::{
     AddressSource, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker, VisibleCandidate,
 };
 use crate::table::entry::{BindingEntry, PortEntry, flag};
-use crate::wire::{MessageWriter, rtype};
 
 /// Record type that is generated for services. CNAME is not listed, because it answers queries of every type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

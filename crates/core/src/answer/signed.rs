@@ -10,15 +10,15 @@ mod existence;
 use self::existence::classify;
 pub(super) use self::existence::{closest_encloser, collect_types};
 use super::RcodeClass;
-use crate::dnssec::{
+use crate::dns::dnssec::{
     CanonicalRrset, NameClass, RRSIG_HEADER, SIGNATURE_LENGTH, SignatureRequest, SigningError, Span, ZoneKeys,
     push_next_child, push_next_sibling,
 };
-use crate::names::copy_short;
+use crate::dns::names::copy_short;
+use crate::dns::wire::record::{RR_HEADER, push_type_bitmap, rr_header};
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{MessageWriter, Question, Rcode, pointer_to, rtype};
 use crate::table::{ClientContext, PinnedTable, Zone};
-use crate::wire::record::{RR_HEADER, push_type_bitmap, rr_header};
-use crate::wire::response::MessageSection;
-use crate::wire::{MessageWriter, Question, Rcode, pointer_to, rtype};
 
 /// Buffers that a responder reuses for signed answers.
 pub(super) struct SigningBuffers {

@@ -1,10 +1,10 @@
 //! Records from zone files. The table has them in wire form, so only owners and TTLs are set here.
 
-use crate::names::copy_short;
+use crate::dns::names::copy_short;
+use crate::dns::wire::record::RR_HEADER;
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{HEADER_LENGTH, MessageWriter, QUESTION_POINTER, pointer_to, read_u16};
 use crate::table::{NegativeSoa, PreparedRrset, PreparedRrsets};
-use crate::wire::record::RR_HEADER;
-use crate::wire::response::MessageSection;
-use crate::wire::{HEADER_LENGTH, MessageWriter, QUESTION_POINTER, pointer_to, read_u16};
 
 /// Writes an RRset, whose owner name is at offset `owner` of the message. If there is not enough space, writes
 /// the records that fit and returns false.

@@ -8,13 +8,13 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Lookup, LookupResult, ResolvedHostnames};
+use crate::dns::zonefile::ZoneData;
 use crate::health::{ProbeUpdate, ProberCommand, SavedHealth};
 use crate::index::{Object, Update};
 use crate::model::health::Ballot;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
 use crate::settings::Config;
 use crate::table::{ChangedServices, GeoMap, Retired};
-use crate::zonefile::ZoneData;
 
 /// Input of `Control`, the state machine that turns cluster objects and probe results into DNS answers.
 pub enum Event {

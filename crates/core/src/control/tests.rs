@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::clusters::UNRESPONSIVE_AFTER;
 use super::*;
 use crate::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
+use crate::dns::zonefile::ZoneData;
 use crate::index::ObjectKind;
 use crate::index::{Object, ObjectKey, Update};
 use crate::metrics::Scrape;
@@ -18,7 +19,6 @@ use crate::settings::{AnswerMode, ClusterSecrets, Listener, Schema, ZoneConfig};
 use crate::settings::{ClusterConfig, ClusterSource};
 use crate::table::GeoMap;
 use crate::table::TableReader;
-use crate::zonefile::ZoneData;
 
 fn config(clusters: &[&str]) -> Arc<Config> {
     Arc::new(Config::with_clusters(clusters.iter().map(|name| ClusterConfig::named(name)).collect()))

@@ -4,10 +4,10 @@ use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::order::{WeightedAddress, shuffle_addresses};
 use super::view::in_band;
 use super::{Scratch, ServiceView, VisibleCandidate};
+use crate::dns::wire::record::max_rrset_addresses;
 use crate::random::Random;
 use crate::settings::AnswerMode;
 use crate::table::AnswerLimits;
-use crate::wire::record::max_rrset_addresses;
 
 /// Part of a service whose addresses an answer contains: all selected clusters, one cluster, or one pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::cmp::Ordering;
 use super::selection::RequestedRecords;
 use super::view::in_band;
 use super::{Scratch, Selection, ServiceView, VisibleCandidate};
+use crate::dns::wire::record::MAX_RRSET_OCTETS;
 use crate::random::Random;
 use crate::table::entry::{Host, PortEntry, flag};
-use crate::wire::record::MAX_RRSET_OCTETS;
 
 /// SRV records that are selected for one answer. [`ServiceView::for_each_target`] lists them.
 pub struct Targets<'a> {

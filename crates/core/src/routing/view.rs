@@ -7,6 +7,7 @@ use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Omission, Selection, VisibleCandidate};
 use crate::defects::defect;
+use crate::dns::wire::record::max_rrset_addresses;
 use crate::load::Shedding;
 use crate::location::Proximity;
 use crate::model::ClusterId;
@@ -14,7 +15,6 @@ use crate::random::Random;
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
 use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag};
 use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
-use crate::wire::record::max_rrset_addresses;
 
 /// Service as one client sees it, from outside or from inside a cluster. The clusters that the client can use are collected
 /// in the [`Scratch`], which has room for only one `ServiceView` at a time.

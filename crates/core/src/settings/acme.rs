@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use super::values::{earlier_use, is_not, pod_name, socket_address, zone_name};
 use super::{ClusterConfig, Key, Schema, ZoneConfig};
+use crate::dns::names::Name;
 use crate::model::{ClusterId, Label};
-use crate::names::Name;
 
 /// Maximum number of keys. Each has its own ConfigMap in each cluster.
 pub const MAX_ACME_KEYS: usize = 64;

@@ -2,8 +2,8 @@
 
 use super::values::{is_not, quoted};
 use super::{ClusterNames, Key, MAX_CLUSTERS, Namespaces};
+use crate::dns::names::Name;
 use crate::model::{Label, Reason, are_labels};
-use crate::names::Name;
 
 /// Maximum number of rules in a zone's `claims`. Each rule permits some namespaces to publish some host names.
 const MAX_CLAIM_RULES: usize = 1024;

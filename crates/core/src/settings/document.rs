@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use super::TsigSecret;
 use super::values::{is_not, quoted, suggestion};
-use crate::dnssec::ZoneKeys;
+use crate::dns::dnssec::ZoneKeys;
+use crate::dns::names::Name;
 use crate::model::{CookieSecrets, parse_duration, parse_seconds};
-use crate::names::Name;
 
 /// Value in a YAML file, after anchors and merge keys have been resolved.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ impl Machine for AnyMachine {
         Ok(TsigSecret::default())
     }
 
-    fn zone_keys(&self, _: &Path, _: &Name) -> Result<crate::dnssec::ZoneKeys, String> {
+    fn zone_keys(&self, _: &Path, _: &Name) -> Result<crate::dns::dnssec::ZoneKeys, String> {
         Err("no keys".to_owned())
     }
 

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 
 use super::values::{is_not, partial_cidr, socket_address};
 use super::{ClusterNames, ExposedListener, Key, Leak, MAX_CIDRS, Protocol, TlsSettings};
+use crate::dns::names::Name;
 use crate::model::{ListenerPolicy, View, ViewRule, are_labels};
-use crate::names::Name;
 
 /// Address of the listener if the configuration has none. Its port needs no privileges.
 pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8053);

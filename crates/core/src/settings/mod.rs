@@ -48,8 +48,8 @@ pub use self::source::ClusterSource;
 pub use self::tls::{Protocol, TlsSettings};
 use self::values::{cidr, default_label, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
+use crate::dns::names::Name;
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
-use crate::names::Name;
 
 /// Maximum number of clusters, configured and registered ones together. A [`ClusterId`] has 16 bits, and each
 /// cluster needs its own connections.

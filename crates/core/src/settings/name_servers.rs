@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use super::values::{earlier_use, is_not, zone_name};
 use super::{Config, Key, Schema, ZoneConfig};
+use crate::dns::names::Name;
 use crate::location::is_special_purpose;
-use crate::names::Name;
 
 /// Maximum number of name servers. The root zone has 13.
 const MAX_NAME_SERVERS: usize = 13;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
+use crate::dns::names::Name;
 use crate::model::{Label, are_labels};
-use crate::names::Name;
 use crate::text::{MAX_QUOTED, clip};
 
 /// Returns a value for an error message: in quotes, without control characters, and shortened.

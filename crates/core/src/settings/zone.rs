@@ -9,10 +9,10 @@ use std::sync::Arc;
 use super::ingress::published_address;
 use super::values::{earlier_use, is_not, is_topology, quoted, zone_name};
 use super::{ClaimRule, ClusterNames, Key, PathKind};
-use crate::dnssec::ZoneKeys;
+use crate::dns::dnssec::ZoneKeys;
+use crate::dns::names::{Name, NameError};
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{FederatedKey, HostName, HostNameError, Label, ServiceKey};
-use crate::names::{Name, NameError};
 
 const MAX_ZONES: usize = 256;
 /// Range of the TTLs of services in seconds.

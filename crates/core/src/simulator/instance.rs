@@ -8,13 +8,13 @@ use super::dns::{self, DnsClient};
 use super::probes::SimulatedProbe;
 use super::{FaultPlan, MINUTE, Millis, Simulation, SimulatorEvent, THRESHOLDS, Violation, label};
 use crate::control::{Action, Control, Environment, Event};
+use crate::dns::zonefile::ZoneData;
 use crate::health::{HealthMonitor, SavedHealth};
 use crate::index::{ObjectKind, Update};
 use crate::model::health::Ballot;
 use crate::model::{ClusterId, Health, Label, Moment};
 use crate::settings::{ClusterConfig, Config, HealthConfig, QuorumConfig, ZoneConfig};
 use crate::table::{GeoMap, Publisher};
-use crate::zonefile::ZoneData;
 
 /// Smallest offset of a clock. The time limits for unsynced clusters have then ended with every offset, so that
 /// runs with different offsets have the same events.

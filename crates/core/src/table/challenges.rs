@@ -5,7 +5,7 @@ use std::iter::successors;
 use std::sync::Arc;
 
 use super::TableReader;
-use crate::names::Name;
+use crate::dns::names::Name;
 
 /// First label of the name of a challenge (RFC 8555 section 8.4).
 pub const CHALLENGE_LABEL: &[u8] = b"_acme-challenge";

@@ -6,9 +6,9 @@ use arc_swap::ArcSwap;
 
 use super::entry::{CandidateEntry, ServiceEntry, flag};
 use super::map;
+use crate::dns::names::NameLabels;
 use crate::load::Shedding;
 use crate::model::{Label, ServiceKey};
-use crate::names::NameLabels;
 use crate::settings::{ClusterConfig, Namespaces};
 
 /// State of a cluster as a whole.

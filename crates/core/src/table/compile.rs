@@ -13,12 +13,12 @@ use super::ready_ports::ReadyPorts;
 use super::views::{backends_in_view, is_in_view};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
 use crate::defects::defect;
+use crate::dns::names::Name;
 use crate::load::Shedding;
 use crate::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note, Port, Reason,
     sorted_unique,
 };
-use crate::names::Name;
 use crate::settings::{self, ClusterConfig, Config, Visibility};
 
 /// Load shedding and health of a service: the inputs for its answers that do not come from Kubernetes objects.

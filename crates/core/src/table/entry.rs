@@ -75,9 +75,9 @@ pub(crate) use ports::{PortEntry, PortList};
 
 use super::AnswerLimits;
 use super::map::{entry_name, name_end};
+use crate::dns::names::{names_equal, octets_at, split_first_name};
 use crate::location::Proximity;
 use crate::model::{ClusterId, Protocol};
-use crate::names::{names_equal, octets_at, split_first_name};
 use crate::settings::AnswerMode;
 
 /// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.

@@ -35,8 +35,8 @@ use super::arena;
 // tests/loom compiles this file separately, with these replacements.
 #[cfg(loom)]
 use super::shim::{Access, AtomicPtr, Collector, Guard, LocalGuard, Ordering, arena};
+use crate::dns::names::names_equal;
 use crate::memory::{prefer_huge_pages, prefetch};
-use crate::names::names_equal;
 
 /// Number of slots of an empty map. All numbers of slots are powers of two.
 const MIN_SLOTS: usize = if cfg!(loom) { 4 } else { 64 };

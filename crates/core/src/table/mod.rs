@@ -61,12 +61,12 @@ pub use static_names::{NameSource, replaces_service};
 pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
-use crate::dnssec::Signatures;
+use crate::dns::dnssec::Signatures;
+use crate::dns::zonefile::ZoneData;
 use crate::latency::ClusterTimes;
 use crate::location::{ClientTable, Proximity};
 use crate::model::{ClusterId, CookieSecrets, View};
 use crate::settings::{Config, Namespaces};
-use crate::zonefile::ZoneData;
 
 /// Minimum TTL in seconds. With lower values, resolvers cache too few answers.
 pub const MIN_TTL: u32 = 5;

@@ -6,10 +6,10 @@ use std::{mem, ptr};
 
 use super::entry::{HostParts, flag};
 use super::{Zone, ZoneNode};
+use crate::dns::names::{MAX_NAME_LENGTH, Name};
+use crate::dns::wire::rtype;
 use crate::model::{ClusterBackend, FederatedService, Label, Note, Pod, Port, Reason, sorted_unique};
-use crate::names::{MAX_NAME_LENGTH, Name};
 use crate::settings::{self, ClusterConfig};
-use crate::wire::rtype;
 
 /// Checker for the DNS names of a service. It adds a note for each name that answers must omit.
 pub(super) struct NameChecker<'a> {

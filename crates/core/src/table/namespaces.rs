@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use super::entry::{NAMESPACE, flag};
 use super::map::NameKey;
 use super::{AnswerTable, ServiceEntry, hash_key, map};
-use crate::names::NameLabels;
+use crate::dns::names::NameLabels;
 
 /// Writer of the hash map from DNS names to services and namespaces. It also counts the services of each namespace.
 pub(super) struct NameWriter {

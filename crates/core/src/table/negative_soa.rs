@@ -1,8 +1,8 @@
 //! SOA record for the authority section of negative answers (RFC 2308).
 
-use crate::names::{Name, split_first_name};
-use crate::wire::record::{RR_HEADER, append_record};
-use crate::wire::rtype;
+use crate::dns::names::{Name, split_first_name};
+use crate::dns::wire::record::{RR_HEADER, append_record};
+use crate::dns::wire::rtype;
 
 /// SOA record for negative answers, with compressed names (RFC 1035 section 4.1.4). The owner and the ends of
 /// other names are pointers to the zone's name in the question.

@@ -18,12 +18,12 @@ use super::{
     AnswerTable, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone,
     hash_key, map,
 };
-use crate::dnssec::Signatures;
+use crate::dns::dnssec::Signatures;
+use crate::dns::names::{Name, NameError, write_service_name};
+use crate::dns::zonefile::ZoneData;
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
-use crate::names::{Name, NameError, write_service_name};
 use crate::settings::Config;
-use crate::zonefile::ZoneData;
 
 /// Writer of the answer table, which has no other writer.
 ///

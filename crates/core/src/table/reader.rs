@@ -12,11 +12,11 @@ use super::{
     AnswerTable, Challenges, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit,
     ServiceEntry, ViewIndex, Zone, hash_key, map,
 };
-use crate::dnssec::Signatures;
+use crate::dns::dnssec::Signatures;
+use crate::dns::names::names_equal;
+use crate::dns::wire::Question;
 use crate::location::{LookupProgress, Proximity};
 use crate::model::{ClusterId, CookieSecrets, Label, View, ViewRule, is_label};
-use crate::names::names_equal;
-use crate::wire::Question;
 
 /// Reader of the answer table. Each worker thread has its own reader.
 #[derive(Clone)]

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use crate::wire::record::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER, append_record};
-use crate::wire::{QUESTION_POINTER, read_u16, rtype};
+use crate::dns::wire::record::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER, append_record};
+use crate::dns::wire::{QUESTION_POINTER, read_u16, rtype};
 
 /// RRsets that the zone file has at one name.
 #[derive(Debug, Clone, Default)]

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use super::Zone;
 use super::entry::address_size;
 use super::zone::parse_address;
+use crate::dns::names::Name;
+use crate::dns::wire::record::RR_HEADER;
+use crate::dns::wire::rtype;
+use crate::dns::zonefile::ZoneData;
 use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
-use crate::names::Name;
 use crate::settings::Config;
-use crate::wire::record::RR_HEADER;
-use crate::wire::rtype;
-use crate::zonefile::ZoneData;
 
 /// Place from which a name in one of the zones can get its addresses.
 pub enum NameSource {

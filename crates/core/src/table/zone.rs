@@ -13,12 +13,12 @@ use super::map::NameKey;
 use super::rrsets::{AdditionalRrset, RrsetBuilder};
 use super::static_names::{StaticChildren, replaces_service};
 use super::{NegativeSoa, PreparedRrsets};
-use crate::dnssec::ZoneKeys;
-use crate::names::{Name, names_equal};
+use crate::dns::dnssec::ZoneKeys;
+use crate::dns::names::{Name, names_equal};
+use crate::dns::wire::record::ARecordHeader;
+use crate::dns::wire::{Question, rtype};
+use crate::dns::zonefile::{RrSet, ZoneData};
 use crate::settings::{self, AnswerMode, BalancerNameMode, FamilyRule, Schema};
-use crate::wire::record::ARecordHeader;
-use crate::wire::{Question, rtype};
-use crate::zonefile::{RrSet, ZoneData};
 
 /// Rules for the services of a zone.
 #[derive(Debug, Clone, Copy)]
@@ -429,7 +429,7 @@ impl Zone {
         if !self.nodes.get(encloser)?.has_wildcard_child {
             return None;
         }
-        let mut name = [0u8; crate::names::MAX_NAME_LENGTH];
+        let mut name = [0u8; crate::dns::names::MAX_NAME_LENGTH];
         name[..2].copy_from_slice(b"\x01*");
         let target = name.get_mut(2..2 + encloser.len())?;
         target.copy_from_slice(encloser);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::{label, port};
 use crate::control::{Action, Control, Environment, Event};
+use crate::dns::zonefile::ZoneData;
 use crate::index::{Object, Update};
 use crate::model::health::Ballot;
 use crate::model::latency::LatencyReport;
 use crate::model::{ClusterId, Exposure, Moment, Region, Service, View};
 use crate::settings::{ClusterConfig, Config, HealthConfig, ProbeThresholds, QuorumConfig};
 use crate::table::{ClientAddress, Publisher, TableReader};
-use crate::zonefile::ZoneData;
 
 /// Simulated time of one [`MeasuringFederation::step`].
 pub const STEP: Duration = Duration::from_secs(4);

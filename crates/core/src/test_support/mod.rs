@@ -14,13 +14,13 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 
 use crate::answer::{AnswerOutcome, Client, Responder, ResponseAction, Transport};
+use crate::dns::zonefile;
 use crate::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Label, Port, Protocol, Region,
     ServiceKey, View, ViewRule,
 };
 use crate::settings::{AnswerMode, ClusterConfig, ClusterSource, Config, Limits, Listener, ServerIdentity, ZoneConfig};
 use crate::table::{Publisher, TableReader};
-use crate::zonefile;
 
 pub const ZONE: &str = "example.com";
 

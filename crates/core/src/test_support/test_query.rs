@@ -8,9 +8,9 @@ use hickory_proto::rr::{RData, Record};
 
 use super::TestServer;
 use crate::answer::Transport;
+use crate::dns::names::{Name, NameLabels};
+use crate::dns::wire::{class, rtype};
 use crate::model::View;
-use crate::names::{Name, NameLabels};
-use crate::wire::{class, rtype};
 
 pub const TCP: Transport = Transport::Tcp;
 

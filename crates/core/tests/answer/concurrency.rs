@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
+use signpost_core::dns::zonefile;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedService, View, ViewRule};
 use signpost_core::table::{Publisher, TableReader};
 use signpost_core::test_support::small_federation::parse_query;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
-use signpost_core::zonefile;
 
 /// Minimum time for which the readers and the writer run concurrently.
 const MIN_DURATION: Duration = Duration::from_secs(10);

@@ -5,18 +5,18 @@ use std::net::IpAddr;
 use hickory_proto::op::Message;
 use proptest::prelude::*;
 use signpost_core::answer::Transport;
+use signpost_core::dns::names::Name;
+use signpost_core::dns::wire::rtype;
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{
     Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, HostName, HostOrigin,
     Region, ServiceBinding, View,
 };
-use signpost_core::names::Name;
 use signpost_core::settings::{AnswerMode, Schema, ZoneConfig};
 use signpost_core::table::{GeoMap, RuntimeOverrides, ServiceEntry};
 use signpost_core::test_support::test_query::{TestQuery, format_record};
 use signpost_core::test_support::{TestServer, ZONE, ZONE_FILE, cluster, config, key, load_balancer, zone};
-use signpost_core::wire::rtype;
 
 /// One more than a compact entry can have.
 const CLUSTERS: usize = 9;

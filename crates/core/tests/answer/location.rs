@@ -11,13 +11,13 @@ use ipnet::IpNet;
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
+use signpost_core::dns::zonefile;
 use signpost_core::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, distance_ranks};
 use signpost_core::model::{AvailabilityZone, Region, View};
 use signpost_core::settings::{AnswerMode, ClusterConfig, Config, LocationConfig, PlaceList};
 use signpost_core::table::GeoMap;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
-use signpost_core::zonefile;
 
 /// Regions of clusters and clients. The last two have no coordinates.
 const REGIONS: [&str; 6] = ["us-east-1", "us-west-2", "eu-west-1", "ap-northeast-1", "rack-1", "rack-2"];

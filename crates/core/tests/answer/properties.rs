@@ -11,12 +11,12 @@ use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use proptest::test_runner::Config as Cases;
 use signpost_core::answer::Transport;
+use signpost_core::dns::zonefile;
 use signpost_core::model::{ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, View};
 use signpost_core::settings::{AnswerMode, BalancerNameMode, ClusterConfig, FamilyRule};
 use signpost_core::table::Publisher;
 use signpost_core::test_support::test_query::{TestQuery, format_message, format_record};
 use signpost_core::test_support::*;
-use signpost_core::zonefile;
 
 use crate::federations::*;
 

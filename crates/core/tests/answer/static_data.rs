@@ -3,12 +3,12 @@
 mod aliases;
 mod protocol;
 
+use signpost_core::dns::zonefile;
 use signpost_core::model::{ClusterId, View};
 use signpost_core::settings::{Namespaces, Schema};
 use signpost_core::test_support::small_federation::*;
 use signpost_core::test_support::test_query::format_message;
 use signpost_core::test_support::*;
-use signpost_core::zonefile;
 
 /// Cases for one zone file.
 struct ZoneCases {

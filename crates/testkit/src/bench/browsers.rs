@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use hickory_proto::op::Message;
 use hickory_proto::rr::rdata::svcb::SvcParamValue;
 use hickory_proto::rr::{RData, RecordType};
+use signpost_core::dns::wire::rtype;
 use signpost_core::random::Random;
 use signpost_core::test_support::test_query::TestQuery;
-use signpost_core::wire::rtype;
 
 use super::client_networks::{REGIONS, nearest_cluster};
 use super::queries::{CLUSTERS, SUBNET_FIRST_OCTET, client_subnet, expect_equal, sorted};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
+use signpost_core::dns::wire::{COOKIE_LENGTH, MAX_UDP_PAYLOAD};
 use signpost_core::random::Random;
-use signpost_core::wire::{COOKIE_LENGTH, MAX_UDP_PAYLOAD};
 
 use super::browsers::{self, Gateways};
 use super::client_networks::nearest_cluster;

@@ -3,13 +3,13 @@
 use super::{FastAnswer, available_space, finish, write_negative};
 use crate::answer::RcodeClass;
 use crate::answer::service::svcb::{PARAMETER_HEADER, RequestedBinding, alpn_parameters, hint_header};
+use crate::dns::wire::record::{RR_HEADER, rr_header};
+use crate::dns::wire::{QUESTION_POINTER, rtype};
 use crate::model::HTTPS_PORT;
 use crate::random::Random;
 use crate::routing::{CandidateLoads, RankedAddress, RankedGateways, ServiceView};
 use crate::table::entry::{MAX_UNIFORM_CANDIDATES, address_size};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry};
-use crate::wire::record::{RR_HEADER, rr_header};
-use crate::wire::{QUESTION_POINTER, rtype};
 
 /// Length of an HTTPS record before its parameters: header, priority, and the root as target.
 const HTTPS_HEADER: usize = RR_HEADER + 3;

@@ -8,12 +8,12 @@ use crate::answer::search::{SearchResult, ZoneSearch};
 use crate::answer::service::svcb::sort_hints;
 use crate::answer::signed::{Owner, Signer, abandon, closest_encloser, collect_types};
 use crate::answer::static_records::write_static;
-use crate::dnssec::{SignatureRequest, SigningError};
-use crate::names::NameLabels;
+use crate::dns::dnssec::{SignatureRequest, SigningError};
+use crate::dns::names::NameLabels;
+use crate::dns::wire::response::MessageSection::{Answer, Authority};
+use crate::dns::wire::{read_u16, rtype};
 use crate::routing::TieBreaker;
 use crate::table::{Zone, ZoneNode};
-use crate::wire::response::MessageSection::{Answer, Authority};
-use crate::wire::{read_u16, rtype};
 
 /// DNSSEC records that follow the records of a result.
 #[derive(Clone, Copy)]

@@ -1,10 +1,10 @@
 //! Aliases that delegate the DNS challenges of ACME (RFC 8555 section 8.4) to a zone that ACME clients can write.
 
 use super::{SearchResult, ZoneSearch, first_label};
-use crate::names::{MAX_NAME_LENGTH, Name};
+use crate::dns::names::{MAX_NAME_LENGTH, Name};
+use crate::dns::wire::{Question, rtype};
 use crate::routing::{Scratch, TieBreaker};
 use crate::table::{CHALLENGE_LABEL, StaticMatch};
-use crate::wire::{Question, rtype};
 
 impl<'a> ZoneSearch<'a, '_, '_> {
     /// Answers a query for `_acme-challenge.NAME` with a CNAME to a name below `domain`, which delegates ACME validation.

@@ -5,11 +5,11 @@
 
 use super::{SearchResult, ZoneSearch, first_label, match_static};
 use crate::answer::service::look_up_service;
+use crate::dns::names::{MAX_NAME_LENGTH, NameLabels};
+use crate::dns::wire::{Question, rtype};
 use crate::model::is_label;
-use crate::names::{MAX_NAME_LENGTH, NameLabels};
 use crate::routing::{Scratch, ServiceView, TieBreaker};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
-use crate::wire::{Question, rtype};
 
 /// Maximum number of labels with an underscore before a host name, as in `_8443._https`.
 const MAX_ATTRIBUTE_LABELS: usize = 2;

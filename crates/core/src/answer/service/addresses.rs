@@ -1,11 +1,11 @@
 //! A and AAAA records of services, and the CNAME records that replace them for load balancers with host names.
 
 use super::RrsetEncoder;
+use crate::dns::wire::record::{RR_HEADER, rr_header};
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{pointer_to, rtype};
 use crate::routing::AddressSource;
 use crate::table::entry::address_size;
-use crate::wire::record::{RR_HEADER, rr_header};
-use crate::wire::response::MessageSection;
-use crate::wire::{pointer_to, rtype};
 
 impl RrsetEncoder<'_, '_> {
     /// Writes the service's A (`V4`) or AAAA records. Returns false if the answer must be marked as truncated. `V4` is a

@@ -6,13 +6,13 @@
 
 use std::fmt::{self, Write as _};
 
+use crate::dns::names::NameLabels;
+use crate::dns::wire::record::{RR_HEADER, rr_header};
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{MessageWriter, pointer_to, rtype};
 use crate::location::DistanceRank;
-use crate::names::NameLabels;
 use crate::routing::{CandidateRole, CandidateRoles, Scratch, ServiceView, VisibleCandidate};
 use crate::table::entry::flag;
-use crate::wire::record::{RR_HEADER, rr_header};
-use crate::wire::response::MessageSection;
-use crate::wire::{MessageWriter, pointer_to, rtype};
 
 /// Label `_explain` in wire form. Before a service's name, it asks for TXT records on how answers are chosen.
 pub const EXPLAIN_LABEL: &[u8] = b"\x08_explain";

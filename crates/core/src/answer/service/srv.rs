@@ -4,12 +4,12 @@
 //! instructions.
 
 use super::RrsetEncoder;
-use crate::names::copy_short;
+use crate::dns::names::copy_short;
+use crate::dns::wire::record::{MAX_ADDITIONAL_ADDRESSES, RR_HEADER, rr_header};
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{HEADER_LENGTH, pointer_to, rtype};
 use crate::routing::{SrvNumbers, TargetName, Targets};
 use crate::table::entry::{address_size, flag};
-use crate::wire::record::{MAX_ADDITIONAL_ADDRESSES, RR_HEADER, rr_header};
-use crate::wire::response::MessageSection;
-use crate::wire::{HEADER_LENGTH, pointer_to, rtype};
 
 /// Length in octets of the part of an SRV record that precedes the target name.
 pub const SRV_HEADER: usize = RR_HEADER + 6;

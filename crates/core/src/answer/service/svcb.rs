@@ -1,13 +1,13 @@
 //! HTTPS and SVCB records (RFC 9460): one for each band, with the band's rank as priority and its addresses as hints.
 
 use super::RrsetEncoder;
+use crate::dns::names::{MAX_NAME_LENGTH, split_first_name};
+use crate::dns::wire::record::{RR_HEADER, rr_header};
+use crate::dns::wire::response::MessageSection;
+use crate::dns::wire::{pointer_to, read_u16, rtype};
 use crate::model::{Alpn, HTTPS_PORT, HTTPS_SCHEME};
-use crate::names::{MAX_NAME_LENGTH, split_first_name};
 use crate::routing::{MAX_HINTS, Selection};
 use crate::table::entry::{BindingEntry, MAX_UNIFORM_CANDIDATES, address_size};
-use crate::wire::record::{RR_HEADER, rr_header};
-use crate::wire::response::MessageSection;
-use crate::wire::{pointer_to, read_u16, rtype};
 
 /// Maximum number of SVCB or HTTPS records in an answer. Clients try only the first few.
 const MAX_RECORDS: u16 = 8;

@@ -4,13 +4,13 @@ use super::{Owner, Signer, abandon};
 use crate::answer::cookie::{CookieStanding, ResponseCookie};
 use crate::answer::service::svcb::{RequestedBinding, sort_hints};
 use crate::answer::{AnswerOutcome, RcodeClass, ReadStage, Responder, ResponseAction};
-use crate::dnssec::{SignatureRequest, SigningError};
+use crate::dns::dnssec::{SignatureRequest, SigningError};
+use crate::dns::wire::response::{MessageSection, ResponseOptions};
+use crate::dns::wire::{HEADER_LENGTH, MessageWriter, PlainQuery, rtype};
 use crate::model::HTTPS_PORT;
 use crate::routing::ServiceView;
 use crate::settings::AnswerMode;
 use crate::table::{PinnedTable, ServiceEntry};
-use crate::wire::response::{MessageSection, ResponseOptions};
-use crate::wire::{HEADER_LENGTH, MessageWriter, PlainQuery, rtype};
 
 impl Responder {
     /// Answers a query for a signed zone that is eligible for the fast path.

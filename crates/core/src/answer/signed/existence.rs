@@ -2,11 +2,11 @@
 
 use crate::answer::ServiceRecordType;
 use crate::answer::search::{SearchResult, ZoneSearch};
-use crate::dnssec::NameClass;
-use crate::names::NameLabels;
+use crate::dns::dnssec::NameClass;
+use crate::dns::names::NameLabels;
+use crate::dns::wire::{Question, rtype};
 use crate::routing::{Scratch, TieBreaker};
 use crate::table::{ClientContext, PinnedTable, Zone};
-use crate::wire::{Question, rtype};
 
 /// Stores the types of the name for which `search` has found no data in `types`.
 ///

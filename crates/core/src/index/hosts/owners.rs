@@ -11,11 +11,11 @@ use std::sync::Arc;
 use super::HostObjects;
 use super::backend::BackendBuilder;
 use super::paths::rule_for;
+use crate::dns::names::Name;
 use crate::index::cluster::ClusterRef;
 use crate::model::{
     ClusterId, FederatedService, Gateway, Grade, HostName, Label, Note, Reason, Route, RouteKind, sorted_unique,
 };
-use crate::names::Name;
 use crate::settings::{Claimant, Config, IngressRanges, Namespaces, Schema, ZoneConfig, check_claim};
 
 /// Maximum number of notes (explanations of ignored routes or addresses) that are reported for one host name.

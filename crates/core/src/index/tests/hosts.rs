@@ -4,11 +4,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::control::new_index;
+use crate::dns::names::Name;
 use crate::model::{
     Condition, FederatedService, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, LabelRequirement,
     ListenerProtocol, Namespace, NamespaceSelector, Route, RouteBackend, RouteKey, RouteKind, RouteParent, RouteRule,
 };
-use crate::names::Name;
 use crate::settings::{ClaimRule, ClusterConfig, Namespaces, Schema, ZoneConfig};
 
 /// Returns a synced, empty index of two clusters, in which every namespace may claim every name of `example.com`.

@@ -12,9 +12,9 @@ use super::{
     PORTS_AT, RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE,
     UNREADY, WITH_GATEWAYS, WITH_SETTINGS, WITH_STATES, WITH_UNREADY, encode_limits, flag,
 };
+use crate::dns::names::Name;
 use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
-use crate::names::Name;
 use crate::table::map::{NameKey, append_head, name_end};
 
 /// Input for encoding one candidate. A candidate is a set of addresses and ports that one cluster offers for a service.

@@ -32,9 +32,9 @@ pub use delegation::{DelegationError, check_delegations};
 pub use parser::{ReadFile, load, parse};
 pub use types::{type_name, type_number};
 
+use crate::dns::names::Name;
+use crate::dns::wire::rtype;
 use crate::model::count_of;
-use crate::names::Name;
-use crate::wire::rtype;
 
 /// Maximum size in bytes of a zone file together with all files that it includes. Zone files are written by hand, and
 /// 100,000 records have about 5 MB.

@@ -5,9 +5,9 @@ use std::fmt;
 use ring::digest::{SHA256, digest};
 
 use super::SIGNATURE_LENGTH;
-use crate::names::Name;
-use crate::wire::rtype;
-use crate::zonefile::RrSet;
+use crate::dns::names::Name;
+use crate::dns::wire::rtype;
+use crate::dns::zonefile::RrSet;
 
 /// Flags of a DNSKEY record: zone key and secure entry point. One key signs both the keys and the data.
 const FLAGS: u16 = 257;

@@ -10,9 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 use super::text::{self, Token, number};
 use super::types::{RdataField, RdataFormat, format_of, type_name, type_number};
 use super::{MAX_TTL, ZoneFileFault, location, svcb};
-use crate::names::Name;
+use crate::dns::names::Name;
+use crate::dns::wire::record::push_type_bitmap;
 use crate::text::{MAX_QUOTED, clip};
-use crate::wire::record::push_type_bitmap;
 
 /// Mnemonics of DNSSEC algorithms (RFC 4034 appendix A.1 and its updates).
 const ALGORITHMS: &[(&str, u16)] = &[

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::edns::{CLIENT_COOKIE_LENGTH, CookiePosition, OPTION_HEADER_LENGTH, SUBNET_HEADER_LENGTH};
 use super::{COOKIE_LENGTH, ClientSubnet, Edns, HEADER_LENGTH, OPT_LENGTH, option, read_u16, rtype};
-use crate::names::MAX_NAME_LENGTH;
+use crate::dns::names::MAX_NAME_LENGTH;
 
 /// Maximum number of label offsets of one name. A name of 255 octets has at most 127 labels before the root,
 /// and a power of two avoids a bounds check.

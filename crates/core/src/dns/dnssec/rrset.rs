@@ -1,9 +1,9 @@
 //! Canonical form of a record set (RFC 4034 section 6), which is both the key of the cache and the input of a signature.
 
 use super::SigningKey;
-use crate::names::NameLabels;
-use crate::wire::record::RR_HEADER;
-use crate::wire::{class, read_u16};
+use crate::dns::names::NameLabels;
+use crate::dns::wire::record::RR_HEADER;
+use crate::dns::wire::{class, read_u16};
 
 /// Length of the RDATA of an RRSIG record before the signer's name.
 pub const RRSIG_HEADER: usize = 18;

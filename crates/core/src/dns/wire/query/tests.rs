@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::*;
-use crate::wire::{QueryCookie, ServerCookieForm};
+use crate::dns::wire::{QueryCookie, ServerCookieForm};
 
 /// Checks that `read_common_opt` either rejects a message or reads it like `read_records`.
 fn assert_common_opt_agrees(message: &[u8], end: usize) {

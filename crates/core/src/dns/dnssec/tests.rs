@@ -93,7 +93,7 @@ fn listed_types(response: &[u8]) -> Vec<u16> {
 #[test]
 fn only_the_nsec_record_of_an_alias_lists_cname() {
     let (mut server, _) = signed_server();
-    let challenge = crate::names::Name::parse("_acme-challenge.x.app.example.com").unwrap();
+    let challenge = crate::dns::names::Name::parse("_acme-challenge.x.app.example.com").unwrap();
     let mut challenges = Challenges::default();
     challenges.insert(&challenge, b"token".to_vec());
     server.publisher.challenge_publisher().publish(challenges);
@@ -118,8 +118,8 @@ fn no_random_name_gets_the_budget_of_stored_names() {
 #[test]
 fn records_that_cannot_be_signed_are_refused() {
     let check = |records: &str| {
-        let (text, apex) = (format!("{ZONE_FILE}{records}\n"), crate::names::Name::parse("example.com").unwrap());
-        super::check_zone_data(&crate::zonefile::parse(&text, &apex, "test.zone".as_ref()).unwrap())
+        let (text, apex) = (format!("{ZONE_FILE}{records}\n"), crate::dns::names::Name::parse("example.com").unwrap());
+        super::check_zone_data(&crate::dns::zonefile::parse(&text, &apex, "test.zone".as_ref()).unwrap())
     };
     assert_eq!(check("a MX 1 Mail"), Ok(()));
     assert!(

@@ -1,7 +1,7 @@
 //! Lexer for zone files (RFC 1035 section 5.1), and parsers for names, strings and times.
 
 use super::ZoneFileFault;
-use crate::names::{MAX_NAME_LENGTH, Name};
+use crate::dns::names::{MAX_NAME_LENGTH, Name};
 use crate::text::{MAX_QUOTED, clip};
 
 /// Word or quoted string in a zone file. Escapes are not decoded yet.

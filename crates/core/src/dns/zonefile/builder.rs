@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::types::type_name;
 use super::{InFile, MAX_SET_OCTETS, MAX_WARNINGS, RrSet, Soa, WarningKind, ZoneData, ZoneFileFault, ZoneWarning};
-use crate::names::Name;
-use crate::wire::rtype;
+use crate::dns::names::Name;
+use crate::dns::wire::rtype;
 
 /// Records and warnings of a zone while its files are parsed.
 pub(super) struct ZoneBuilder<'a> {

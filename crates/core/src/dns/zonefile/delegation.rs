@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::iter;
 
 use super::ZoneData;
-use crate::names::Name;
+use crate::dns::names::Name;
 
 /// Error in the delegations between the configured zones.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

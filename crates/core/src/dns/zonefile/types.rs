@@ -1,8 +1,8 @@
 //! Record types that zone files may name, and the fields of their data.
 
 use super::ZoneFileFault;
+use crate::dns::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
 use crate::text::{MAX_QUOTED, clip};
-use crate::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
 
 /// Type of a field in RDATA. The variants describe its syntax in zone files, which determines the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

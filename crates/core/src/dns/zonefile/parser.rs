@@ -12,9 +12,9 @@ use super::{
     MAX_INCLUDE_DEPTH, MAX_INCLUDED_FILES, MAX_RECORDS, MAX_TTL, MAX_ZONE_FILE_SIZE, WarningKind, ZoneData,
     ZoneFileError, ZoneFileFault, generate,
 };
-use crate::names::Name;
+use crate::dns::names::Name;
+use crate::dns::wire::rtype;
 use crate::text::{MAX_QUOTED, clip};
-use crate::wire::rtype;
 
 /// Function that returns the start of a file, up to a number of bytes.
 pub type ReadFile = fn(&Path, u64) -> Result<Vec<u8>, ZoneFileFault>;

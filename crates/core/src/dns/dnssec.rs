@@ -18,7 +18,7 @@ pub use self::signatures::Signatures;
 pub(crate) use self::signatures::{NameClass, SignatureRequest, SigningError};
 use self::span::is_reserved_label;
 pub(crate) use self::span::{Span, push_next_child, push_next_sibling};
-use crate::zonefile::ZoneData;
+use crate::dns::zonefile::ZoneData;
 
 /// Length of a signature in octets, which is the same for both algorithms.
 pub const SIGNATURE_LENGTH: usize = 64;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use super::query::{LOWERCASE_BLOCK, lowercase_block, read_additional};
 use super::{Edns, HEADER_LENGTH, class, read_u16};
-use crate::names::octets_at;
+use crate::dns::names::octets_at;
 
 /// Longest name in octets that this parser reads.
 const MAX_PLAIN_NAME: usize = 2 * HALF_NAME;
@@ -203,8 +203,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::names::{Name, names_equal};
-    use crate::wire::{Question, RequestHeader, parse};
+    use crate::dns::names::{Name, names_equal};
+    use crate::dns::wire::{Question, RequestHeader, parse};
 
     const ZONES: [&str; 3] = ["example.com", "a-longer-name-of-a-federation.example.org", "."];
 

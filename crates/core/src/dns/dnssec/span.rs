@@ -3,7 +3,7 @@
 //! Resolvers use a cached NSEC record to deny every name in its span (RFC 8198). So a span covers only the denied name, its
 //! descendants, and names with a [reserved label](is_reserved_label).
 
-use crate::names::MAX_NAME_LENGTH;
+use crate::dns::names::MAX_NAME_LENGTH;
 
 const MAX_LABEL: usize = 63;
 
@@ -89,7 +89,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::names::NameLabels;
+    use crate::dns::names::NameLabels;
 
     /// Converts a name. hickory compares names in the canonical order (RFC 4034 section 6.1), and refuses long ones.
     fn parsed(wire: &[u8]) -> Name {
