@@ -3,14 +3,11 @@
 //! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
 //! its name.
 
-mod ballot_writer;
 mod driver;
 mod key_files;
 mod loaded_config;
 mod location_files;
 mod offline;
-mod open_files;
-mod prober;
 mod registered_clusters;
 mod reload;
 mod resolver;
@@ -51,12 +48,15 @@ use tracing::{info, warn};
 use crate::acme::{Acme, AcmeSockets};
 use crate::admin::{self, AdminLimits, AdminState, ServerReadiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
+use crate::files::open_files;
+use crate::health::instance_name;
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::{
     self, ActivatedSockets, ActivationError, BindError, BoundListener, CertificateError, Certificates, Resources,
     RunningListener,
 };
+use crate::pacing::wait_until;
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
@@ -354,9 +354,7 @@ fn start_writer(tasks: &mut Tasks, origin: &ConfigOrigin, inputs: publish::Input
         ConfigOrigin::Publish(_) => {
             let settings = inputs.server.config.load().config.publish.clone().expect("the section was required");
             inputs.server.readiness.set_pauses(vec!["starting".to_owned()]);
-            tasks.start_fallible(TaskName::Publish, |stop| {
-                publish::run(inputs, settings, ballot_writer::instance_name(), stop)
-            });
+            tasks.start_fallible(TaskName::Publish, |stop| publish::run(inputs, settings, instance_name(), stop));
         }
         ConfigOrigin::DryRun(_) => tasks.start_fallible(TaskName::Publish, |stop| {
             stop.run_until_cancelled_owned(publish::dry_run(inputs)).map(|end| end.unwrap_or(Ok(())))
@@ -518,13 +516,5 @@ impl Daemon {
 fn notify_supervisor(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         warn!(error = error.to_string(), "supervisor cannot be notified through NOTIFY_SOCKET");
-    }
-}
-
-/// Waits until `time`, or forever if `time` is `None`.
-async fn wait_until(time: Option<Instant>) {
-    match time {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
-        None => std::future::pending().await,
     }
 }

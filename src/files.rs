@@ -1,6 +1,7 @@
 //! Files that change while the program runs.
 
 pub mod atomic;
+pub mod open_files;
 pub mod snapshot;
 mod stamp;
 mod watch;

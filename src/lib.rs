@@ -7,12 +7,13 @@
 //! |---|---|
 //! | [`files`] | watches files, replaces them atomically, and stores snapshots of the clusters |
 //! | [`mailbox`] | passes accumulated changes to a slower task |
-//! | [`pacing`] | yields the processor core during long-running work |
+//! | [`pacing`] | yields the processor core during long-running work, and waits for deadlines |
 //! | [`config`] | parses and validates the configuration |
 //! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
+//! | [`health`] | sends the probes, and writes this instance's ballots |
 //! | [`acme`] | receives, verifies and stores the dynamic updates with which ACME clients answer their challenges |
 //! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
@@ -41,6 +42,7 @@ pub mod diagnose;
 pub mod directives;
 pub mod federate;
 pub mod files;
+pub mod health;
 pub mod mailbox;
 pub mod metrics;
 pub mod net;

@@ -88,6 +88,14 @@ fn next_turn(away: Duration, others: Duration) -> Duration {
     if given < CONTENDED_WAIT { QUANTUM } else { given }
 }
 
+/// Waits until `time`, or forever if `time` is `None`.
+pub async fn wait_until(time: Option<Instant>) {
+    match time {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

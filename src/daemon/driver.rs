@@ -1,6 +1,5 @@
 //! Task that drives the state machine [`Control`]: it passes on events with the real time, and performs the actions.
 
-mod health_tasks;
 mod status;
 
 use std::sync::Arc;
@@ -23,13 +22,12 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use self::health_tasks::{HealthTasks, random_number};
 pub use self::status::DriverStatus;
 use self::status::PublishedCluster;
-use super::ballot_writer::instance_name;
 use super::resolver::{BalancerNameResolver, hostname_resolver};
-use super::wait_until;
 use crate::files::snapshot::{self, ClusterSnapshot};
+use crate::health::{HealthTasks, instance_name, random_number};
+use crate::pacing::wait_until;
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
 use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceMessage};

@@ -25,9 +25,10 @@ use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
 use tokio::sync::mpsc;
 
-use super::{open_files, wait_until};
+use crate::files::open_files;
 use crate::mailbox::Mailbox;
 use crate::metrics::Counters;
+use crate::pacing::wait_until;
 
 /// Maximum number of running probes. Probes of unreachable hosts last until the timeout.
 const MAX_RUNNING: usize = 16_384;

@@ -11,8 +11,8 @@ use signpost_core::settings::{ClusterConfig, HealthConfig};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::daemon::ballot_writer::{BallotWriter, BallotWrites};
-use crate::daemon::prober::{self, ProbeCounters, ProbeTimes, Prober};
+use super::ballot_writer::{BallotWriter, BallotWrites};
+use super::prober::{self, ProbeCounters, ProbeTimes, Prober};
 use crate::source::status::SourceStatus;
 
 /// Handles of the prober and of the writer of health votes. A task only ends if its handle is dropped, or if it panics.
