@@ -82,11 +82,13 @@ impl Driver {
     /// `hash_seed` has to be random.
     pub fn new(started: Instant, publisher: Publisher, hash_seed: u64) -> (Driver, InspectorClient) {
         let config = publisher.config().clone();
+        // A publisher can run beside a server on the same machine.
+        let suffix = if config.is_publishing { "-publish" } else { "" };
         let environment = Environment {
             hash_seed,
             started: Timestamp::now() - started.elapsed(),
             jitter_seed: random_number(),
-            instance: instance_name().into(),
+            instance: (instance_name() + suffix).into(),
         };
         let (client, requests) = InspectorClient::new();
         let driver = Driver {

@@ -12,6 +12,7 @@ use signpost_core::model::health::Ballot;
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::{ApiClient, ApiError, Timing};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
 use crate::source::access;
@@ -46,7 +47,7 @@ impl BallotWriter {
         let (cluster, mut api, mut logged_error) = (&self.cluster.name, None, None);
         ballots.mark_changed();
         while ballots.changed().await.is_ok() {
-            let ballot = ballots.borrow_and_update().clone();
+            let (ballot, start) = (ballots.borrow_and_update().clone(), Instant::now());
             let Err(error) = self.write(&mut api, &ballot).await else {
                 self.writes.written.fetch_add(1, Relaxed);
                 if logged_error.take().is_some() {
@@ -59,7 +60,7 @@ impl BallotWriter {
                 let (reason, error) = (error.reason().label(), error.to_string());
                 warn!(%cluster, lease = %ballot.instance, reason, error, "cannot write votes, retrying");
             }
-            tokio::time::sleep(error.retry_after().unwrap_or_default().clamp(BALLOT_INTERVAL, MAX_RETRY_DELAY)).await;
+            sleep_until(start + error.retry_after().unwrap_or_default().clamp(BALLOT_INTERVAL, MAX_RETRY_DELAY)).await;
         }
     }
 

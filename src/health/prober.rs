@@ -34,6 +34,8 @@ use crate::pacing::wait_until;
 const MAX_RUNNING: usize = 16_384;
 /// Maximum number of due probes that the prober starts or postpones in a row before it processes finished ones.
 const MAX_ATTEMPTS: usize = 64;
+/// Maximum number of stopped probes that keep their turn in the queue of a rate limit.
+const MAX_UNUSED_TURNS: usize = 1 << 18;
 /// Time for which the round-trip times of probes are collected before they are reported.
 const ROUND: Duration = Duration::from_secs(5);
 /// Maximum number of addresses of one cluster whose round-trip times are reported in one round.
@@ -133,6 +135,9 @@ pub struct Prober {
     counts: [TargetCounts; 2],
     /// Start time of the next probe, for each target without a running probe.
     schedule: BTreeSet<(Instant, Probe)>,
+    /// Turns in the queue of a rate limit whose probes were stopped, each with its `passed_limits`. A probe that starts again
+    /// takes its old turn. Otherwise, each pause would leave a whole round of unused turns in front of the new ones.
+    unused_turns: HashMap<Probe, (Instant, usize)>,
     running: FuturesUnordered<RunningProbe>,
     limits: ProbeLimits,
     /// Shortest round-trip times in the current round, by cluster and address.
@@ -160,6 +165,7 @@ impl Prober {
             probes: HashMap::new(),
             counts: Default::default(),
             schedule: BTreeSet::new(),
+            unused_turns: HashMap::new(),
             running: FuturesUnordered::new(),
             limits: ProbeLimits::new(max_running),
             round: HashMap::new(),
@@ -208,8 +214,9 @@ impl Prober {
                     let counts = &mut self.counts[usize::from(probe.spec.is_some())];
                     counts.all += 1;
                     *counts.by_address.entry(probe.address).or_default() += 1;
+                    let (at, passed_limits) = self.unused_turns.remove(probe).unwrap_or((at, 0));
                     self.schedule.insert((at, probe.clone()));
-                    ScheduledProbe { next_start: Some(at), ..ScheduledProbe::default() }
+                    ScheduledProbe { next_start: Some(at), passed_limits, ..ScheduledProbe::default() }
                 });
                 requesters.retain(|known| *known != cluster);
                 // Clusters that no longer exist are only removed here.
@@ -226,8 +233,12 @@ impl Prober {
                         targets.remove();
                     }
                 }
-                if let Some(at) = state.next_start {
-                    self.schedule.remove(&(at, probe));
+                match state.next_start {
+                    Some(at) if state.passed_limits > 0 && self.unused_turns.len() < MAX_UNUSED_TURNS => {
+                        self.unused_turns.insert(probe, (at, state.passed_limits));
+                    }
+                    Some(at) => _ = self.schedule.remove(&(at, probe)),
+                    None => {}
                 }
             }
             ProberCommand::Hurry(probe) => {
@@ -276,6 +287,7 @@ impl Prober {
                 return;
             }
             let Some((_, probe)) = self.schedule.pop_first() else { return };
+            self.unused_turns.remove(&probe);
             let rules = self.rules(&probe);
             let Some(state) = self.probes.get_mut(&probe) else { continue };
             match self.limits.start(&probe, &state.requesters, &mut state.passed_limits, now) {
@@ -446,6 +458,20 @@ mod tests {
         assert_eq!(seconds(&prober), [3, 1]);
         targets[1..].iter().for_each(|target| prober.apply_command(ProberCommand::Stop(target.clone())));
         assert_eq!(seconds(&prober), [1, 1]);
+    }
+
+    #[test]
+    fn pauses_do_not_lengthen_the_queue_of_a_rate_limit() {
+        let config = HealthConfig { interval: Some(Duration::ZERO), ..CONFIG };
+        let mut prober = Prober::new(config, Box::new(probe_even), Arc::default(), 10_000, 1);
+        let targets = (1..=1_000).map(|port| Probe { port: NonZeroU16::new(port).unwrap(), ..probe("192.0.2.2") });
+        for _ in 0..5 {
+            targets.clone().for_each(|target| prober.apply_command(ProberCommand::Stop(target)));
+            targets.clone().for_each(|target| prober.apply_command(start(target)));
+            (0..20).for_each(|_| prober.start_due_probes());
+        }
+        let queue = prober.schedule.last().unwrap().0 - Instant::now();
+        assert!(queue < Duration::from_secs(25), "1,000 probes need 20 s, but the last one waits for {queue:?}");
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_se
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::Question;
 use signpost_core::location::aws_regions;
+use signpost_core::model::health::Vote;
 use signpost_core::model::{FederatedKey, Health, Label, View};
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
@@ -120,8 +121,8 @@ fn failing_addresses(
     let (control, mut failing, mut unconfirmed) = (state.control, BTreeSet::new(), Vec::new());
     let Some(health) = control.health() else { return (failing, unconfirmed) };
     for (address, probed) in health.addresses_of(key) {
-        let (text, is_up) = (address.host_port(), probed.health() == Health::Up);
-        let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0;
+        let (text, is_up) = (address.to_string(), probed.health() == Health::Up);
+        let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
         let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
         if is_unconfirmed && !control.config().find_cluster(&address.cluster).is_some_and(is_forced) {
             unconfirmed.extend(probed.probes.iter().map(|probe| probe.address));

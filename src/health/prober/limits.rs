@@ -224,6 +224,9 @@ impl RunningProbes {
     }
 }
 
+/// Cluster, and true for the queue of its shared TCP probes.
+type QueueKey = (Requester, bool);
+
 /// Rate limiter for the probes to each destination, using the generic cell rate algorithm (ITU-T I.371). The clusters that
 /// probe a destination share its rate equally. A cluster that exceeds its share delays only its own probes.
 ///
@@ -231,7 +234,7 @@ impl RunningProbes {
 #[derive(Default)]
 struct ProbeRateLimiter {
     /// For each destination: its queues by cluster and kind of probe, each with the time at which it will have drained.
-    destinations: HashMap<Destination, Vec<((Requester, bool), Instant)>>,
+    destinations: HashMap<Destination, Vec<(QueueKey, Instant)>>,
     /// Size of `destinations` at which the entries without recent or waiting probes are next removed.
     cleanup_size: usize,
 }

@@ -93,8 +93,8 @@ pub struct VoterStatus {
 /// Addresses on which a vote may have changed.
 #[derive(Debug, Default)]
 pub struct ChangedVotes {
-    /// Clusters of which all addresses are affected.
-    pub clusters: BTreeSet<Label>,
+    /// Fields `cluster` and `shared` of the parts whose addresses are all affected.
+    pub parts: BTreeSet<(Label, bool)>,
     pub addresses: BTreeSet<ProbedAddress>,
 }
 
@@ -102,7 +102,7 @@ impl ChangedVotes {
     fn add_differences(&mut self, old: &[BallotPart], new: &[BallotPart]) {
         for (part, others) in old.iter().map(|part| (part, new)).chain(new.iter().map(|part| (part, old))) {
             let Some(other) = find_part(others, part.key()).filter(|other| other.vote == part.vote) else {
-                self.clusters.insert(part.cluster.clone());
+                self.parts.insert((part.cluster.clone(), part.shared));
                 continue;
             };
             let changed = part.exceptions.iter().filter(|(text, vote)| other.exceptions.get(*text) != Some(*vote));

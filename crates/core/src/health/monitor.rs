@@ -228,6 +228,10 @@ impl HealthMonitor {
         probes.dedup();
         probes.truncate(MAX_PROBES_PER_HOST_NAME);
         probes.sort();
+        // A TCP probe with settings of its own has no shared probe, but can use what that one has found earlier.
+        let shared = ProbedAddress { service: None, ..address.clone() };
+        let is_port_known =
+            !probes.iter().any(Probe::sends_request) && self.state(&shared).is_some_and(|state| state.was_reached);
         let state = self.addresses.entry(address.clone()).or_default();
         if state.probes == probes {
             return;
@@ -238,6 +242,7 @@ impl HealthMonitor {
             (state.was_reached, state.verdict.health, state.result) = (reached, health, failure);
             self.failing += usize::from(health != Health::Up);
         }
+        state.was_reached |= is_port_known;
         self.own.is_outdated = true;
         self.evaluate(address, now);
     }
@@ -335,9 +340,9 @@ impl HealthMonitor {
         self.effects.ballot = Some(self.own.ballot.clone());
     }
 
-    fn evaluate_changed(&mut self, ChangedVotes { clusters, addresses }: ChangedVotes, now: Moment) {
-        if !clusters.is_empty() {
-            self.evaluate_where(|address| clusters.contains(&address.cluster), now);
+    fn evaluate_changed(&mut self, ChangedVotes { parts, addresses }: ChangedVotes, now: Moment) {
+        if !parts.is_empty() {
+            self.evaluate_where(|address| parts.contains(&(address.cluster.clone(), address.service.is_none())), now);
         }
         addresses.iter().for_each(|address| self.evaluate(address, now));
     }
@@ -442,7 +447,7 @@ impl HealthMonitor {
             |ip| probes_of(key, backend, cluster, ip, hostname).filter_map(|(address, _)| self.state(&address));
         let known = |ip| {
             let worst = states(ip).map(AddressState::health).max();
-            worst.filter(|worst| *worst != Health::Up || states(ip).all(AddressState::is_reachable))
+            worst.filter(|worst| *worst != Health::Up || states(ip).any(AddressState::is_reachable))
         };
         known(ip).unwrap_or_else(|| {
             let best_other = backend.ingress.iter().filter_map(|other| known(*other)).min();

@@ -29,7 +29,7 @@ pub struct ClusterConfig {
     /// Weight of this cluster's addresses relative to equally near clusters. 0: drained; used only if all
     /// clusters are drained.
     pub weight: u16,
-    /// Namespace of the Leases and ConfigMaps with this cluster's votes on endpoint health; `None`: it does not vote.
+    /// Namespace of the Leases with this cluster's votes on health; `None`: it does not vote.
     pub vote_namespace: Option<Label>,
     /// Namespace with the ConfigMaps by which operators drain the cluster. It has no effect for clusters read from files.
     pub directive_namespace: Option<Label>,
@@ -42,7 +42,7 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Reads the entries of `clusters`. `votes` is the namespace of votes on endpoint health, or `None` if no cluster votes.
+    /// Reads the entries of `clusters`. `votes` is the namespace of votes on health, or `None` if no cluster votes.
     pub(super) fn read_all(entries: &[Key<'_>], votes: Option<&Label>) -> Vec<ClusterConfig> {
         let (mut distinct, mut clients) = (DistinctClusters::default(), Vec::new());
         let clusters = entries.iter().map(|at| ClusterConfig::read(at, votes, &mut distinct, &mut clients)).collect();

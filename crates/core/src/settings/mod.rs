@@ -264,12 +264,8 @@ impl Config {
         let names = ClusterNames::new(&entries, at.key("clusterSecrets").is_set());
         let mut cluster_secrets =
             at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at, &clusters, &names));
-        let of_pod = (0..)
-            .map(ClusterId)
-            .zip(&clusters)
-            .find(|(_, cluster)| cluster.source == ClusterSource::InCluster)
-            .map(|(id, _)| id);
-        let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod);
+        let of_pod = clusters.iter().position(|cluster| cluster.source == ClusterSource::InCluster);
+        let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod.map(|at| ClusterId(at as u16)));
         at.key("health").key("quorum").report_if(
             votes.is_some() && clusters.iter().all(|cluster| cluster.vote_namespace.is_none()),
             "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
@@ -384,7 +380,7 @@ impl Config {
         self.own_cluster.filter(|id| has_voting && self.cluster(*id).vote_namespace.is_some())
     }
 
-    /// Returns the names of the clusters that vote on endpoint health, in configuration order.
+    /// Returns the names of the clusters that vote on health, in configuration order.
     pub fn voters(&self) -> Vec<Label> {
         self.clusters
             .iter()

@@ -300,3 +300,14 @@ fn verdicts_and_ballots_survive_a_change_of_the_configuration() {
     assert_eq!((monitor.health("web"), monitor.running()), (vec![Health::Down], vec![IP]));
     assert_eq!(monitor.inner.votes(&address_in_b(IP)), [Vote::Down, Vote::Down, Vote::Abstain]);
 }
+
+#[test]
+fn a_new_probe_of_a_service_knows_that_its_port_was_reached() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    monitor.set_service("shop", &[with_probe("http", backend(1, &[IP, "104.16.1.2"]))]);
+    [(IP, Up), (IP, Silent), ("104.16.1.2", Up)].into_iter().for_each(|(ip, state)| _ = monitor.report(ip, state));
+    assert_eq!(monitor.health("shop"), [Health::Down, Health::Up]);
+    monitor.set_service("web", &[with_probe("tcp fall=2", backend(1, &[IP]))]);
+    monitor.report("104.16.1.1 tcp fall=2", Silent);
+    assert_eq!(monitor.health("web"), [Health::Down]);
+}

@@ -184,7 +184,7 @@ impl<'a> BackendBuilder<'a> {
         if let ProbeMethod::Request(request) = &mut probe.method {
             let serves_http =
                 used.iter().any(|path| matches!(path.route.key.kind, RouteKind::Http | RouteKind::Ingress));
-            // Requests to an application without endpoints would only add failures to the circuit breaker.
+            // Requests to an application without endpoints would only delay its return by the hold time.
             let is_pointless = used[0].grade == Grade::WithoutEndpoints;
             if is_inherited && (is_pointless || !serves_http && matches!(request.kind, RequestKind::Http { .. })) {
                 return None;
