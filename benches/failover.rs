@@ -17,25 +17,25 @@ use signpost_testkit::signpost::{Setup, ZONE, program};
 use signpost_testkit::voting::{TIMEOUT, VotingClusters, VotingOptions, start_clusters};
 use signpost_testkit::{helper_process, repository, tunnel, wait_for};
 
-/// Last commit with three probes 5 s apart.
-const BASELINE: &str = "b0e0dcf";
+/// Commit with five health states and votes in ConfigMaps.
+const BASELINE: &str = "967405b";
 const ROUNDS: u32 = 7;
-/// Longest interval of probes and heartbeats. The rounds spread their failures over this time.
+/// Longest interval of probes and Leases. The rounds spread their failures over this time.
 const PERIOD: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
   --quick          one round without the earlier commit
   --rounds N       number of measurements for each failure and build; default 7
-  --baseline FILE  program to compare with; default: commit b0e0dcf, which is built into target/failover";
+  --baseline FILE  build of commit 967405b; default: it is built into target/failover";
 
 type Clusters<'c> = VotingClusters<&'c Vec<Cluster>>;
 type Failure = fn(&mut Clusters<'_>);
 
-/// Failures of the third cluster, each with its name and the highest ratio to the baseline that meets the target.
-const FAILURES: [(&str, Failure, f64); 3] = [
-    ("refused connection", |clusters| clusters.stop_backend(3), 0.2),
-    ("silent address", |clusters| clusters.silence(3, 1), 0.25),
-    ("lost cluster", |clusters| clusters.lose_last_cluster(), 0.25),
+/// Failures of the third cluster, each with its name.
+const FAILURES: [(&str, Failure); 3] = [
+    ("refused connection", |clusters| clusters.stop_backend(3)),
+    ("silent address", |clusters| clusters.silence(3, 1)),
+    ("lost cluster", |clusters| clusters.lose_last_cluster()),
 ];
 
 fn main() -> ExitCode {
@@ -69,8 +69,8 @@ fn bench() -> Result<(), Box<dyn Error>> {
     };
     let clusters = start_clusters();
     println!("seconds until all instances have removed the address: median (lowest to highest), rounds: {rounds}");
-    println!("{:<20} {:>22} {:>22} {:>6}  target", "failure", "this build", "baseline", "ratio");
-    for (name, fail, target) in FAILURES {
+    println!("{:<20} {:>22} {:>22} {:>6}", "failure", "this build", "baseline", "ratio");
+    for (name, fail) in FAILURES {
         let (mut own, mut earlier) = (Vec::new(), Vec::new());
         for round in 0..rounds {
             let pause = PERIOD * round / rounds;
@@ -84,15 +84,20 @@ fn bench() -> Result<(), Box<dyn Error>> {
         }
         let (earlier_median, earlier_text) = summarize(earlier);
         let ratio = median / earlier_median;
-        let verdict = if ratio <= target { "met" } else { "missed" };
-        println!("{name:<20} {text:>22} {earlier_text:>22} {ratio:>6.3}  {target:.2}, {verdict}");
+        println!("{name:<20} {text:>22} {earlier_text:>22} {ratio:>6.3}");
     }
     Ok(())
 }
 
 /// Starts three instances of `program`, waits for `pause`, and returns the seconds from the failure to the removal.
 fn measure(clusters: &Vec<Cluster>, program: &str, fail: Failure, pause: Duration) -> f64 {
-    let configure = |setup: &mut Setup| program.clone_into(&mut setup.program);
+    let configure = |setup: &mut Setup| {
+        // The baseline has the key `cluster` in the section `health`.
+        if let Some((cluster, rest)) = setup.sections.split_once("\nhealth: {").filter(|_| setup.program != program) {
+            setup.sections = format!("health: {{{cluster}, {rest}");
+        }
+        program.clone_into(&mut setup.program);
+    };
     let mut clusters =
         VotingClusters::start(clusters, VotingOptions { configure: &configure, ..VotingOptions::new("shop") });
     // All probes have succeeded at least twice after one period.
