@@ -243,41 +243,32 @@ impl Responder {
         }
         cold_path();
         if let Some(entry) = entry
-            && let Some(action) = match entry.has_uniform_gateways() {
-                true => self.answer_other_compact::<true>(index, table, entry, buffer),
-                false => self.answer_other_compact::<false>(index, table, entry, buffer),
-            }
+            && entry.has_uniform_gateways()
+            && let Some(action) = self.answer_host_name(index, table, entry, buffer)
         {
             return action;
         }
         self.answer_full_path(index, table, entry, buffer)
     }
 
-    /// Answers the query in slot `index` on the fast path, if `entry` is a host name with uniform gateways (`GATEWAYS`) or
-    /// a service that is unready in some clusters. Returns `None` if the fast path cannot answer, for example because the
-    /// clusters differ in weight or ports.
-    // Each of the two cases is a function of its own, so that it leaves the registers to the other cases.
+    /// Answers the query in slot `index` on the fast path for a host name with uniform gateways. Returns `None` if the full
+    /// path has to answer.
+    // Kept out of line, so that it leaves the registers to the fast path for services.
     #[inline(never)]
-    fn answer_other_compact<const GATEWAYS: bool>(
+    fn answer_host_name(
         &mut self,
         index: usize,
         table: &PinnedTable<'_>,
         entry: ServiceEntry<'_>,
         buffer: &mut [u8],
     ) -> Option<ResponseAction> {
-        if !GATEWAYS && !entry.is_partly_ready() {
-            return None;
-        }
         let slot = &self.slots[index];
         let cookie = slot.cookie(buffer);
         let Client { address, policy, .. } = &slot.client;
         let view = table.view(policy.view, address, slot.plain.subnet().is_some());
         let client_context = || table.client_context(view, || slot.client_address());
         let (answer, random) = (slot.fast_answer(table.zone_at(slot.zone)), &mut self.random);
-        let (length, rcode) = match GATEWAYS {
-            true => answer.answer_gateways(table, client_context, entry, buffer, random)?,
-            false => answer.answer_uniform::<true>(table, client_context, entry, buffer, random)?,
-        };
+        let (length, rcode) = answer.answer_gateways(table, client_context, entry, buffer, random)?;
         let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }

@@ -111,18 +111,14 @@ impl FastAnswer<'_> {
             };
             return length.map(|length| (length, RcodeClass::NxDomain));
         };
-        if entry.is_uniform() {
-            self.answer_uniform::<false>(table, client_context, entry, buffer, random)
-        } else {
-            None
-        }
+        if entry.is_uniform() { self.answer_uniform(table, client_context, entry, buffer, random) } else { None }
     }
 
     /// Writes the answer for a service whose clusters all have the same weight and ports, and returns its length and
-    /// response code. With `ONLY_READY`, some of the clusters are unready, and the answer leaves them out.
+    /// response code.
     // A and SRV share this function, because most of the code is common and then needs less instruction cache.
     #[inline(always)]
-    pub fn answer_uniform<'t, const ONLY_READY: bool>(
+    fn answer_uniform<'t>(
         self,
         table: &'t PinnedTable<'_>,
         client_context: impl FnOnce() -> ClientContext<'t>,
@@ -149,7 +145,7 @@ impl FastAnswer<'_> {
         let client_context = client_context();
         let view = ServiceView::new(table, entry, zone, client_context);
         let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
-        let ranking = view.rank_uniform(ONLY_READY, &mut ranked, &mut loads, random);
+        let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
         let (length, counts) = match port {
             Some(port) => {
                 let (length, count) =

@@ -56,19 +56,27 @@ impl ServiceView<'_> {
 
     /// Sorts the clusters of a uniform service (equal weights and ports, one address each) by distance and load.
     ///
-    /// `ranked` and `loads` are empty buffers that hold the result. If `only_ready` is true, unready clusters are left out.
+    /// `ranked` and `loads` are empty buffers that hold the result. Unready clusters are left out, unless all are.
     #[inline(always)]
     pub fn rank_uniform<'i>(
         &'i self,
-        only_ready: bool,
         ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES],
         loads: &'i mut CandidateLoads,
         random: &mut Random,
     ) -> UniformRanking<'i> {
-        let ignores_load = self.ignores_load();
         let ranked = self.candidate_addresses(ranked);
-        let depends_on_load = !ignores_load && self.apply_load(ranked, loads);
-        let ranked = if only_ready { keep_ready(self.entry, ranked) } else { ranked };
+        if self.ignores_load() {
+            sort(ranked);
+            return UniformRanking {
+                view: self,
+                first_band: band_length(ranked, 0),
+                ranked,
+                loads,
+                ignores_load: true,
+            };
+        }
+        let depends_on_load = self.apply_load(ranked, loads);
+        let ranked = if self.entry.has_unready() { keep_ready(self.entry, ranked) } else { ranked };
         sort(ranked);
         let first_band = band_length(ranked, 0);
         let first_band = if depends_on_load && first_band < ranked.len() {
@@ -77,7 +85,7 @@ impl ServiceView<'_> {
             first_band
         };
         // An entry also has states if its clusters only differ in readiness. The ready ones then have equal weights.
-        let ignores_load = ignores_load || only_ready && self.unimpaired && !depends_on_load;
+        let ignores_load = self.unimpaired && !depends_on_load;
         UniformRanking { view: self, ranked, loads, first_band, ignores_load }
     }
 
@@ -172,12 +180,14 @@ impl<'a> UniformTargets<'a> {
         // Without load, all weights are equal.
         let distinct = if self.ignores_load { &ranked[..1] } else { ranked };
         let scale = WeightScale::new(distinct.iter().map(weights));
+        let common = self.ignores_load.then(|| scale.apply(weights(&ranked[0])));
         let (mut priority, mut band) = (0, ranked[0].band());
         for (name, address) in self.addresses() {
             if address.band() != band {
                 (priority, band) = (priority + PRIORITY_STEP, address.band());
             }
-            visit(name, [priority + address.penalty(), scale.apply(weights(&address)), self.port]);
+            let weight = common.unwrap_or_else(|| scale.apply(weights(&address)));
+            visit(name, [priority + address.penalty(), weight, self.port]);
         }
     }
 }
@@ -185,7 +195,7 @@ impl<'a> UniformTargets<'a> {
 /// Addresses of a service whose clusters are all ready, equally weighted and equally near to the client, and shed no load
 /// (see [`ServiceEntry::is_uniform`]). An answer only has to shuffle them.
 ///
-/// This is the usual case for external clients whose location is unknown.
+/// This is the usual case for external clients whose location is unknown. Ranking would cost 230 more instructions.
 pub struct EqualCandidates<'a> {
     addresses: &'a [[u8; 8]],
     limits: &'a AnswerLimits,
@@ -224,14 +234,14 @@ impl<'a> EqualCandidates<'a> {
 
 // The following functions do not take a `ServiceView`, which would have to be stored in memory for each answer.
 
-/// Removes the addresses of unready clusters from `ranked`, and returns the remaining ones in unchanged order.
+/// Returns the addresses of the ready clusters in unchanged order, or all addresses if no cluster is ready.
 fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &'i mut [RankedAddress] {
     let mut count = 0;
     for (n, _) in entry.compact_readiness().enumerate().filter(|(_, ready)| *ready) {
         ranked[count] = ranked[n];
         count += 1;
     }
-    &mut ranked[..count]
+    if count == 0 { ranked } else { &mut ranked[..count] }
 }
 
 /// Adds the load of each whole cluster to `loads`, and marks the addresses of unresponsive clusters in `ranked`.

@@ -178,32 +178,30 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the service is uniform: so simple that an answer only has to order its clusters.
     ///
     /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] clusters with equal weights and ports. In each, it is
-    /// ready, reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
+    /// reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
     /// addresses are different, and none is suspect or down.
     #[inline]
     pub fn is_uniform(self) -> bool {
-        self.0[1] & !WITH_STATES == UNIFORM_SERVICE
+        self.0[1] & !(WITH_STATES | WITH_UNREADY) == UNIFORM_SERVICE
     }
 
     /// Reports whether this is a host name whose clusters are like those of a [uniform](ServiceEntry::is_uniform) service,
     /// but have gateways instead of clusterIPs. The gateways have the same address families, with any number of addresses.
-    /// The clusters need not be ready.
     #[inline]
     pub fn has_uniform_gateways(self) -> bool {
         self.0[1] & WITH_GATEWAYS != 0
     }
 
-    /// Reports whether the entry has the compact layout. It is used for uniform gateways, and if `is_uniform` holds apart
-    /// from the clusters' readiness.
+    /// Reports whether the entry has the compact layout. It is used for uniform services and uniform gateways.
     #[inline]
     fn is_compact(self) -> bool {
         self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS) == UNIFORM_SERVICE
     }
 
-    /// Reports whether the entry has the compact layout, and some but not all of its clusters are unready.
+    /// Reports whether the entry has the compact layout, and one of its clusters is unready.
     #[inline]
-    pub fn is_partly_ready(self) -> bool {
-        self.0[1] & WITH_UNREADY != 0 && self.compact_readiness().any(|ready| ready)
+    pub(crate) fn has_unready(self) -> bool {
+        self.0[1] & WITH_UNREADY != 0
     }
 
     /// Returns the readiness of each cluster in a compact entry. Yields nothing if all are ready and none sheds load.
@@ -299,13 +297,13 @@ impl<'a> ServiceEntry<'a> {
     }
 
     /// Returns the number of the port `_port._proto` of a compact entry. Returns `None` if no port or several
-    /// ports have this name.
+    /// ports have this name, or if the clusters are starting. Only the full path answers in these cases.
     pub fn uniform_port(self, port: &[u8], protocol: &[u8]) -> Option<u16> {
         let ports = self.uniform_ports();
         let protocol = Protocol::from_label(protocol)?;
         let name = port.strip_prefix(b"_").filter(|name| !name.is_empty())?;
         let found = ports.into_iter().find(|port| names_equal(port.name, name) && port.protocol() == protocol)?;
-        ports.has_distinct_names().then_some(found.number)
+        (ports.has_distinct_names() && !ports.is_starting()).then_some(found.number)
     }
 
     #[inline]

@@ -66,7 +66,7 @@ impl FastAnswer<'_> {
         };
         let space = available_space(plain, use_subnet, buffer).filter(|space| space.len() >= max_length)?;
         let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
-        let ranking = view.rank_uniform(entry.is_partly_ready(), &mut ranked, &mut loads, random);
+        let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
         // All gateways have the same families, so there are more addresses than gateways only if one has several.
         let gateways = RankedGateways::new(ranking, ipv4.max(ipv6) > entry.len(), random);
         let (length, count) = match records {

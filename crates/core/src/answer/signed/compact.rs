@@ -56,7 +56,6 @@ impl Responder {
         let (cookie, answer, context) = (slot.cookie(buffer), slot.fast_answer(zone), || client_context);
         let (length, mut rcode) = match is_host {
             true => answer.answer_gateways(table, context, entry, buffer, random)?,
-            false if entry.is_partly_ready() => answer.answer_uniform::<true>(table, context, entry, buffer, random)?,
             false => answer.answer(table, context, Some(entry), buffer, random)?,
         };
         let seconds = now.as_secs() as u32;
