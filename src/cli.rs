@@ -65,7 +65,7 @@ enum Command {
     /// 127.0.0.1:8053, also returns private addresses, and lets every namespace use every host name.
     ///
     /// SIGHUP reloads the configuration.
-    #[command(mut_arg("config", |config| config.conflicts_with("Selection")))]
+    #[command(mut_arg("config", |config| config.conflicts_with("ContextSelection")))]
     Serve {
         #[command(flatten)]
         config: ConfigFile,
