@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use signpost_core::index::Object;
 use signpost_core::model::health::{Ballot, BallotPart};
 use signpost_core::model::latency::LatencyReport;
-use signpost_core::model::{Label, Reason};
+use signpost_core::model::{Category, Label, Reason};
 
 use super::conversion::{Conversion, Unconverted};
 use crate::source::raw::{RawMeta, RawObject};
@@ -40,11 +40,11 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
 
 fn decode<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str) -> Result<T, Reason> {
     let Some(annotation) = metadata.annotation(name) else { return Ok(T::default()) };
-    let decoded = match annotation.value.len() <= Ballot::MAX_SIZE {
-        true => serde_json::from_str(&annotation.value).map_err(|error| Reason::syntax(&error.to_string())),
-        false => Err(Reason::Limit { limit: Ballot::MAX_SIZE as u64, unit: "bytes" }),
-    };
-    decoded.map_err(|problem| problem.within(&annotation.path()))
+    let invalid = |message| Reason::Field { path: annotation.path(), message, category: Category::Syntax };
+    if annotation.value.len() > Ballot::MAX_SIZE {
+        return Err(invalid(format!("exceeds the limit of {} bytes", Ballot::MAX_SIZE)));
+    }
+    serde_json::from_str(&annotation.value).map_err(|error| invalid(Reason::syntax(&error.to_string()).to_string()))
 }
 
 #[cfg(test)]

@@ -43,8 +43,11 @@ impl Simulation {
     pub fn check_verdict(&self, instance: usize, target: usize, before: Health) -> Result<(), Violation> {
         let (health, vote) = (self.health(instance, target), self.own_vote(instance, target));
         let (up, down) = self.expected_tally(instance, target);
-        let is_agreed =
-            if self.plan.settings.decides_alone { down == 1 } else { down >= 2 && 2 * down > self.names.len() };
+        let is_agreed = if self.plan.settings.decides_alone {
+            vote == Vote::Down
+        } else {
+            down >= 2 && 2 * down > self.names.len()
+        };
         let probed = self.instances[instance].probes[target].reported;
         let rules = [
             (vote != Vote::Down || probed != Some(ProbeState::Up), "a down vote needs failing probes"),
