@@ -39,6 +39,7 @@ const FAILURES: [(&str, Failure); 3] = [
 ];
 
 fn main() -> ExitCode {
+    signpost_testkit::disable_backoff();
     // The test bed starts this program again for its helper processes.
     match env::args().next_back().as_deref() {
         Some("backend") => helper_process::run_backend(),

@@ -66,6 +66,7 @@ impl ReloadOptions {
 }
 
 fn main() -> ExitCode {
+    signpost_testkit::disable_backoff();
     options::run("location_reload", HELP, || bench(&ReloadOptions::read(std::env::args().skip(1))?))
 }
 

@@ -39,6 +39,7 @@ const OBSERVATION: Duration = Duration::from_secs(10);
 type Failures = Arc<Mutex<Vec<(IpAddr, Option<Instant>)>>>;
 
 fn main() -> ExitCode {
+    signpost_testkit::disable_backoff();
     options::run("publish", HELP, || {
         let (mut quick, mut is_inside, mut names, mut words) = (false, false, 10_000, env::args().skip(1));
         while let Some(word) = words.next() {

@@ -34,12 +34,32 @@ pub mod voting;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Shortest pause between two checks of a condition.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+/// Longest pause of [`wait_for`].
+const MAX_WAIT_PAUSE: Duration = Duration::from_millis(1500);
+/// Longest pause of [`assert_holds`], which must also notice short violations.
+const MAX_HOLD_PAUSE: Duration = Duration::from_millis(250);
+
+static HAS_BACKOFF: AtomicBool = AtomicBool::new(true);
+
+/// Makes all waits of this process check every 20 ms. Benchmarks need this if they measure the duration of a wait.
+pub fn disable_backoff() {
+    HAS_BACKOFF.store(false, Ordering::Relaxed);
+}
+
+/// Returns the pause after a check. Many checks start a program such as kubectl, and would keep a core busy. The pause
+/// therefore grows with the cost of the check, but extends the whole wait by at most a third.
+fn backoff(wait_start: Instant, check_start: Instant, max: Duration) -> Duration {
+    if !HAS_BACKOFF.load(Ordering::Relaxed) {
+        return MIN_PAUSE;
+    }
+    (15 * check_start.elapsed()).min(wait_start.elapsed() / 3).min(max).max(MIN_PAUSE)
+}
 
 /// Repeats `check` until it returns a value. Panics with its last error after `timeout`. `expected` completes
 /// the sentence "timeout while waiting for ...".
@@ -50,12 +70,13 @@ pub fn wait_for<T>(expected: &str, timeout: Duration, check: impl FnMut() -> Res
 
 /// Repeats `check` until it returns a value. Returns its last error after `timeout`.
 pub fn try_wait_for<T>(timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let end = Instant::now() + timeout;
+    let start = Instant::now();
     loop {
-        match check() {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= end => return Err(error),
-            Err(_) => thread::sleep(POLL_INTERVAL),
+        let check_start = Instant::now();
+        match (check(), timeout.checked_sub(start.elapsed())) {
+            (Ok(value), _) => return Ok(value),
+            (Err(error), None) => return Err(error),
+            (Err(_), Some(left)) => thread::sleep(backoff(start, check_start, left.min(MAX_WAIT_PAUSE))),
         }
     }
 }
@@ -64,10 +85,11 @@ pub fn try_wait_for<T>(timeout: Duration, mut check: impl FnMut() -> Result<T, S
 pub fn assert_holds(expected: &str, duration: Duration, mut check: impl FnMut() -> Result<(), String>) {
     let start = Instant::now();
     while start.elapsed() < duration {
+        let check_start = Instant::now();
         if let Err(error) = check() {
             panic!("expected for {duration:?}: {expected}; failed after {:?}: {error}", start.elapsed());
         }
-        thread::sleep(POLL_INTERVAL);
+        thread::sleep(backoff(start, check_start, MAX_HOLD_PAUSE));
     }
 }
 

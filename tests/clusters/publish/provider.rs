@@ -225,10 +225,7 @@ impl Instance<'_> {
     }
 
     pub fn wait_for_metric(&self, name: &str, value: u32) {
-        // A scrape costs more than the usual check of a condition.
-        wait_for(name, DEADLINE, || {
-            check_equal(self.metric(name)?, value).inspect_err(|_| std::thread::sleep(Duration::from_millis(200)))
-        });
+        wait_for(name, DEADLINE, || check_equal(self.metric(name)?, value));
     }
 
     pub fn assert_leads_without_writes(&self) {
