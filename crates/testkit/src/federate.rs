@@ -6,13 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, User};
 use crate::process::{Process, ProcessOptions};
 use crate::signpost::{START_TIMEOUT, ZONE, http_get, program};
-use crate::{free_port, loopback, wait_for};
+use crate::{free_port, loopback, try_wait_for, wait_for};
 
 /// Longest time from SIGTERM to the end of the process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -99,6 +100,15 @@ impl Federate {
     pub fn stop(self) {
         let status = self.process.terminate(STOP_TIMEOUT);
         assert!(status.success(), "signpost federate ended with {status} after SIGTERM:\n{}", self.process.log());
+    }
+}
+
+impl Drop for Federate {
+    /// Lets the program release its Lease. Otherwise, the program of the next test would wait 15 s for it.
+    fn drop(&mut self) {
+        self.process.signal(Signal::TERM);
+        // Dropping the process kills it if it still runs.
+        let _ = try_wait_for(STOP_TIMEOUT, || self.process.exit_status().ok_or_else(String::new));
     }
 }
 
