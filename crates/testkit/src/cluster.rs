@@ -6,7 +6,7 @@ mod manifests;
 mod programs;
 
 use std::env;
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -30,7 +30,9 @@ use crate::process::{Process, ProcessOptions, command_in};
 use crate::{check_equal, free_port, loopback, try_wait_for, wait_for};
 
 /// Longest start of an API server. It takes 4 s on an idle machine.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Longest wait until other clusters have started.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Attempts to start, each with other ports.
 const ATTEMPTS: usize = 5;
 /// Port of a node's kubelet if the node's status contains none.
@@ -86,6 +88,7 @@ impl Cluster {
     pub fn start_with_environment(name: &str, controllers: Controllers, environment: Environment) -> Cluster {
         let programs = Programs::find().unwrap_or_else(|error| panic!("{error}"));
         let programs = Programs { environment, ..programs };
+        let _slot = lock_start_slot();
         let mut last = String::new();
         for _ in 0..ATTEMPTS {
             match Cluster::try_start(name, controllers, programs.clone()) {
@@ -123,9 +126,11 @@ impl Cluster {
             directory,
         };
         try_wait_for(START_TIMEOUT, || cluster.check_ready())??;
-        cluster.apply(PERMISSIONS);
-        if matches!(controllers, Controllers::All | Controllers::Applications) {
-            cluster.apply(&node_manifest());
+        match controllers {
+            Controllers::None | Controllers::Namespaces => cluster.apply(PERMISSIONS),
+            Controllers::All | Controllers::Applications => {
+                cluster.apply(&format!("{PERMISSIONS}---\n{}", node_manifest()))
+            }
         }
         if controllers != Controllers::None {
             cluster.start_controllers();
@@ -139,7 +144,13 @@ impl Cluster {
             return Ok(Err(ended));
         }
         TcpStream::connect(self.address).map_err(|e| e.to_string())?;
-        self.try_kubectl(&["get", "--raw=/readyz"]).map(|_| Ok(()))
+        // curl needs a fraction of the CPU time of kubectl.
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--show-error", "--noproxy", "*", "--max-time", "30", "--cacert"]);
+        curl.arg(self.directory.path().join("certificates/apiserver.crt"));
+        curl.args(["--oauth2-bearer", &token(User::Admin), &format!("https://{}/readyz", self.address)]);
+        let output = curl.output().expect("curl runs (package curl)");
+        check_equal(&*String::from_utf8_lossy(&[output.stdout, output.stderr].concat()), "ok").map(Ok)
     }
 
     fn check_running(&self) -> Result<(), String> {
@@ -450,4 +461,21 @@ impl Cluster {
     fn api(&self) -> MutexGuard<'_, Process> {
         self.api.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Waits until fewer than two clusters per core are starting, in all processes. An API server exits if its start is too
+/// slow, so many starts at the same time would all fail. Closing the file frees the slot.
+fn lock_start_slot() -> File {
+    let slots = 2 * thread::available_parallelism().map_or(1, usize::from);
+    let open = |slot| {
+        let path = env::temp_dir().join(format!("signpost-cluster-start-{slot}.lock"));
+        // The file can belong to another user, and a lock needs no write access.
+        File::open(&path).or_else(|_| File::create(&path)).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+    };
+    wait_for("the starts of other clusters", QUEUE_TIMEOUT, || {
+        (0..slots)
+            .map(open)
+            .find(|file| file.try_lock().is_ok())
+            .ok_or_else(|| format!("{slots} clusters are starting"))
+    })
 }

@@ -50,7 +50,7 @@ metadata: {{name: {namespace}}}
 ---
 apiVersion: v1
 kind: Service
-metadata: {{name: {name}, namespace: {namespace}}}
+metadata: {{name: {name}, namespace: {namespace}, labels: {{test: '1'}}}}
 spec: {{type: LoadBalancer, allocateLoadBalancerNodePorts: false, ports: [{{name: http, port: {port}}}]}}
 "
     )
@@ -151,7 +151,6 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
             let services: Vec<_> =
                 web.chain((0..other_services).map(|i| (format!("other-{i}"), OTHER_PORT, 2 + i))).collect();
             cluster.apply(&services.iter().map(|(name, port, _)| service(namespace, name, *port)).collect::<String>());
-            cluster.kubectl(&["-n", namespace, "label", "services", "--all", "test=1"]);
             services.iter().for_each(|(name, _, i)| cluster.set_ingress(namespace, name, &[&address(n, *i)]));
             (1..=1 + other_services).for_each(|i| hub.run(&format!("ip address add {}/32 dev lo", address(n, i))));
         }
