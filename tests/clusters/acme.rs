@@ -2,10 +2,11 @@
 
 use std::thread;
 
-use signpost_testkit::cluster::{Cluster, Controllers, User};
+use signpost_testkit::cluster::{Cluster, User};
 use signpost_testkit::dig::Dig;
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
 use signpost_testkit::sandbox::{DEADLINE, RESOLVER, Sandbox};
+use signpost_testkit::shared::FixtureGuard;
 use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost, ZONE, metric};
 use signpost_testkit::tunnel::Tunnel;
 use signpost_testkit::{check_equal, loopback, wait_for};
@@ -19,12 +20,12 @@ const UPDATE_PORT: u16 = 8054;
 struct Federation {
     tunnels: [Tunnel; 2],
     sandbox: Sandbox,
-    clusters: [Cluster; 2],
+    clusters: FixtureGuard<[Cluster; 2]>,
 }
 
 impl Federation {
     fn start() -> Federation {
-        let clusters = ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None));
+        let clusters = crate::shared::two_clusters();
         let sandbox = Sandbox::default();
         sandbox.shell("tsig-keygen first > first.key; openssl rand -base64 32 > second.key").expect("two keys");
         let tunnels = [0, 1].map(|n| Tunnel::start(&sandbox.namespace, clusters[n].address, 7_000 + n as u16));

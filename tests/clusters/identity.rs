@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use signpost_testkit::cluster::{Cluster, Controllers, User};
-use signpost_testkit::shared::{FixtureGuard, SharedFixture};
+use signpost_testkit::cluster::{Cluster, User};
+use signpost_testkit::shared::FixtureGuard;
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, program};
 use signpost_testkit::{check_equal, loopback, wait_for};
 use tempfile::TempDir;
@@ -15,9 +15,6 @@ use tempfile::TempDir;
 /// Deadline for each condition, long enough for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const DIRECTIVES: &str = "directives: true\n";
-
-static CLUSTERS: SharedFixture<[Cluster; 2]> =
-    SharedFixture::new(|| ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None)));
 
 /// Two clusters without directives and votes, and a directory for the files of one test.
 struct TestClusters {
@@ -27,10 +24,7 @@ struct TestClusters {
 
 impl TestClusters {
     fn new() -> TestClusters {
-        let clusters = CLUSTERS.lock();
-        for cluster in clusters.iter() {
-            cluster.kubectl(&["-n", "signpost", "delete", "configmaps,leases", "--all"]);
-        }
+        let clusters = crate::shared::two_clusters();
         TestClusters { clusters, directory: tempfile::tempdir().expect("a temporary directory") }
     }
 

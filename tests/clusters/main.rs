@@ -9,6 +9,7 @@ mod mcs_conformance;
 mod publish;
 mod registration;
 mod setup;
+mod shared;
 mod test_bed;
 mod traefik;
 mod voting;
