@@ -12,6 +12,9 @@ use crate::defects::{Defect, with_defect};
 const RUNS: u64 = 200;
 /// Maximum number of runs until a defect must be found.
 const MAX_DEFECT_RUNS: u64 = 2_000;
+/// Seeds that find the defects which few runs find. They are tried first, and only save time: after a change of the
+/// simulation, the tests search again, and print the new seeds with `--nocapture`.
+const RARE_SEEDS: [u64; 2] = [1159, 115];
 
 /// Runs the simulation with one seed.
 fn run(seed: u64) -> Result<(), Violation> {
@@ -69,7 +72,8 @@ fn manual_all_events_of_a_run() {
 /// Checks that a run finds the defect as a violation of `rule`.
 fn check_defect(defect: Defect, rule: Rule) {
     let is_found = |seed: &u64| with_defect(defect, || run(*seed)).is_err_and(|violation| violation.rule == rule);
-    assert!((1..=MAX_DEFECT_RUNS).any(|seed| is_found(&seed)), "no run has found {defect:?}");
+    let seed = RARE_SEEDS.into_iter().chain(1..=MAX_DEFECT_RUNS).find(is_found);
+    println!("seed {} finds {defect:?}", seed.unwrap_or_else(|| panic!("no run has found {defect:?}")));
 }
 
 #[test]
