@@ -1,13 +1,10 @@
 #!/usr/bin/env bash
 # Runs all tests. `make test` installs the packages and builds the test bed before it calls this script.
 #
-# Most tests wait for servers and timers, so three groups of them run at the same time. A fourth group only computes.
-# It has the lowest priority, so that it does not delay tests with deadlines. The output of the groups in the
-# background is printed at the end.
+# Most tests wait for servers and timers, so several jobs run at the same time. Their output is printed at the end.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cargo=${CARGO:-cargo}
-status=0
 
 loom=(test --locked --manifest-path tests/loom/Cargo.toml --target-dir target/loom)
 
@@ -24,60 +21,83 @@ fi
 # Debian installs some programs in directories that are only in the PATH of root.
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
+# With one thread and fewer garbage collections, kube-apiserver and kubectl need a third less CPU time.
+export GOMAXPROCS=1 GOGC=400 GOMEMLIMIT=400MiB
+
+# Number of jobs at the same time.
+slots=7
+
+# run RUNNER CARGO_OPTION... -- TEST_OPTION...: runs test programs as arguments of the command RUNNER.
+#
 # All calls select the same packages. Otherwise, the features of the dependencies could differ, and cargo would
 # build them again. Tests that need other programs are ignored by default. Of the ignored ones, only long runs
 # (manual_*) and the helper processes of other tests (helper_*) are skipped here.
 run() {
-    [[ " $* " == *" -- "* ]] || set -- "$@" --
-    "$cargo" test --locked --workspace --no-fail-fast "$@" --include-ignored --skip manual_ --skip helper_ || status=$?
+    "$cargo" test --locked --workspace --no-fail-fast --config "target.'cfg(unix)'.runner = '$1'" "${@:2}" \
+        --include-ignored --skip manual_ --skip helper_
 }
+# Tests that measure delays have the highest priority, and those that only compute have the lowest.
+urgent() { run env "$@"; }
+normal() { run "nice -n 4" "$@" --test-threads 2; }
+isolated() { run "nice -n 4 tests/isolated.sh" "$@" --test-threads 2; }
+idle() { run "nice -n 19" "$@"; }
 
-run_isolated() {
-    run --config 'target."cfg(unix)".runner = "tests/isolated.sh"' "$@"
-}
-
-voting_and_deployment() {
-    run --test clusters -- voting::
-    run --test deployment -- --skip federation_install::
-    run_isolated --test deployment -- federation_install::
-}
-
-other_cluster_tests() {
-    run --test clusters -- --skip voting:: --skip federation::
-    run_isolated --test clusters -- federation::
-}
-
-simulations() {
-    # Cargo itself keeps its priority, because it locks the build directory for a moment.
-    run --config 'target."cfg(unix)".runner = "nice -n 19"' --lib -- simulator:: simulation::
-    nice -n 19 "$cargo" "${loom[@]}" || status=$?
-}
-
-remaining_tests() {
-    local file name
-    run --lib --bins -- --skip simulator:: --skip simulation::
-    "$cargo" test --locked --workspace --doc || status=$?
-    run --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
-        --test-threads $(($(nproc) + 1))
-    # The browser and the mutated queries need much CPU time, and other tests of the daemon measure delays.
-    run --test daemon -- status_page:: hosts_clients::browser::
-    run --test daemon -- xdp::mutations::
+# Long jobs come first. Tests that share API servers run one after the other, so each such set is a job.
+start_jobs() {
+    local file name others=()
     shopt -s nullglob
     for file in {.,crates/*}/tests/{*.rs,*/main.rs}; do
         name=$(basename "${file%/main.rs}" .rs)
         case $name in
-        clusters | daemon | deployment) ;;
+        clusters | daemon | deployment | documented | library) ;;
         static_program) ;; # Not a test: tests/deployment/image.rs builds it.
-        *) run --test "$name" ;;
+        *) others+=(--test "$name") ;;
         esac
     done
+
+    job voting normal --test clusters -- voting::
+    job federation isolated --test clusters -- federation:: --skip federation::applications:: --skip federation::cases::failover::
+    job clusters normal --test clusters -- --skip voting:: --skip federation:: --skip kube_source:: --skip acme:: --skip identity::
+    job kube_source normal --test clusters -- kube_source::
+    job failover isolated --test clusters -- federation::cases::failover::
+    job simulations idle --lib -- simulator:: simulation::
+    job daemon urgent --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
+        --test-threads $(($(nproc) + 1))
+    job applications isolated --test clusters -- federation::applications::
+    job federation_install isolated --test deployment -- federation_install::
+    job cases normal --test library -- cases::
+    job browser_and_mutations normal --test daemon -- status_page:: hosts_clients::browser:: xdp::mutations::
+    job documented normal --test documented --
+    job deployment normal --test deployment -- --skip federation_install::
+    job acme_and_identity normal --test clusters -- acme:: identity::
+    job units normal --lib --bins -- --skip simulator:: --skip simulation::
+    job library normal --test library -- --skip cases::
+    job others normal "${others[@]}" --
+    job doc "$cargo" test --locked --workspace --doc
+    job loom nice -n 19 "$cargo" "${loom[@]}"
+}
+
+# job NAME COMMAND...: waits for a free slot, and starts the command in the background.
+job() {
+    while (($(jobs -pr | wc -l) >= slots)); do sleep 1; done
+    # Job control gives the job its own process group, which `clean_up` kills if this script is interrupted.
+    set -m
+    (
+        result=passed
+        TIMEFORMAT="started at $SECONDS s, took %0R s, CPU %0U s + %0S s"
+        times=$({ time "${@:2}" </dev/null >"$logs/$1" 2>&1; } 2>&1) || result=FAILED
+        echo "job $1: $result, $times" | tee -a "$logs/$1"
+        [[ $result == passed ]]
+    ) &
+    pids+=($!)
+    set +m
 }
 
 logs=$(mktemp -d)
 touch "$logs/.start"
 pids=()
 clean_up() {
-    kill -- "${pids[@]/#/-}" 2>/dev/null
+    for pid in $(jobs -pr); do kill -- "-$pid" 2>/dev/null; done
     # Some tests build or install into these directories, which belong to the user who has called sudo.
     if [[ -n ${OWNER-} ]]; then
         find target/ tests/page "$CARGO_HOME" -user root -cnewer "$logs/.start" -exec chown --no-dereference "$OWNER" {} +
@@ -85,28 +105,16 @@ clean_up() {
     rm -r "$logs"
 }
 trap clean_up EXIT
-# Job control gives each group its own process group, which the trap kills if this script is interrupted.
-set -m
-for group in voting_and_deployment other_cluster_tests simulations; do
-    (
-        "$group"
-        echo "group $group: finished after $SECONDS s"
-        exit "$status"
-    ) </dev/null >"$logs/$group" 2>&1 &
-    pids+=($!)
-done
-set +m
 
-remaining_tests > >(tee "$logs/.remaining") 2>&1
-echo "group remaining_tests: finished after $SECONDS s"
+start_jobs
+status=0
 for pid in "${pids[@]}"; do
     wait "$pid" || status=$?
 done
-pids=()
 cat "$logs"/*
 
 printf '\nsummary:\n'
-grep -ahE '^ +(Running|Doc-tests) |^test result: |^test .* FAILED$|^error: |^group ' "$logs/.remaining" "$logs"/*
+grep -ahE '^ +(Running|Doc-tests) |^test result: |^test .* FAILED$|^error: |^job ' "$logs"/*
 # Prints the last 40 lines of each failed test without backtraces.
 awk '
     function print_lines() {
@@ -120,5 +128,5 @@ awk '
     /^$/ || /^thread / { trace = 0 }
     inside && !trace && !/^note: / { lines[count++] = substr($0, 1, 400) }
     END { if (inside) print_lines() }
-' "$logs/.remaining" "$logs"/*
+' "$logs"/*
 exit "$status"

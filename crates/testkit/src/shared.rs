@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Fixture that is created for the first test that needs it. It is dropped with its last user, unlike the
-/// value of a `static`.
+/// value of a `static`. It therefore survives a test only if another test already waits for it, which is why
+/// `tests/run.sh` gives the tests of each fixture a process with two threads.
 pub struct SharedFixture<T> {
     current: Mutex<Weak<T>>,
     lock: Mutex<()>,
