@@ -167,7 +167,8 @@ fn the_accounts_have_only_the_necessary_permissions() {
     let (status, output) = signpost.run_with_status(&["diagnose"]);
     assert!(status.success() && !output.contains("FAILED  cluster") && !output.contains("WARNED  cluster"), "{output}");
     assert!(output.contains("passed  cluster cluster-1: leases may be listed in signpost"), "{output}");
-    let log = signpost.log();
+    // The test has only one voter.
+    let log = signpost.log().replace("WARN too few clusters vote", "");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
     signpost.stop();
 }
