@@ -449,10 +449,15 @@ fn nothing_is_written_without_changes() {
     federation.api.kubectl(&["-n", "steady", "create", "deployment", "web", "--image=none", "--replicas=4"]);
     federation.api.kubectl(&["-n", "steady", "rollout", "status", "deployment/web", "--timeout=60s"]);
     let versions = || -> Result<Vec<String>, String> {
-        let path = "jsonpath={range .items[*]}{.kind}/{.metadata.name}={.metadata.resourceVersion} {end}";
+        let path =
+            "jsonpath={range .items[*]}{.kind}/{.metadata.name}={.metadata.resourceVersion}={.source.component} {end}";
         let kinds = "namespaces,services,deployments,configmaps,events";
         let clusters = federation.members.iter().chain([&federation.api]);
-        clusters.map(|cluster| cluster.try_kubectl(&["get", kinds, "-A", "-o", path])).collect()
+        // Kubernetes repeats its Events about the unbound claims that earlier tests have left.
+        let without_claims = |text: String| {
+            text.split_inclusive(' ').filter(|item| !item.ends_with("=persistentvolume-controller ")).collect()
+        };
+        clusters.map(|cluster| cluster.try_kubectl(&["get", kinds, "-A", "-o", path]).map(without_claims)).collect()
     };
     // The status of the last replicas arrives a moment later.
     let before = wait_for("a steady state", DEADLINE, || {

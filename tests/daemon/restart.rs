@@ -222,7 +222,7 @@ fn thirty_restarts_lose_no_query_and_give_no_outdated_answer() {
             services.iter().map(|services| start_api(&runtime, directory.path(), services)).unzip();
         drain(&apis[1]);
         let sources = kubeconfigs.into_iter().map(MemberSource::Kubeconfig).collect();
-        let sections = "health: {quorum: local, interval: 1s, timeout: 1s}\ndirectives: {namespace: signpost}";
+        let sections = "health: {quorum: local, interval: 1s, timeout: 1s}\ndirectives: true";
         let signpost = activate(setup(directory.path(), sources, sections), &namespace);
         wait_for_addresses(&signpost, "web", &[WORKING]);
 

@@ -237,9 +237,12 @@ const VOTING: &[Step] = &[
         .prepare(|w| {
             let config = w.machine().read("voter.yaml").replace("berlin.kubeconfig", "berlin-voter.kubeconfig");
             w.machine().write("voter.yaml", &config);
-            w.serve("signpost serve --config voter.yaml")
+            w.serve("signpost serve --config voter.yaml")?;
+            let lease =
+                || contains(&w.machine().run("kubectl --context berlin --namespace signpost get leases")?, "HOLDER");
+            signpost_testkit::try_wait_for(signpost_testkit::signpost::START_TIMEOUT, lease)
         })
-        .check_output(|_, output| contains(output, "lease.coordination.k8s.io/")),
+        .check_output(|_, output| contains(output, "HOLDER")),
 ];
 
 const DIRECTIVES: &[Step] = &[

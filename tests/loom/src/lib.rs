@@ -22,9 +22,11 @@ mod map;
 mod memory;
 mod shim;
 
-mod names {
-    pub fn names_equal(a: &[u8], b: &[u8]) -> bool {
-        a == b
+mod dns {
+    pub mod names {
+        pub fn names_equal(a: &[u8], b: &[u8]) -> bool {
+            a == b
+        }
     }
 }
 
