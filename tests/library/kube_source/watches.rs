@@ -118,6 +118,8 @@ async fn an_expired_version_leads_to_a_list() {
     let log = LogBuffer::default();
     let sink = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || sink.clone()).finish();
+    // With only one subscriber in the process, a test without one can disable a log statement for all threads.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(subscriber);
     let (api, mut source) = start_synced().await;
     api.compact();
