@@ -63,9 +63,9 @@ start_jobs() {
     job simulations idle --lib -- simulator:: simulation::
     job daemon urgent --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
         --test-threads $(($(nproc) + 1))
-    job applications isolated --test clusters -- federation::applications::
     job federation_install isolated --test deployment -- federation_install::
     job cases normal --test library -- cases::
+    job applications isolated --test clusters -- federation::applications::
     job browser_and_mutations normal --test daemon -- status_page:: hosts_clients::browser:: xdp::mutations::
     job documented normal --test documented --
     job deployment normal --test deployment -- --skip federation_install::

@@ -237,7 +237,8 @@ impl Cluster {
     }
 
     pub fn try_apply(&self, manifests: &str) -> Result<(), String> {
-        self.kubectl_with(User::Admin, &["apply", "--filename=-"], manifests).map(drop)
+        // For existing objects, a patch from the OpenAPI schema would double the CPU time of kubectl.
+        self.kubectl_with(User::Admin, &["apply", "--openapi-patch=false", "--filename=-"], manifests).map(drop)
     }
 
     fn kubectl_with(&self, user: User, arguments: &[&str], input: &str) -> Result<String, String> {
