@@ -42,8 +42,8 @@ fn main() -> ExitCode {
     signpost_testkit::disable_backoff();
     // The test bed starts this program again for its helper processes.
     match env::args().next_back().as_deref() {
-        Some("backend") => helper_process::run_backend(),
-        Some("relay") => tunnel::run_relay(),
+        Some("helper_backend") => helper_process::run_backend(),
+        Some("helper_relay") => tunnel::run_relay(),
         _ => return options::run("failover", HELP, bench),
     }
     ExitCode::SUCCESS
