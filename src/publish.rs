@@ -31,7 +31,7 @@ use crate::report::Inspector;
 
 /// Time between two attempts of a dry run while the clusters are not synced.
 const DRY_RUN_INTERVAL: Duration = Duration::from_millis(50);
-/// Time for which a dry run waits for the addresses of load balancers and the regions of clusters, once they are synced.
+/// Time for which a dry run waits for the addresses of load balancers, for regions, and for clusters with weight 0.
 const DRY_RUN_LOOKUP_WAIT: Duration = Duration::from_secs(5);
 
 /// Parts of the running server from which the objects are made.
@@ -52,14 +52,17 @@ pub async fn dry_run(Inputs { server, reader, .. }: Inputs) -> Result<(), String
             let names = all_names(state).into_iter().filter(|_| knowledge.pauses.is_empty());
             let desired =
                 |name: String| (records::desired(state, &reader, &knowledge, &name, &Content::default()), name);
-            (names.map(desired).collect::<Vec<_>>(), knowledge.pauses)
+            // A cluster with weight 0 causes no pause, but a name may have no other addresses.
+            let is_synced =
+                state.control.config().clusters_with_ids().all(|(id, _)| state.control.cluster(id).is_synced);
+            (names.map(desired).collect::<Vec<_>>(), knowledge.pauses, is_synced)
         });
-        let (names, pauses) = plan.await.ok_or("the server has stopped")?;
+        let (names, pauses, is_synced) = plan.await.ok_or("the server has stopped")?;
         let may_change = |(desired, _): &_| matches!(desired, Desired::Held(Hold::Resolving | Hold::NoRegion(_)));
         if !pauses.is_empty() && Instant::now() > sync_deadline {
             return Err(format!("{}; `signpost diagnose` shows why", pauses.join(", ")));
         } else if pauses.is_empty()
-            && (!names.iter().any(may_change)
+            && (is_synced && !names.iter().any(may_change)
                 || synced_at.get_or_insert(Instant::now()).elapsed() > DRY_RUN_LOOKUP_WAIT)
         {
             break names;
