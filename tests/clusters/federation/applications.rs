@@ -242,7 +242,7 @@ fn admission_in_a_member_is_no_conflict() {
 #[ignore = "needs the test bed: run `make test`"]
 fn custom_resources_follow_their_definition_into_the_members() {
     let (federation, namespace) = (federation(), "custom");
-    let _federate = federation.start_program();
+    let federate = federation.start_program();
     let api = &federation.api;
     create_namespace(&federation, namespace);
     let [home, second, third] = in_order(&federation, namespace);
@@ -284,7 +284,15 @@ fn custom_resources_follow_their_definition_into_the_members() {
     kubectl(api, "", "annotate namespace signpost signpost.dev/configuration-kinds-");
     wait_for_event(&federation, "Widget shared limits it to one cluster");
 
-    api.kubectl(&["delete", "customresourcedefinition", "widgets.example.com", "--timeout=60s"]);
+    // The next discovery finds a definition that is being deleted.
+    drop(federate);
+    kubectl(api, "", "delete customresourcedefinition widgets.example.com --wait=false");
+    wait_for("a kind without the verb patch", DEADLINE, || {
+        let discovered: serde_json::Value = kubectl(api, "", "get --raw=/apis/example.com/v1").parse().expect("JSON");
+        check_equal(discovered["resources"][0]["verbs"].to_string().contains("patch"), false)
+    });
+    let _federate = federation.start_program();
+    kubectl(api, "", "delete customresourcedefinition widgets.example.com --ignore-not-found --timeout=60s");
     // A new installation takes back the definition that the federation had created.
     api.apply(&WIDGETS.replace("plural: widgets", "plural: widgets, shortNames: [again]"));
     wait_for_field(third, "", "customresourcedefinition/widgets.example.com", ".spec.names.shortNames[0]", "again");

@@ -123,9 +123,11 @@ pub async fn discover(client: &Client) -> Result<BTreeSet<Kind>, String> {
 }
 
 fn stored_kind(kind: &DiscoveredKind) -> Option<Kind> {
+    // A CustomResourceDefinition that is being deleted no longer lists `patch`, but still accepts it. Its deletion waits
+    // until the controller has removed its finalizer from the objects.
+    let is_writable = kind.supports("patch") || kind.supports("deletecollection");
     // The API server generates an IPAddress for each Service.
-    if !["list", "watch", "patch"].iter().all(|verb| kind.supports(verb))
-        || kind.is("networking.k8s.io/v1", "IPAddress")
+    if !(is_writable && kind.supports("list") && kind.supports("watch")) || kind.is("networking.k8s.io/v1", "IPAddress")
     {
         return None;
     }
