@@ -46,9 +46,13 @@ zones:
     #   nearest: the addresses of the nearest clusters, and `spare` addresses of the next ones. Use this mode
     #     if clients do not keep the order of the addresses. They then still use the nearest clusters.
     #   single: one address.
-    # SRV answers contain all clusters in every mode, and answers for headless services contain all pods of
+    # SRV answers contain the whole active group in every mode, and answers for headless services contain all pods of
     # each selected cluster, up to maxPods.
     externalMode: nearest
+    # Groups of clusters, of which answers have only one: the first of those that work best. A group is a name, a list
+    # of names (the nearest first), or a mapping from names to shares of 0 to 1000, as in [berlin, {oregon: 90, tokyo: 10}].
+    # A cluster that is not listed is never returned. At most 1024 groups. Default: all clusters are one group.
+    order: null
     # Selection for clients inside a cluster. The nearest cluster is their own, then one in the same
     # availability zone, then one in the same region. Same values as for externalMode. Default: ordered.
     internalMode: ordered
@@ -116,6 +120,7 @@ zones:
         maxAnswers: 8
         externalMode: nearest
         internalMode: ordered
+        order: null
         spare: 0
         hostnames: addresses
         # Addresses of one load balancer in front of all clusters. They replace the external addresses of each

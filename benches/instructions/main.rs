@@ -13,6 +13,7 @@
 //! 20 instructions, which the kernel makes in the server. Two runs of different length are subtracted, so that
 //! the start does not count.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -27,7 +28,7 @@ use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, Region, View, ViewRule};
 use signpost_core::random::Random;
-use signpost_core::settings::{AnswerMode, RateLimitConfig};
+use signpost_core::settings::{AnswerMode, OrderEntry, RateLimitConfig, ServiceConfig};
 use signpost_core::table::{GeoMap, RuntimeOverrides, TableReader};
 use signpost_core::test_support::small_federation::parse_query;
 use signpost_core::test_support::test_query::TestQuery;
@@ -38,6 +39,9 @@ use signpost_testkit::loopback;
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/instructions/budget.txt");
 /// Largest accepted ratio to the budget.
 const MAX_RATIO: f64 = 1.03;
+/// Kinds with an `order`, each with the same query without one, and the largest accepted ratio between them.
+const WITH_ORDER: [(&str, &str); 3] = [("a-order", "a"), ("a-shares", "a"), ("a-order-internal", "a-internal")];
+const MAX_ORDER_RATIO: f64 = 1.15;
 /// Queries in each batch.
 const BATCH: usize = 32;
 const SERVICES: usize = 1_000;
@@ -81,6 +85,10 @@ const KINDS: &[Kind] = &[
         View::External,
         RcodeClass::NoError,
     ),
+    // The names have an `order`: two equal clusters and a standby, or shares.
+    ("a-order", |n| parse_query(&format!("o{n}.ns A")), View::External, RcodeClass::NoError),
+    ("a-order-internal", |n| parse_query(&format!("o{n}.ns A")), View::Internal(ClusterId(1)), RcodeClass::NoError),
+    ("a-shares", |n| parse_query(&format!("w{n}.ns A")), View::External, RcodeClass::NoError),
     ("srv", |n| parse_query(&format!("_client._tcp.s{n}.ns SRV")), View::External, RcodeClass::NoError),
     ("nodata", |n| parse_query(&format!("s{n}.ns TXT")), View::External, RcodeClass::NoData),
     ("nxdomain", |n| parse_query(&format!("no{n}.ns A")), View::External, RcodeClass::NxDomain),
@@ -106,6 +114,24 @@ fn start_server(with_location: bool) -> TestServer {
     if with_location {
         config.zones[0].external_mode = AnswerMode::Ordered;
     }
+    for n in 0..SERVICES {
+        let standby = [(0, None), (0, None), (1, None)];
+        for (prefix, entries) in [("o", standby), ("w", [45, 45, 10].map(|share| (0, Some(share))))] {
+            let names = config.clusters.iter().map(|cluster| cluster.name.clone());
+            let order = Some(names.zip(entries.map(|(group, share)| OrderEntry { group, share })).collect());
+            let zone = &mut config.zones[0];
+            let service = ServiceConfig {
+                ttl: None,
+                max_answers: zone.max_answers,
+                external_mode: zone.external_mode,
+                internal_mode: zone.internal_mode,
+                hostnames: zone.hostnames,
+                order,
+                addresses: Vec::new(),
+            };
+            zone.services.insert(key("ns", &format!("{prefix}{n}")), service);
+        }
+    }
     let mut server = TestServer::new(config, test_support::ZONE_FILE).synced();
     if with_location {
         // Neighbouring networks are in different regions.
@@ -117,7 +143,9 @@ fn start_server(with_location: bool) -> TestServer {
     for n in 0..SERVICES {
         let ingress = |c: u16| format!("104.{c}.{}.{}", n / 250, n % 250 + 1);
         let mut backends: Vec<_> = (0..3).map(|c| load_balancer(c, "10.0.0.1", &[&ingress(c)])).collect();
-        server.publish(key("ns", &format!("s{n}")), backends.clone());
+        for prefix in ["s", "o", "w"] {
+            server.publish(key("ns", &format!("{prefix}{n}")), backends.clone());
+        }
         let loaded = FederatedService::new(key("ns", &format!("l{n}")), backends.clone());
         let shedding =
             |cluster: ClusterId| Shedding { fraction: if cluster.0 == 0 { 128 } else { 0 }, overloaded: false };
@@ -248,13 +276,14 @@ fn read_budget() -> Result<Vec<(String, f64)>, String> {
 /// false if a kind exceeds its budget.
 fn compare(write: bool) -> Result<bool, String> {
     let budget = if write { Vec::new() } else { read_budget()? };
-    let mut within_budget = true;
+    let (mut within_budget, mut counts) = (true, BTreeMap::new());
     let mut file = String::from(
         "# Instructions in user space for one query, by callgrind; `cargo bench --bench instructions -- --write` writes this.\n",
     );
     println!("{:<22} {:>12} {:>8}", "kind", "instructions", "budget");
     for name in KINDS.iter().map(|kind| kind.0).chain(BROWSER_KINDS.map(|kind| kind.0)) {
         let now = per_query(name)?;
+        counts.insert(name, now);
         let _ = writeln!(file, "{name} {now:.0}");
         if write {
             println!("{name:<22} {now:>12.0}");
@@ -273,6 +302,11 @@ fn compare(write: bool) -> Result<bool, String> {
             _ => "",
         };
         println!("{name:<22} {now:>12.0} {allowed:>8.0} {verdict}");
+    }
+    for (ordered, plain) in WITH_ORDER {
+        let ratio = counts[ordered] / counts[plain];
+        println!("{ordered} / {plain}: {ratio:.2}, at most {MAX_ORDER_RATIO}");
+        within_budget &= ratio <= MAX_ORDER_RATIO;
     }
     if write {
         std::fs::write(Path::new(BUDGET), file).map_err(|error| format!("{BUDGET}: {error}"))?;

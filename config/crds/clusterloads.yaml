@@ -1,5 +1,5 @@
 # Load of this cluster as a whole, in one object with the name `cluster`. It applies to all Services of the
-# cluster. docs/weights.md explains the effect.
+# cluster. docs/traffic.md explains the effect.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

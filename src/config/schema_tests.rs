@@ -14,7 +14,9 @@ use super::*;
 
 /// Other ways to write the keys that `reference.yaml` shows in one way only.
 const OTHER_FORMS: &str = "
-zones: [{name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}]
+zones:
+  - {name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}
+  - {name: b, order: &order [a, [b], {any: 1}], services: [{order: *order}]}
 clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}
@@ -101,7 +103,7 @@ impl Keys {
                 Form::List(max) => {
                     ("array", json!({"items": self.schema(&format!("{path}[]"), false), "maxItems": max}))
                 }
-                Form::AnyKeys => ("object", json!({"additionalProperties": {"type": "string"}})),
+                Form::AnyKeys => ("object", json!({"additionalProperties": self.schema(&child(path, "any"), false)})),
                 Form::Key(name) => {
                     let property = self.schema(&child(path, name), !forms.contains(&Form::RequiredKey(name)));
                     schema.entry("properties").or_insert(json!({}))[name] = property;

@@ -9,6 +9,7 @@ use signpost_core::dns::wire::Question;
 use signpost_core::location::aws_regions;
 use signpost_core::model::health::Vote;
 use signpost_core::model::{FederatedKey, Health, Label, View};
+use signpost_core::routing::Omission;
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
 
@@ -77,6 +78,17 @@ pub fn desired(
     let unresolved =
         state.control.hostnames().without_addresses(&service.key).min_by_key(|(_, has_failed)| *has_failed);
     let (failing, unconfirmed) = failing_addresses(state, &service.key, &stored.failing);
+    // The primary may be dead, which only the stored object knows. Until a probe decides, the standby stays.
+    let is_unconfirmed = |candidate: &CandidateExplanation| {
+        candidate.view.iter().flat_map(|view| &view.addresses).all(|address| unconfirmed.contains(address))
+    };
+    let is_stored_standby = |candidate: &CandidateExplanation| {
+        candidate.role.band == Err(Omission::Standby) && stored.clusters.contains(&candidate.name)
+    };
+    let mut active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
+    if active.all(is_unconfirmed) && service.candidates.iter().any(is_stored_standby) {
+        return Desired::Present { content: stored.clone(), awaits_verdict: true };
+    }
     let mut content = Content { failing, ..Content::default() };
     for (v4, _) in [true, false].into_iter().zip(service.families).filter(|(_, exists)| *exists) {
         let selected = select(&service, v4, &unconfirmed);

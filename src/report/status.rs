@@ -363,7 +363,7 @@ impl fmt::Display for HealthSummary {
 struct ClusterFailures {
     /// True if the cluster has addresses that are removed or suspect, and none that works.
     has_failed: bool,
-    /// Messages about failing addresses: one for those removed from answers, and one for each reason to keep serving some.
+    /// Messages about failing addresses: one for those that are down, and one for each reason to keep serving some.
     problems: Vec<String>,
     /// Sentence about the addresses that were never reached. This is normal for private networks and without IPv6.
     note: Option<String>,
@@ -392,11 +392,15 @@ impl ClusterFailures {
         let has_failed = failing == total && count(KeptReason::Reached) == 0 && count(KeptReason::NeverReached) < total;
         let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedAddress, usize))| {
             let first = first.host_port();
+            let down = format!(
+                "down, so only names without a better cluster still get {}",
+                if count == 1 { "it" } else { "them" }
+            );
             let subject = match count {
                 1 => format!("{first} fails and is"),
                 _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
             };
-            format!("{subject} {}", reason.map_or_else(|| "removed from answers".to_owned(), KeptReason::describe))
+            format!("{subject} {}", reason.map_or(down, KeptReason::describe))
         };
         let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
         ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }

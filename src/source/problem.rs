@@ -69,6 +69,7 @@ impl Fault {
         fault(IngressAddress, "is an unspecified, loopback, link-local, multicast or broadcast address; entry ignored");
 
     // Annotations. The annotation is ignored and the rest of the object is used.
+    pub const INVALID_PRIORITY: Fault = fault(Annotation, "is not a whole number from 0 to 9; annotation ignored");
     pub const INVALID_WEIGHT: Fault = fault(
         Annotation,
         "is not a whole number from 0 to 100, a percentage of the cluster's weight; annotation ignored",
@@ -97,8 +98,8 @@ impl Fault {
     );
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
-        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, probe, ttl, weight); \
-         annotation ignored",
+        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, priority, probe, ttl, \
+         weight); annotation ignored",
     );
 
     // Directives. The directive is rejected.

@@ -1,4 +1,4 @@
-# docs/weights.md, "One global address". tests/daemon/explain.rs checks the cases in which the annotation is ignored.
+# docs/traffic.md, "One global address". tests/daemon/explain.rs checks the cases in which the annotation is ignored.
 federations:
   - federation: Services behind a global load balancer
     zone: "hostnames: cname, services: [{name: configured, namespace: n, addresses: [9.9.9.9]}]"

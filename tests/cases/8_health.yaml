@@ -37,7 +37,7 @@ federations:
       - {case: another address of the same cluster is returned, query: two.n A, answer: "two.n 30 A 104.16.1.3\ntwo.n 30 A 104.16.2.2"}
       - {case: all addresses are returned for at most 5 s if all are down, query: all.n A, answer: "all.n 5 A 104.16.1.5\nall.n 5 A 104.16.2.5"}
       - {case: SRV contains all clusters for at most 5 s if all are down, query: _http._tcp.all.n SRV, view: c, answer: "_http._tcp.all.n 5 SRV 0 256 80 a.all.n\n_http._tcp.all.n 5 SRV 0 256 80 b.all.n", additional: "a.all.n 5 A 104.16.1.5\nb.all.n 5 A 104.16.2.5"}
-      - {case: a down cluster and a drained cluster are both returned if no other is available, query: drained.n A, answer: "drained.n 5 A 104.16.1.6\ndrained.n 5 A 104.16.2.6"}
+      - {case: a drained cluster that works replaces a down one, query: drained.n A, answer: drained.n 30 A 104.16.2.6}
   - federation: addresses that nobody reaches
     suspect: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4', '104.16.1.5']
     clusters:

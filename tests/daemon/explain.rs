@@ -345,7 +345,7 @@ struct IgnoredAddress {
     host: Option<String>,
 }
 
-/// docs/weights.md, "Where the annotation is ignored".
+/// docs/traffic.md, "Where the annotation is ignored".
 #[test]
 fn the_reason_for_an_ignored_address_annotation_is_shown() {
     let cases: Vec<IgnoredAddress> = serde_saphyr::from_str(IGNORED_ADDRESSES).expect("valid YAML");

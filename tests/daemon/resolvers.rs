@@ -3,6 +3,7 @@
 
 mod cookies;
 mod documented;
+mod shares;
 
 use std::fs;
 use std::net::SocketAddr;

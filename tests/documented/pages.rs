@@ -81,7 +81,8 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/hosts.md", CERTIFICATES),
     ("docs/zones.md", DNSSEC),
     ("docs/migration.md", migration::STEPS),
-    ("docs/weights.md", LOAD),
+    ("docs/traffic.md", ORDER),
+    ("docs/traffic.md", LOAD),
     ("docs/voting.md", PROBES),
     ("docs/voting.md", VOTING),
     ("docs/directives.md", DIRECTIVES),
@@ -197,6 +198,9 @@ const PROXIES: &[Step] = &[
     }),
     Step::example("frontend dns", |_, _| is_used_by_resolvers_test("docs/transports.md", "Behind HAProxy", "")),
 ];
+
+/// All examples of `order` start with the same line.
+const ORDER: &[Step] = &[Step::example("zones:", |w, example| w.write_config_with("order.yaml", example))];
 
 const LOAD: &[Step] = &[
     Step::command("config/publish-load.sh berlin shop cart hpa")

@@ -314,6 +314,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     let services = &config.zones[1].services;
     let key = |name: &str| format!("n/{name}").parse::<FederatedKey>().unwrap();
     let expected = ServiceConfig {
+        order: None,
         ttl: Some(9),
         max_answers: 2,
         external_mode: AnswerMode::Ordered,
@@ -324,6 +325,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     assert_eq!(services[&key("s")], expected);
     let (external_mode, internal_mode) = (AnswerMode::Nearest { spare: 0 }, AnswerMode::Ordered);
     let expected_default = ServiceConfig {
+        order: None,
         ttl: None,
         max_answers: 8,
         external_mode,

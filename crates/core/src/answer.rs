@@ -248,7 +248,48 @@ impl Responder {
         {
             return action;
         }
+        if let Some(entry) = entry
+            && entry.has_share_entries()
+            && let Some(action) = self.answer_share(index, table, entry, buffer)
+        {
+            return action;
+        }
         self.answer_full_path(index, table, entry, buffer)
+    }
+
+    /// Answers an external client on the fast path with the one cluster that is drawn by its share. Returns `None` if the full
+    /// path has to answer.
+    #[inline(never)]
+    fn answer_share(
+        &mut self,
+        index: usize,
+        table: &PinnedTable<'_>,
+        entry: ServiceEntry<'_>,
+        buffer: &mut [u8],
+    ) -> Option<ResponseAction> {
+        let slot = &self.slots[index];
+        let Client { address, policy, .. } = &slot.client;
+        let view = table.view(policy.view, address, slot.plain.subnet().is_some());
+        if view != View::External || slot.plain.qtype == rtype::SRV || !table.is_unimpaired() {
+            return None;
+        }
+        // The full path only draws for a positive answer, and both paths must use the same random numbers.
+        let mut random = self.random.clone();
+        let (entry, cookie) = (entry.draw_share_entry(&mut random), slot.cookie(buffer));
+        let client_context = || table.client_context(view, || slot.client_address());
+        let answer = slot.fast_answer(table.zone_at(slot.zone));
+        let (length, rcode) = if entry.has_uniform_gateways() {
+            answer.answer_gateways(table, client_context, entry, buffer, &mut random)?
+        } else if let Some(length) = answer.answer_equal_candidates(table, entry, buffer, &mut random) {
+            (length, RcodeClass::NoError)
+        } else {
+            answer.answer(table, client_context, Some(entry), buffer, &mut random)?
+        };
+        if rcode == RcodeClass::NoError {
+            self.random = random;
+        }
+        let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
+        Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
 
     /// Answers the query in slot `index` on the fast path for a host name with uniform gateways. Returns `None` if the full

@@ -320,9 +320,7 @@ impl Control {
                 services.extend(index.hosts_of_service(*cluster, key).map(FederatedKey::Host));
             }
             match subject {
-                LoadSubject::Cluster(cluster) => {
-                    publisher.set_cluster_shedding(cluster, overrides.cluster_shedding(cluster));
-                }
+                LoadSubject::Cluster(cluster) => overrides.publish_cluster(publisher, cluster),
                 // The shedding of a host name also depends on its backend Services.
                 LoadSubject::Service(_, key) if is_long || key.as_host().is_some() => services.push(key),
                 LoadSubject::Service(_, key) => {
@@ -465,7 +463,7 @@ impl Control {
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
         let DirectiveChanges { changed_subjects, shifted_clusters, exceeded_limit: _ } = changes;
         for cluster in shifted_clusters {
-            self.publisher.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
+            self.overrides.publish_cluster(&mut self.publisher, cluster);
         }
         if changed_subjects.is_empty() {
             return;
@@ -855,7 +853,7 @@ impl Control {
             table.reserve(services.count());
             for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
                 state.apply_to(cluster, table);
-                table.set_cluster_shedding(cluster, self.overrides.cluster_shedding(cluster));
+                self.overrides.publish_cluster(table, cluster);
             }
             services.for_each(|service| {
                 let notes = self.overrides.publish(table, &self.index, &service.key, Some(service), self.now);

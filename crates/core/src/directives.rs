@@ -297,6 +297,7 @@ impl DirectiveTracker {
         let fails_open = self.drains_all_backends(service);
         let mut service = service.clone();
         for (backend, effect) in service.backends.iter_mut().zip(all) {
+            backend.drain_share = effect.shifted_share;
             if effect.drained {
                 backend.overrides.weight = Some(0);
             }

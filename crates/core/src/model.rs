@@ -255,6 +255,8 @@ pub struct ClusterBackend {
     /// True if the Service has `sessionAffinity: ClientIP`, see [`Service::sticky`].
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
+    /// Share of the answers that a gradual drain of this service has moved away, in 255ths.
+    pub drain_share: u8,
     /// Settings for probes of the external addresses; `None`: the defaults.
     pub probe: Option<Arc<ProbeSpec>>,
     /// Application protocols of the ports, for HTTPS and SVCB records; [sorted and merged](ServiceBinding::normalize).
@@ -283,6 +285,7 @@ impl ClusterBackend {
             export_created_at: None,
             sticky: false,
             overrides: AnnotationOverrides::default(),
+            drain_share: 0,
             probe: None,
             bindings: Vec::new(),
             origin: None,
@@ -315,7 +318,7 @@ impl ClusterBackend {
     }
 }
 
-/// Ability of a backend to take traffic, from worst to best. Answers use the backends with the best grade.
+/// Ability of a backend to take traffic, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grade {
     /// The application or its gateway has no ready endpoint.

@@ -44,7 +44,7 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         ingress: vec![address("192.0.2.1"), address("2001:db8::1")],
         hostnames: vec!["lb.example".into()],
         sticky: true,
-        overrides: AnnotationOverrides { weight: Some(7), ttl: Some(60), load: Load::new(0.75).ok() },
+        overrides: AnnotationOverrides { weight: Some(7), ttl: Some(60), load: Load::new(0.75).ok(), priority: None },
         probe: Some(Arc::new(ProbeSpec::parse("https path=/healthz port=http", &ports).unwrap())),
         ports: ports.clone(),
         ..Service::example(key("n/full"))

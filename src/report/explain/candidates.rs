@@ -8,8 +8,8 @@ use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::{DistanceRank, GeoLocation};
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, Grade, HostOrigin, Label, Note, Region};
-use signpost_core::routing::Omission;
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostOrigin, Label, Note, Region};
+use signpost_core::routing::{Omission, Step};
 use signpost_core::settings::Config;
 
 use crate::report::client::ExplainRequest;
@@ -23,6 +23,8 @@ pub struct ExplainedCandidate {
     pub cluster: String,
     /// Number of the band (group of equally near clusters), from 1. `None`: the candidate is omitted.
     pub band: Option<usize>,
+    /// Step on the ladder of failures, from 1 (working) to 5. `None`: the client cannot use the candidate.
+    pub step: Option<u8>,
     pub distance: String,
     /// Distance from the client's region in kilometres. `None`: one of the regions is unknown.
     pub distance_km: Option<u32>,
@@ -157,8 +159,7 @@ fn explain_candidate(
         Some(backend) if backend.is_starting => "no serving endpoint; SRV answers list the cluster last".to_owned(),
         Some(_) | None => "no ready endpoint".to_owned(),
     });
-    // If no cluster is ready for a host name, the table marks those with endpoints as ready.
-    let ready = candidate.ready && backend.is_none_or(|backend| backend.grade() != Grade::Doubtful);
+    let (ready, step) = (candidate.ready, candidate.view.as_ref().map(|view| view.step));
     let no_address = match candidate.headless {
         true => "no ready pod".to_owned(),
         false => note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned()),
@@ -175,13 +176,16 @@ fn explain_candidate(
     let cause = answer.wants_ipv4.filter(|_| is_missing).and_then(|v4| match candidate.role.omission(v4) {
         Some(Omission::NoAddress) => None,
         Some(omission) => Some(text(omission)),
+        None if candidate.view.as_ref().is_some_and(|view| view.has_share) => Some(text(Omission::NotDrawn)),
         None if answer.one_cluster_per_answer => Some("a CNAME allows one cluster per answer"),
         None => Some("limited by the answer mode or maxAnswers").filter(|_| !answer.addresses.is_empty()),
     });
+    reason.extend(step.filter(|step| *step != Step::Working).map(|step| format!("; step {}", step.number())));
     reason.extend(cause.map(|cause| format!("; not returned: {cause}")));
     ExplainedCandidate {
         cluster: candidate.name.clone(),
         band: band.map(usize::from),
+        step: step.map(Step::number),
         reason,
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         distance: distance.to_owned(),
@@ -254,6 +258,11 @@ fn omission_text<'a>(omission: Omission, no_address: &'a str, unready: &'a str) 
         Omission::NotReady => unready,
         Omission::Down => "external addresses are down",
         Omission::Drained => "drained",
+        Omission::Unlisted => "not listed in the order",
+        Omission::Suspect => "external addresses are suspect",
+        Omission::MassUnready => "most services of the cluster became unready at once",
+        Omission::Standby => "standby, an earlier group of the order is active",
+        Omission::NotDrawn => "another cluster of the group was drawn",
         Omission::NoAddress => no_address,
         Omission::Ipv6Withheld => "an available cluster has only IPv4",
         Omission::OwnClusterPreferred => "the client might prefer it to its own cluster (RFC 6724)",
@@ -264,7 +273,8 @@ fn omission_text<'a>(omission: Omission, no_address: &'a str, unready: &'a str) 
 /// describes its proximity to the client, and `unready` says why the candidate is not ready, if it is not.
 fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, unready: Option<&String>) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
-    let mut reasons = vec![format!("band {band}: {distance}")];
+    let is_by_share = view.has_share && candidate.distance != DistanceRank::OWN_CLUSTER;
+    let mut reasons = vec![format!("band {band}: {}", if is_by_share { "by share" } else { distance })];
     if candidate.import {
         reasons.push("addresses of the ServiceImport".to_owned());
     }
@@ -287,7 +297,7 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, unrea
         reasons.push("drained, failing open".to_owned());
     }
     for (family, _) in ["IPv4", "IPv6"].iter().zip(view.down).filter(|(_, down)| *down) {
-        reasons.push(format!("{family} addresses are down, returned only if no other cluster has any"));
+        reasons.push(format!("{family} addresses are down, returned only if no other cluster has better ones"));
     }
     if view.suspect {
         reasons.push("suspect, after all working clusters".to_owned());

@@ -114,12 +114,16 @@ pub(super) fn is_unusable(address: IpAddr) -> bool {
         }
 }
 
-/// Stores the annotation `weight`, `ttl` or `load` in `overrides`. Returns a fault for an invalid value or other name.
+/// Stores the annotation `weight`, `priority`, `ttl` or `load` in `overrides`. Returns a fault for an invalid value or other name.
 pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, value: &str) -> Option<Fault> {
     match name {
         "weight" => {
             let weight = value.parse().ok().filter(|weight| *weight <= AnnotationOverrides::MAX_WEIGHT);
             set_or_fault(&mut overrides.weight, weight, Fault::INVALID_WEIGHT)
+        }
+        "priority" => {
+            let priority = value.parse().ok().filter(|priority| *priority <= AnnotationOverrides::MAX_PRIORITY);
+            set_or_fault(&mut overrides.priority, priority, Fault::INVALID_PRIORITY)
         }
         "ttl" => {
             let ttl = parse_seconds(value).and_then(|ttl| ttl.try_into().ok()).filter(|ttl| TTL_SECONDS.contains(ttl));

@@ -107,6 +107,53 @@ fn fail_over(decides_alone: bool, reason: &str) {
 
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
+fn the_standby_takes_over_after_each_failure_of_the_primary() {
+    let names: Vec<String> = (1..20).map(|n| format!("web-{n}")).collect();
+    let aliases: Vec<&str> = names.iter().map(String::as_str).collect();
+    let configure = |setup: &mut Setup| setup.zone_settings = "  order: [cluster-2, cluster-1]\n".to_owned();
+    let defaults = VotingOptions::new("standby");
+    let options =
+        VotingOptions { clusters: 2, other_services: 0, aliases: &aliases, configure: &configure, ..defaults };
+    let mut test = VotingClusters::start(CLUSTERS.lock(), options);
+    let expect_standby = |test: &VotingClusters, failure: &str| {
+        println!("{failure}: {:?}", test.wait_for_answers(&format!("the standby, {failure}"), &[1]));
+    };
+    let set_ready = |test: &VotingClusters, cluster: usize, ready: bool| {
+        let slice = |name: &&str| {
+            format!(
+                "---\n{{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {{name: {name}-1, \
+                 namespace: standby, labels: {{kubernetes.io/service-name: {name}}}}}, ports: [{{name: http, port: 8080}}], \
+                 endpoints: [{{addresses: [10.1.0.1], conditions: {{ready: {ready}}}}}]}}\n"
+            )
+        };
+        test.clusters[cluster - 1].apply(&aliases.iter().chain(&["web"]).map(slice).collect::<String>());
+    };
+    (1..=2).for_each(|cluster| set_ready(&test, cluster, true));
+    test.wait_for_answers("the primary", &[2]);
+
+    set_ready(&test, 2, false);
+    expect_standby(&test, "all pods unready");
+    set_ready(&test, 2, true);
+    test.wait_for_answers("the primary with ready pods", &[2]);
+
+    test.stop_backend(2);
+    expect_standby(&test, "load balancer dead");
+    test.start_backend(2);
+    test.wait_for_answers("the primary with its load balancer", &[2]);
+
+    let drain = "{apiVersion: v1, kind: ConfigMap, data: {action: drain}, metadata: {name: directive, namespace: signpost, \
+                 labels: {signpost.dev/directive: ''}}}";
+    test.clusters[1].apply(drain);
+    expect_standby(&test, "drained");
+    test.clusters[1].kubectl(&["delete", "configmap", "directive", "--namespace=signpost"]);
+    test.wait_for_answers("the primary after the drain", &[2]);
+
+    test.lose_last_cluster();
+    expect_standby(&test, "cluster gone");
+}
+
+#[test]
+#[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_by_majority() {
     fail_over(
         false,
@@ -117,5 +164,5 @@ fn clients_get_the_working_cluster_by_majority() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_from_instances_that_decide_alone() {
-    fail_over(true, "removed from answers");
+    fail_over(true, "down, so only names without a better cluster still get");
 }

@@ -32,8 +32,8 @@ fn explanations_name_the_objects_and_why_they_are_not_ready() {
             &explain(&["Shop.example.com"]),
             &[
                 "host       shop.example.com, IPv4",
-                &format!("omitted: {NOT_PROGRAMMED}\n"),
-                &format!("omitted: {NO_ENDPOINT}\n"),
+                &format!("omitted: {NOT_PROGRAMMED}; step 3\n"),
+                &format!("omitted: {NO_ENDPOINT}; step 5\n"),
                 "objects    cluster-1: HTTPRoute shop/web, Gateway infra/public, Service shop/web\n",
                 "load       cluster-1: 25 %, from annotation of shop/web\n",
             ],

@@ -35,11 +35,14 @@ pub const README: &[Step] = &[
         w.load_balancers.pop();
         w.check_answer(LISTENER, SHOP, &GATEWAYS[..1])
     }),
-    Step::example("problem    oregon: 104.16.2.2:443 fails and is removed from answers", |w, line| {
-        contains(&w.machine().run("signpost status")?, line)?;
-        start_load_balancer(w, LOAD_BALANCERS.len() - 1)?;
-        w.check_answer(LISTENER, SHOP, &GATEWAYS)
-    }),
+    Step::example(
+        "problem    oregon: 104.16.2.2:443 fails and is down, so only names without a better cluster still get it",
+        |w, line| {
+            contains(&w.machine().run("signpost status")?, line)?;
+            start_load_balancer(w, LOAD_BALANCERS.len() - 1)?;
+            w.check_answer(LISTENER, SHOP, &GATEWAYS)
+        },
+    ),
     Step::command("signpost undrain berlin").check_output(|w, _| check_both_clusters(w)),
 ];
 

@@ -32,7 +32,7 @@ pub const STEPS: &[Step] = &[
         let resolver = Dig::in_namespace(w.machine().network(), delegation.resolver.address);
         check_answer(&resolver, SHOP, &CONTROLLERS[..1])
     }),
-    Step::command("kubectl --context oregon --namespace shop annotate ingress shop signpost.dev/weight=0")
+    Step::command("kubectl --context oregon --namespace shop annotate ingress shop signpost.dev/priority=1")
         .check_output(|w, _| {
             let outcome = check_failover(w);
             // The following pages use the configuration of docs/setup.md.

@@ -125,6 +125,9 @@ fn check_type_bitmaps(case: &Case, test: &mut TestResponder) -> Result<(), Strin
     for (rtype, transport) in TYPES.into_iter().flat_map(|rtype| [(rtype, Transport::Udp), (rtype, Transport::Tcp)]) {
         let message = ask(case, test, transport, Some((&name, rtype)));
         found.extend(message.answers.iter().filter(|record| record.name == name).map(Record::record_type));
+        // A resolver must not turn the failure for a name without a listed cluster into a denial.
+        let has_failed = message.metadata.response_code == hickory_proto::op::ResponseCode::ServFail;
+        found.extend(has_failed.then_some(rtype));
         for record in message.authorities.iter().filter(|record| record.name == name) {
             if let Some(DNSSECRData::NSEC(nsec)) = dnssec_data(record) {
                 let types = BTreeSet::from_iter(nsec.type_bit_maps().filter(|rtype| TYPES.contains(rtype)));

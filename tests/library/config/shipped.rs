@@ -55,6 +55,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     assert_eq!(key.to_string(), "my-namespace/my-service");
     let ZoneConfig { max_answers, external_mode, internal_mode, .. } = minimal.zones[0];
     let expected_default = ServiceConfig {
+        order: None,
         ttl: None,
         max_answers,
         external_mode,

@@ -11,7 +11,7 @@ use crate::location::DistanceRank;
 use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
 use crate::random::Random;
 use crate::routing::{
-    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
+    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, Step, TieBreaker, VisibleCandidate,
 };
 use crate::table::entry::{CandidateEntry, flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
@@ -41,6 +41,10 @@ pub struct CandidateExplanation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CandidateView {
     pub band: Band,
+    /// Step of the better address family on the ladder.
+    pub step: Step,
+    /// True if `weight` is a share of the group's answers.
+    pub has_share: bool,
     /// Weight among the equally preferred candidates, after load has reduced it.
     pub weight: u16,
     /// IPv4 addresses, then IPv6 addresses, each in the order in which the record table stores them.
@@ -95,7 +99,9 @@ pub fn has_service_name(
         return has_names_below;
     }
     let name = query.part(labels, apex_labels);
-    let Some(entry) = table.service(table.hash_name(zone, name), zone, name) else { return false };
+    let Some(entry) = table.service(table.hash_name(zone, name), zone, name).map(ServiceEntry::complete) else {
+        return false;
+    };
     let client = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     let mut tie_breaker = TieBreaker { random: &mut Random::new(0), client };
     let prefix = query.prefix(labels);
@@ -115,7 +121,7 @@ pub fn explain_service(
     let key = service_key(entry, zone)?;
     let service_view = ServiceView::new(table, entry, zone, client_context);
     let (mut scratch, mut candidates) = (Scratch::new(), Vec::new());
-    service_view.gather_with(&mut scratch, |candidate, index| candidates.push((candidate, index)));
+    service_view.gather_with(&mut scratch, || u8::MAX, |candidate, index| candidates.push((candidate, index)));
     let roles = CandidateRoles::new(&service_view, &scratch);
     let is_static = match zone.search_static(query, false) {
         StaticMatch::Exact(node) => node.replaces_service(),
@@ -145,6 +151,8 @@ pub fn explain_service(
             distance: client_context.proximities()[cluster.index()].distance,
             view: visible.ok().map(|visible| CandidateView {
                 band: visible.state.band,
+                step: visible.state.rank().step(),
+                has_share: visible.has_share,
                 weight: visible.weight,
                 addresses: entry.ip_addresses(visible.addresses).collect(),
                 aliases: aliases(entry, visible),
@@ -175,7 +183,7 @@ fn find_entry<'a>(
 ) -> Option<(ServiceEntry<'a>, bool)> {
     let entry_at = |labels| {
         let name = query.part(labels, zone.label_count());
-        Some((table.service(table.hash_name(zone, name), zone, name)?, false))
+        Some((table.service(table.hash_name(zone, name), zone, name)?.complete(), false))
     };
     if !zone.has_hosts() {
         let labels = zone.label_count() + 2;

@@ -53,6 +53,12 @@ pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> boo
     labels == expected_labels && has_simple_edns
 }
 
+/// Reports whether a compact entry certainly has the active group. The states of whole clusters can make another one active.
+#[inline(always)]
+fn has_active_group(table: &PinnedTable<'_>, entry: ServiceEntry<'_>) -> bool {
+    table.is_unimpaired() || !entry.has_groups()
+}
+
 /// Query that the fast path answers, with its zone and the position of the service's name.
 #[derive(Clone, Copy)]
 pub(super) struct FastAnswer<'a> {
@@ -111,7 +117,11 @@ impl FastAnswer<'_> {
             };
             return length.map(|length| (length, RcodeClass::NxDomain));
         };
-        if entry.is_uniform() { self.answer_uniform(table, client_context, entry, buffer, random) } else { None }
+        if entry.is_uniform() && has_active_group(table, entry) {
+            self.answer_uniform(table, client_context, entry, buffer, random)
+        } else {
+            None
+        }
     }
 
     /// Writes the answer for a service whose clusters all have the same weight and ports, and returns its length and

@@ -20,6 +20,7 @@ use crate::dns::wire::response::{MessageSection, ResponseOptions};
 use crate::dns::wire::{
     self, ExtendedError, FormatError, HEADER_LENGTH, MessageWriter, Question, RequestHeader, class, pointer_to, rtype,
 };
+use crate::location::SUBNET_BITS;
 use crate::random::Random;
 use crate::routing::{Scratch, ServiceView, TieBreaker};
 use crate::table::{CHALLENGE_LABEL, ClientContext, NameHash, PinnedTable, ServiceEntry, Zone, ZoneIndex, ZoneNode};
@@ -319,11 +320,14 @@ impl<'a> AnswerBuilder<'a, '_> {
                 self.write_negative(zone, query, owner, zone.nxdomain_ttl());
                 RcodeClass::NxDomain
             }
-            SearchResult::NotReady => {
+            SearchResult::NotReady | SearchResult::Unlisted => {
                 // The failure concerns the whole answer, so aliases that led here are removed.
                 self.writer.clear();
                 self.writer.set_authoritative(false);
-                self.fail(wire::Rcode::ServFail, Some(ExtendedError::NotReady))
+                self.fail(
+                    wire::Rcode::ServFail,
+                    matches!(result, SearchResult::NotReady).then_some(ExtendedError::NotReady),
+                )
             }
         })
     }
@@ -394,11 +398,12 @@ impl<'a> AnswerBuilder<'a, '_> {
         if self.table.is_from_snapshot(entry) {
             self.writer.set_extended_error(ExtendedError::StaleAnswer);
         }
+        let affinity = view.affinity(self.effective_address);
         if rrset.depends_on_location() {
-            self.writer.narrow_scope(self.client_context.scope());
+            let network = if self.effective_address.is_ipv4() { SUBNET_BITS.0 } else { SUBNET_BITS.1 };
+            self.writer.narrow_scope(if affinity.is_some() { network } else { self.client_context.scope() });
         }
         self.fails_open = rrset.fails_open();
-        let affinity = view.affinity(self.effective_address);
         let mut affinity_random = Random::new(affinity.unwrap_or_default());
         let random = if affinity.is_some() { &mut affinity_random } else { &mut *self.random };
         let (writer, scratch) = (&mut self.writer, &mut *self.scratch);

@@ -75,6 +75,8 @@ pub(super) enum SearchResult<'a> {
     Challenges,
     /// The name is unknown, but a cluster whose objects are not loaded yet could have it.
     NotReady,
+    /// Only clusters that the name's `order` does not list have addresses.
+    Unlisted,
 }
 
 impl SearchResult<'_> {
@@ -187,7 +189,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             return false;
         }
         let name = query.part(labels, apex_labels);
-        let entry = table.service(table.hash_name(zone, name), zone, name);
+        let entry = table.service(table.hash_name(zone, name), zone, name).map(ServiceEntry::complete);
         entry.is_some_and(|entry| {
             let service_view = ServiceView::new(table, entry, zone, client_context);
             look_up_service(&service_view, &[], rtype::A, scratch, tie_breaker).is_some()
@@ -211,6 +213,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             }
             ServiceLookup::Rrset(rrset) => SearchResult::Service { entry, rrset, labels },
             ServiceLookup::NoData { pending } => SearchResult::NoData { pending },
+            ServiceLookup::Unlisted => SearchResult::Unlisted,
             ServiceLookup::NotFound
                 if self.query.prefix(labels) == EXPLAIN_LABEL && self.table.allows_explain(self.address) =>
             {
@@ -243,7 +246,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             };
         };
         let labels = apex_labels + 2;
-        let entry = entry.or_else(|| table.service(hash, zone, query.part(labels, apex_labels)));
+        let entry =
+            entry.or_else(|| table.service(hash, zone, query.part(labels, apex_labels))).map(ServiceEntry::complete);
         let service = entry.map(|entry| (entry, ServiceView::new(table, entry, zone, client_context)));
         if let Some((entry, service_view)) = service
             && let Some(result) = look_up_service(&service_view, query.prefix(labels), qtype, scratch, tie_breaker)

@@ -109,6 +109,8 @@ pub(super) enum ServiceLookup<'a> {
     },
     /// NXDOMAIN: neither the name nor a name below it exists.
     NotFound,
+    /// SERVFAIL: only clusters that the name's `order` does not list have addresses.
+    Unlisted,
 }
 
 /// RRset of a service, as found by a lookup. [`RrsetEncoder::write`] writes it to the answer.
@@ -183,7 +185,12 @@ pub(super) fn look_up_service<'a>(
     scratch: &mut Scratch,
     tie_breaker: &mut TieBreaker<'_>,
 ) -> Option<ServiceLookup<'a>> {
-    view.gather(scratch).then(|| match find_node(view, prefix, scratch, tie_breaker) {
+    // With session affinity, a client keeps its group while the drain advances.
+    let draw = || match view.affinity(tie_breaker.client) {
+        Some(affinity) => (affinity % 255) as u8,
+        None => tie_breaker.random.below(255) as u8,
+    };
+    view.gather(scratch, draw).then(|| match find_node(view, prefix, scratch, tie_breaker) {
         Some(ServiceNode::Records(part)) => {
             if qtype == rtype::SRV {
                 view.list_starting_last(scratch);
@@ -211,9 +218,11 @@ fn match_type<'a>(view: &ServiceView<'a>, part: ServicePart<'a>, qtype: u16, scr
         ServicePart::Binding(_) => ServiceName::Binding,
     };
     for record_type in ServiceRecordType::at(name) {
-        if (qtype == record_type.properties().number || qtype == rtype::ANY)
-            && let Some(rrset) = find_rrset(view, part, record_type, scratch)
-        {
+        let is_asked = qtype == record_type.properties().number || qtype == rtype::ANY;
+        if is_asked && scratch.has_only_unlisted && name != ServiceName::Backend {
+            return ServiceLookup::Unlisted;
+        }
+        if is_asked && let Some(rrset) = find_rrset(view, part, record_type, scratch) {
             return ServiceLookup::Rrset(rrset);
         }
     }

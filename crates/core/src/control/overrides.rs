@@ -105,11 +105,9 @@ impl Overrides {
         let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
         if overridden.is_none() && !is_loaded && key.as_host().is_none() {
             let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
-            return publisher.publish_with(
-                key,
-                service,
-                &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
-            );
+            let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
+            let overrides = RuntimeOverrides { health: &health, is_port_up: &is_port_up, ..RuntimeOverrides::NONE };
+            return publisher.publish_with(key, service, &overrides);
         }
         if is_loaded {
             for (cluster, _) in publisher.config().clusters_with_ids() {
@@ -125,7 +123,9 @@ impl Overrides {
             None => Shedding::default(),
         };
         let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
-        publisher.publish_with(key, service, &RuntimeOverrides { shedding: &shedding, health: &health })
+        let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
+        let overrides = RuntimeOverrides { shedding: &shedding, health: &health, is_port_up: &is_port_up };
+        publisher.publish_with(key, service, &overrides)
     }
 
     /// Returns the backends that [`publish`](Overrides::publish) selects for the clients inside clusters (`internal`) or
@@ -156,10 +156,18 @@ impl Overrides {
         self.health.as_ref().map_or(Health::Up, |monitor| monitor.health_of(key, backend, address, &hostname_of))
     }
 
-    /// Returns the share of answers that are steered away from a whole cluster because of its load or a gradual drain.
-    pub fn cluster_shedding(&self, cluster: ClusterId) -> Shedding {
+    /// Reports whether the shared TCP probe of an address is up, whatever the service's own probe finds.
+    fn is_port_up(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> bool {
+        let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
+        self.health.as_ref().is_some_and(|monitor| monitor.is_port_up(key, backend, address, &hostname_of))
+    }
+
+    /// Writes the shares of answers that load and a gradual drain steer away from a whole cluster to the table.
+    pub fn publish_cluster(&self, publisher: &mut Publisher, cluster: ClusterId) {
         let subject = LoadSubject::Cluster(cluster);
-        self.loads.shedding(&subject).combine(self.directives.effect(&subject).shedding())
+        let effect = self.directives.effect(&subject);
+        publisher.set_cluster_drain_share(cluster, effect.shifted_share);
+        publisher.set_cluster_shedding(cluster, self.loads.shedding(&subject).combine(effect.shedding()));
     }
 }
 

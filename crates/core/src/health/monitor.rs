@@ -455,6 +455,20 @@ impl HealthMonitor {
         })
     }
 
+    /// Reports whether an IP address of a backend has a shared TCP probe that has reached it and is up.
+    pub fn is_port_up(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        hostname: &BalancerNameLookup<'_>,
+    ) -> bool {
+        let cluster = &self.config.cluster(backend.cluster).name;
+        let shared = probes_of(key, backend, cluster, ip, hostname).find(|(address, _)| address.service.is_none());
+        let state = shared.and_then(|(address, _)| self.state(&address));
+        state.is_some_and(|state| state.health() == Health::Up && state.is_reachable())
+    }
+
     pub fn state(&self, address: &ProbedAddress) -> Option<&AddressState> {
         self.addresses.get(address)
     }

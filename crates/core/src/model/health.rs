@@ -20,7 +20,7 @@ pub enum Health {
     Up,
     /// Listed after all working addresses. The answer modes `nearest` and `single` omit it if another address works.
     Suspect,
-    /// Omitted from answers, unless all addresses of the name are down.
+    /// Omitted from answers, unless the name has no better ones.
     Down,
 }
 

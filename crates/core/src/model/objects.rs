@@ -122,11 +122,15 @@ pub struct AnnotationOverrides {
     /// TTL of the answers in seconds, if it is lower than that of the zone.
     pub ttl: Option<u32>,
     pub load: Option<Load>,
+    /// Rank as a standby within the cluster's group, at most [`MAX_PRIORITY`](AnnotationOverrides::MAX_PRIORITY). The lowest
+    /// number gets the traffic. The default is 0.
+    pub priority: Option<u8>,
 }
 
 impl AnnotationOverrides {
     /// Highest percentage of the cluster's weight, and the default.
     pub const MAX_WEIGHT: u16 = 100;
+    pub const MAX_PRIORITY: u8 = 9;
 
     /// Returns these settings, with those of `defaults` where they are not set.
     pub fn or(self, defaults: AnnotationOverrides) -> AnnotationOverrides {
@@ -134,6 +138,7 @@ impl AnnotationOverrides {
             weight: self.weight.or(defaults.weight),
             ttl: self.ttl.or(defaults.ttl),
             load: self.load.or(defaults.load),
+            priority: self.priority.or(defaults.priority),
         }
     }
 

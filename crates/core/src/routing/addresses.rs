@@ -54,16 +54,29 @@ impl<'a> ServiceView<'a> {
     ) -> usize {
         if source == AddressSource::Service {
             let selection = scratch.summary.selection(v4);
-            scratch.swap_bands_by_load(random, |c| {
-                selection.includes(&c.state) && c.state.has_family(v4) && !c.is_suspect_in(v4)
-            });
+            let includes = |c: &VisibleCandidate| selection.includes(&c.state) && c.state.has_family(v4);
+            let is_first_choice = |c: &VisibleCandidate| includes(c) && !c.is_suspect_in(v4);
+            scratch.swap_bands_by_load(random, is_first_choice);
+            if scratch.has_shares {
+                let has_choice = scratch.candidates.iter().any(is_first_choice);
+                self.draw_share(
+                    scratch,
+                    |c| if has_choice { is_first_choice(c) } else { includes(c) },
+                    random,
+                    affinity,
+                );
+            }
         }
         scratch.draw_address_order(random, affinity);
         let mut limit = self.collect_addresses(v4, source, scratch);
         if source == AddressSource::Service && scratch.summary.has_only_own_cluster(v4) {
             // Load may have put another band first.
             let is_first = |c: &&VisibleCandidate| Some(c.state.band) == scratch.summary.bands().next();
-            let own = scratch.candidates.iter().filter(is_first).find(|c| c.is_working_own_cluster());
+            let own = scratch
+                .candidates
+                .iter()
+                .filter(is_first)
+                .find(|c| c.state.has_address() && c.is_working_own_cluster());
             limit = own.map_or(limit, |own| limit.min(own.addresses.v6.count as usize));
         }
         if let Some(affinity) = affinity {

@@ -1,4 +1,4 @@
-//! Choice of one candidate if load balancers have host names, in zones with `hostnames: cname`.
+//! Choice of one candidate: in a group with shares, or if load balancers have host names and the zone has `hostnames: cname`.
 //!
 //! A name with a CNAME record has no other data (RFC 1034 section 3.6.2). The name `S.N.Z` therefore stands
 //! for one candidate: the first in the usual order. It has a CNAME record if this candidate has a host name,
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::affinity::rendezvous_score;
 use super::order::draw_weighted;
 use super::selection::RequestedRecords;
-use super::{Scratch, Selection, ServiceView, VisibleCandidate};
+use super::{Omission, Scratch, Selection, ServiceView, VisibleCandidate};
 use crate::random::{Draws, Random};
 
 /// Inputs that decide between equally good clusters if the answer can contain only one.
@@ -33,25 +33,50 @@ impl<'a> ServiceView<'a> {
     pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
         let selection = scratch.alias_selection();
         scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
-        let band = scratch.bands(selection).next()?;
-        let penalty = band.clone().map(VisibleCandidate::penalty).min()?;
-        let matching = || band.clone().filter(|candidate| candidate.penalty() == penalty);
-        let drawn = if let Some(affinity) = self.affinity(tie_breaker.client) {
-            let score = |candidate: &VisibleCandidate| {
-                rendezvous_score(affinity, self.cluster_name(candidate.cluster), candidate.weight)
-            };
-            matching().min_by(|a, b| score(a).total_cmp(&score(b)))
+        let affinity = self.affinity(tie_breaker.client);
+        let drawn = self.draw_first(scratch, |c| selection.includes(&c.state), tie_breaker.random, affinity)?;
+        Some((drawn as u16, selection))
+    }
+
+    /// If the active group has shares, draws one of the candidates that `includes` accepts, and omits all others.
+    #[inline]
+    pub(super) fn draw_share(
+        &self,
+        scratch: &mut Scratch,
+        includes: impl Fn(&VisibleCandidate) -> bool,
+        random: &mut Random,
+        affinity: Option<u64>,
+    ) {
+        if scratch.has_shares
+            && let Some(drawn) = self.draw_first(scratch, includes, random, affinity)
+        {
+            scratch.has_several_addresses = scratch.candidates[drawn].has_several_addresses();
+            let others = scratch.candidates.iter_mut().enumerate().filter(|(index, _)| *index != drawn);
+            others.for_each(|(_, candidate)| candidate.state.omit(Omission::NotDrawn));
+        }
+    }
+
+    /// Returns the index of one of the most preferred candidates that `includes` accepts, chosen by weight.
+    #[inline(never)]
+    fn draw_first(
+        &self,
+        scratch: &Scratch,
+        includes: impl Fn(&VisibleCandidate) -> bool,
+        random: &mut Random,
+        affinity: Option<u64>,
+    ) -> Option<usize> {
+        let included = || scratch.candidates.iter().enumerate().filter(|(_, c)| includes(c));
+        let band = scratch.summary.bands().find(|band| included().any(|(_, c)| c.state.band == *band))?;
+        let in_band = || included().filter(|(_, c)| c.state.band == band);
+        let penalty = in_band().map(|(_, c)| c.penalty()).min()?;
+        let best = || in_band().filter(|(_, c)| c.penalty() == penalty);
+        let drawn = if let Some(affinity) = affinity {
+            let score = |c: &VisibleCandidate| rendezvous_score(affinity, self.cluster_name(c.cluster), c.weight);
+            best().min_by(|(_, a), (_, b)| score(a).total_cmp(&score(b)))
         } else {
-            let drawn =
-                draw_weighted(matching().map(|candidate| candidate.weight), &mut Draws::new(tie_breaker.random));
-            matching().nth(drawn)
+            best().nth(draw_weighted(best().map(|(_, c)| c.weight), &mut Draws::new(random)))
         };
-        let cluster = drawn?.cluster;
-        scratch
-            .candidates
-            .iter()
-            .position(|candidate| candidate.cluster == cluster)
-            .map(|index| (index as u16, selection))
+        drawn.map(|(index, _)| index)
     }
 
     /// Picks a CNAME target at random: a load balancer host name of the service in the cluster `candidate`, in wire form.

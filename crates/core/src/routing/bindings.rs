@@ -52,6 +52,7 @@ impl<'a> ServiceView<'a> {
         affinity: Option<u64>,
     ) -> impl Iterator<Item = Band> + use<> {
         scratch.swap_bands_by_load(random, |candidate| selection.includes(&candidate.state));
+        self.draw_share(scratch, |candidate| selection.includes(&candidate.state), random, affinity);
         scratch.draw_address_order(random, affinity);
         let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
         let bands = selected.fold(0_u128, |bands, candidate| bands | 1 << candidate.state.band.number());

@@ -3,13 +3,14 @@
 use std::num::NonZero;
 
 use super::Band;
+use super::ladder::{Rank, Step};
 use super::order::AddressOrder;
 use super::selection::CandidateState;
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
-use crate::model::ClusterId;
+use crate::model::{ClusterId, Health};
 use crate::table::ServiceEntry;
-use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, flag};
+use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, PerFamily, flag, routing_flag};
 
 /// One cluster's addresses and state for a service, as far as they are visible to the querying client.
 #[derive(Clone, Copy)]
@@ -17,6 +18,12 @@ pub struct VisibleCandidate {
     pub state: CandidateState,
     pub cluster: ClusterId,
     pub weight: u16,
+    /// Number of the cluster's group. Lower numbers get the traffic first.
+    pub group: u16,
+    /// True if `weight` is a share of the group's answers.
+    pub has_share: bool,
+    /// Share of answers that a gradual drain has moved away, in 255ths.
+    pub drain_share: u8,
     pub shedding: Shedding,
     pub flags: u8,
     /// Offset of this cluster's list of ports in the service's encoded data.
@@ -41,7 +48,8 @@ pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
 impl VisibleCandidate {
     /// Decodes what a client can reach in one cluster (`candidate`) of the service `entry`. The client's `proximity` to the
     /// cluster selects pod, clusterIP or load balancer addresses. The caller must already have merged the cluster-wide load
-    /// and responsiveness into `shedding` and `unresponsive`.
+    /// and responsiveness into `shedding` and `unresponsive`. `is_held` is true if most services of the cluster became
+    /// unready at once.
     #[inline(always)]
     pub(super) fn new(
         entry: ServiceEntry<'_>,
@@ -49,6 +57,7 @@ impl VisibleCandidate {
         proximity: Proximity,
         shedding: Shedding,
         unresponsive: bool,
+        is_held: bool,
     ) -> VisibleCandidate {
         let pods = proximity.reaches_pods && candidate.has(flag::PODS);
         let pods = if pods { NonZero::new(candidate.pods_at()) } else { None };
@@ -74,11 +83,17 @@ impl VisibleCandidate {
             ipv4: addresses.v4.count > 0 || aliases.is_some(),
             ipv6: addresses.v6.count > 0 || aliases.is_some(),
             down: health.down,
+            ranks: [Rank::BEST; 3],
+            follows: [Rank::BEFORE_ALL; 3],
+            omitted: None,
         };
-        VisibleCandidate {
+        let mut visible = VisibleCandidate {
             state,
+            group: candidate.group(),
+            has_share: candidate.has_routing_flag(routing_flag::SHARE),
+            drain_share: candidate.drain_share(),
             cluster: candidate.cluster(),
-            // Drained candidates (weight 0) are only returned if all are drained, and then weigh the same.
+            // Drained candidates (weight 0) are only returned without others, and then weigh the same.
             weight: candidate.weight().max(1),
             shedding,
             flags: candidate.flags(),
@@ -88,7 +103,43 @@ impl VisibleCandidate {
             suspect: health.suspect,
             unresponsive,
             aliases,
+        };
+        if !state.ready || state.drained || is_held || health != IngressHealth::default() {
+            visible.set_ranks(candidate.has_routing_flag(routing_flag::HAS_ENDPOINTS), is_held, health.port_up);
         }
+        visible
+    }
+
+    /// Places a candidate that is not simply working on the ladder.
+    #[cold]
+    fn set_ranks(&mut self, has_endpoints: bool, is_held: bool, port_up: PerFamily) {
+        let CandidateState { ready, drained, down, .. } = self.state;
+        let of_family = |v4: bool| {
+            // Clients resolve an alias for both families.
+            let is_suspect = if self.aliases.is_some() { self.is_suspect() } else { self.is_suspect_in(v4) };
+            let health = if is_suspect { Health::Suspect } else { Health::Up };
+            let health = if down.has(v4) { Health::Down } else { health };
+            let at = |step| Rank::new(step, drained);
+            let rank = match (ready, health) {
+                (true, Health::Up) => at(if drained || is_held { Step::Reserve } else { Step::Working }),
+                _ if (ready || has_endpoints) && (health == Health::Up || port_up.has(v4)) => at(Step::Degraded),
+                (true, Health::Suspect) => at(Step::Suspect),
+                (true, Health::Down) => at(Step::Failing),
+                (false, _) => Rank::unready(health, drained),
+            };
+            // Suspect and held addresses may well work, so clients that try all addresses get them last.
+            let follows = ready && !drained && health != Health::Down;
+            (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
+        };
+        let (v4, v6) = (of_family(self.state.ipv4), of_family(!self.state.ipv6));
+        self.state.ranks = [v4.0, v6.0, v4.0.min(v6.0)];
+        self.state.follows = [v4.1, v6.1, v4.1.max(v6.1)];
+    }
+
+    /// Reports whether the candidate has more than one address of a family.
+    #[inline]
+    pub(super) fn has_several_addresses(&self) -> bool {
+        self.addresses.v4.count > 1 || self.addresses.v6.count > 1
     }
 
     pub fn suspect_count(&self, v4: bool) -> u32 {

@@ -5,6 +5,9 @@ use crate::random::{Draws, Random};
 /// Maximum size of a group of equally preferred addresses that is shuffled by weight. Larger groups ignore the weights.
 pub(super) const MAX_WEIGHTED_GROUP: usize = 255;
 
+/// Maximum number of different subsets of a weighted group in signed answers. Each needs a signature.
+const WEIGHTED_SUBSETS: u32 = 1_024;
+
 /// Address for an answer, with its weight and group, before it is written to the message.
 #[derive(Clone, Copy)]
 pub(super) struct WeightedAddress {
@@ -19,6 +22,7 @@ pub(super) struct WeightedAddress {
 /// consecutive. They only change places within their group, so better groups stay in front.
 ///
 /// With `has_fixed_subsets`, the first address of a group that does not fit determines the others: they are its successors.
+/// That would ignore unequal weights, so such a group gets one of [`WEIGHTED_SUBSETS`] weighted draws instead.
 pub(super) fn shuffle_addresses(
     addresses: &mut [WeightedAddress],
     count: usize,
@@ -30,6 +34,9 @@ pub(super) fn shuffle_addresses(
     for group in addresses.chunk_by_mut(|a, b| a.group == b.group) {
         let by_weight =
             group.len() <= MAX_WEIGHTED_GROUP && group.iter().any(|address| address.weight != group[0].weight);
+        if has_fixed_subsets && by_weight && remaining < group.len() {
+            return shuffle_addresses(group, remaining, false, &mut Random::new(draws.below(WEIGHTED_SUBSETS).into()));
+        }
         // The last address needs no draw.
         for n in 0..remaining.min(group.len() - 1) {
             let rest = &mut group[n..];
@@ -50,6 +57,7 @@ pub(super) fn shuffle_addresses(
 }
 
 /// Returns the index of a weight, drawn with a probability in proportion to the weight.
+#[inline]
 pub(super) fn draw_weighted(weights: impl Iterator<Item = u16> + Clone, draws: &mut Draws<'_>) -> usize {
     let total: u32 = weights.clone().map(u32::from).sum();
     let mut ticket = draws.below(total.max(1));
@@ -117,6 +125,20 @@ mod tests {
         // The tolerance exceeds five standard deviations of a binomial distribution with n = 60,000.
         for (hit, expected) in hits.iter().zip([10_000u32, 20_000, 30_000]) {
             assert!(hit.abs_diff(expected) < 620, "{hits:?}");
+        }
+    }
+
+    #[test]
+    fn a_canary_is_as_rare_in_signed_answers_as_in_others() {
+        let mut random = Random::new(3);
+        for is_signed in [false, true] {
+            let mut has_canary = |_: &u32| {
+                let mut addresses = [100, 100, 1, 100].map(|weight| WeightedAddress { offset: 0, weight, group: 0 });
+                shuffle_addresses(&mut addresses, 2, is_signed, &mut random);
+                addresses[..2].iter().any(|address| address.weight == 1)
+            };
+            let count = (0..10_000).filter(&mut has_canary).count();
+            assert!((20..=160).contains(&count), "{count} of 10,000, signed: {is_signed}");
         }
     }
 

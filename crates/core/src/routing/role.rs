@@ -57,7 +57,7 @@ impl CandidateRoles {
     pub fn of(&self, candidate: &VisibleCandidate) -> CandidateRole {
         let by_selection = |v4: bool| match candidate.state.has_family(v4) {
             true => self.selections[usize::from(!v4)].omission(&candidate.state),
-            false => Some(Omission::NoAddress),
+            false => candidate.state.omitted.or(Some(Omission::NoAddress)),
         };
         let by_family = |v4| {
             let is_remote = self.summary.has_only_own_cluster(v4) && !candidate.is_working_own_cluster();

@@ -1,5 +1,6 @@
 //! Bands, and the rules that select the candidates for an answer. All functions are pure.
 
+use super::ladder::{Rank, Step};
 use crate::location::DistanceRank;
 use crate::settings::FamilyRule;
 use crate::table::entry::PerFamily;
@@ -54,9 +55,40 @@ pub struct CandidateState {
     pub ipv6: bool,
     /// Address families (IPv4, IPv6) in which all addresses of this cluster are down.
     pub down: PerFamily,
+    /// Ranks for IPv4, for IPv6, and the better one of both. A family without addresses has the rank of the other one.
+    pub(super) ranks: [Rank; 3],
+    /// Worst rank behind which answers still list the candidate, in the same order as `ranks`.
+    pub(super) follows: [Rank; 3],
+    /// Reason why the candidate takes no part in the answers. `ipv4` and `ipv6` are then false.
+    pub(super) omitted: Option<Omission>,
 }
 
 impl CandidateState {
+    /// Returns the rank of the better address family.
+    #[inline]
+    pub fn rank(&self) -> Rank {
+        self.ranks[RequestedRecords::Targets as usize]
+    }
+
+    pub(super) fn omit(&mut self, reason: Omission) {
+        (self.ipv4, self.ipv6, self.omitted) = (false, false, Some(reason));
+    }
+
+    /// Returns the reason why other candidates rank better.
+    pub(super) fn fault(&self) -> Omission {
+        self.fault_for(RequestedRecords::Targets)
+    }
+
+    fn fault_for(&self, requested: RequestedRecords) -> Omission {
+        match self.ranks[requested as usize].step() {
+            _ if !self.ready => Omission::NotReady,
+            _ if self.is_down(requested) => Omission::Down,
+            _ if self.drained => Omission::Drained,
+            Step::Working | Step::Reserve => Omission::MassUnready,
+            Step::Degraded | Step::Suspect | Step::Failing => Omission::Suspect,
+        }
+    }
+
     #[inline]
     pub fn has_address(&self) -> bool {
         self.ipv4 || self.ipv6
@@ -65,12 +97,6 @@ impl CandidateState {
     #[inline]
     pub fn has_family(&self, v4: bool) -> bool {
         if v4 { self.ipv4 } else { self.ipv6 }
-    }
-
-    /// Reports whether the candidate is drained, or all its addresses that the answer would include are down.
-    #[inline]
-    fn is_unavailable(&self, requested: RequestedRecords) -> bool {
-        self.drained | self.is_down(requested)
     }
 
     #[inline]
@@ -112,9 +138,18 @@ pub enum Omission {
     ReplacedByImport,
     /// The Service is only for clients in its own cluster.
     NotExposed,
+    /// The `order` of the name does not list the cluster.
+    Unlisted,
     NotReady,
     Down,
     Drained,
+    Suspect,
+    /// Most services of the cluster became unready at once.
+    MassUnready,
+    /// Another group of the `order` is active.
+    Standby,
+    /// The group has shares, and this answer goes to another cluster.
+    NotDrawn,
     /// The candidate has no address of the requested family.
     NoAddress,
     /// The name has no AAAA records, because an available cluster has only IPv4.
@@ -125,15 +160,12 @@ pub enum Omission {
 
 /// Rule that selects the candidates (clusters that have the service) for an answer.
 ///
-/// Ready candidates are selected if there are any, otherwise all. Drained and down ones among them are omitted, unless all
-/// of them are drained or down: then the answer fails open.
+/// The candidates with the best [rank](Rank) are selected. Some others [follow](CandidateState::follows) in later bands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Selection {
     requested: RequestedRecords,
-    only_ready: bool,
-    /// True if drained and down candidates are omitted, because others are available.
-    skips_unavailable: bool,
-    /// True if health checks found all requested addresses of at least one cluster to be down.
+    best: Rank,
+    /// True if the addresses of a selected candidate are down.
     has_down: bool,
 }
 
@@ -144,73 +176,54 @@ impl Selection {
         requested: RequestedRecords,
         has: impl Fn(&T) -> bool,
     ) -> Selection {
-        let mut kinds = CandidateKinds::default();
+        let mut ranks = RankSet::default();
         for candidate in candidates.iter().filter(|c| c.as_ref().has_address() && has(c)) {
-            kinds.0 |= CandidateKinds::new(candidate.as_ref(), requested).0;
+            ranks.add(candidate.as_ref(), requested);
         }
-        kinds.selection(requested)
+        ranks.selection(requested)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn includes(self, candidate: &CandidateState) -> bool {
-        self.omission(candidate).is_none()
+        let at = self.requested as usize;
+        candidate.has_address() && (candidate.ranks[at] <= self.best || self.best <= candidate.follows[at])
     }
 
     /// Returns the reason why the answer omits a candidate, or `None` if it is selected.
-    #[inline(always)]
     pub fn omission(self, candidate: &CandidateState) -> Option<Omission> {
-        if !candidate.has_address() {
-            Some(Omission::NoAddress)
-        } else if self.only_ready && !candidate.ready {
-            Some(Omission::NotReady)
-        } else if self.skips_unavailable && candidate.is_unavailable(self.requested) {
-            Some(if candidate.is_down(self.requested) { Omission::Down } else { Omission::Drained })
-        } else {
-            None
+        match candidate.has_address() {
+            true => (!self.includes(candidate)).then(|| candidate.fault_for(self.requested)),
+            false => candidate.omitted.or(Some(Omission::NoAddress)),
         }
     }
 
-    /// Reports whether the answer includes down candidates, because all are drained or down.
+    /// Reports whether the answer includes down candidates, because there are no better ones.
     #[inline]
     pub fn fails_open(self) -> bool {
-        self.has_down && !self.skips_unavailable
+        self.has_down
     }
 }
 
-/// Set of the states that occur among a service's clusters. A cluster is ready or unready, and it is available or
-/// unavailable (drained or down). Each of these four combinations has one of the bits 0 to 3.
+/// Ranks that occur among a service's clusters, as [bits](Rank::bit).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct CandidateKinds(u8);
+struct RankSet {
+    all: u16,
+    /// Ranks of the clusters whose addresses are down.
+    down: u16,
+}
 
-impl CandidateKinds {
-    const READY: u8 = 1;
-    const UNAVAILABLE: u8 = 1 << 1;
-    /// Flag beside the four combination bits. It is set if the addresses of any cluster are down.
-    const DOWN: u8 = 1 << 4;
-
+impl RankSet {
     #[inline]
-    fn new(candidate: &CandidateState, requested: RequestedRecords) -> CandidateKinds {
-        let unavailable = candidate.is_unavailable(requested);
-        let down = u8::from(unavailable & !candidate.drained) * CandidateKinds::DOWN;
-        CandidateKinds(1 << (u8::from(candidate.ready) | u8::from(unavailable) << 1) | down)
-    }
-
-    #[inline]
-    fn has(self, ready: u8, unavailable: u8) -> bool {
-        self.0 >> (ready | unavailable) & 1 != 0
+    fn add(&mut self, candidate: &CandidateState, requested: RequestedRecords) {
+        let bit = candidate.ranks[requested as usize].bit();
+        self.all |= bit;
+        self.down |= if candidate.is_down(requested) { bit } else { 0 };
     }
 
     #[inline]
     fn selection(self, requested: RequestedRecords) -> Selection {
-        let only_ready =
-            self.has(CandidateKinds::READY, 0) || self.has(CandidateKinds::READY, CandidateKinds::UNAVAILABLE);
-        let ready = if only_ready { CandidateKinds::READY } else { 0 };
-        Selection {
-            requested,
-            only_ready,
-            skips_unavailable: self.has(ready, 0),
-            has_down: self.0 & CandidateKinds::DOWN != 0,
-        }
+        let best = Rank::best_of(self.all);
+        Selection { requested, best, has_down: self.down & best.bit() != 0 }
     }
 }
 
@@ -224,9 +237,9 @@ pub struct CandidateSummary {
     sole: PerFamily,
     /// Address families of the client's own cluster if answers [keep the client there](Self::keep_client_in), else none.
     own: PerFamily,
-    /// Combinations of readiness and availability among the clusters with an IPv4 address. `ipv6` has the same for IPv6.
-    ipv4: CandidateKinds,
-    ipv6: CandidateKinds,
+    /// Ranks of the clusters with an IPv4 address. `ipv6` has the same for IPv6.
+    ipv4: RankSet,
+    ipv6: RankSet,
     /// Distances from the client at which clusters have addresses, one bit per `DistanceRank`. The first word covers the clusters
     /// with normal load, the second word the overloaded clusters.
     bands: [u64; 2],
@@ -246,9 +259,12 @@ impl CandidateSummary {
             let eligible = candidate.ready & !candidate.drained;
             self.sole.ipv4 |= eligible & !candidate.ipv6 & !candidate.down.ipv4;
             self.sole.ipv6 |= eligible & !candidate.ipv4 & !candidate.down.ipv6;
-            let kind = |requested| CandidateKinds::new(candidate, requested).0;
-            self.ipv4.0 |= if candidate.ipv4 { kind(RequestedRecords::Ipv4) } else { 0 };
-            self.ipv6.0 |= if candidate.ipv6 { kind(RequestedRecords::Ipv6) } else { 0 };
+            if candidate.ipv4 {
+                self.ipv4.add(candidate, RequestedRecords::Ipv4);
+            }
+            if candidate.ipv6 {
+                self.ipv6.add(candidate, RequestedRecords::Ipv6);
+            }
             self.add_band(candidate.band);
         }
     }
@@ -337,8 +353,8 @@ impl CandidateSummary {
     /// Returns the rule that selects the clusters for an answer with A records (`v4`) or AAAA records.
     #[inline]
     pub fn selection(self, v4: bool) -> Selection {
-        let kinds = if v4 { self.ipv4 } else { self.ipv6 };
-        kinds.selection(RequestedRecords::family(v4))
+        let ranks = if v4 { self.ipv4 } else { self.ipv6 };
+        ranks.selection(RequestedRecords::family(v4))
     }
 
     /// Returns whether the name `SERVICE.NAMESPACE.ZONE` has A records, and whether it has AAAA records.
@@ -386,13 +402,24 @@ mod tests {
     /// Creates candidates from codes: `r` ready, `d` drained, `4` IPv4, `6` IPv6, `x` IPv4 that is down, `y`
     /// IPv6 that is down.
     fn candidates(list: &[&'static str]) -> Vec<NamedCandidate> {
-        let state = |text: &'static str| CandidateState {
-            band: Band::new(DistanceRank::ELSEWHERE, false),
-            ready: text.contains('r'),
-            drained: text.contains('d'),
-            ipv4: text.contains(['4', 'x']),
-            ipv6: text.contains(['6', 'y']),
-            down: PerFamily { ipv4: text.contains('x'), ipv6: text.contains('y') },
+        let state = |text: &'static str| {
+            let (ready, drained) = (text.contains('r'), text.contains('d'));
+            let rank = |works| {
+                let step = if drained { Step::Reserve } else { Step::Working };
+                Rank::new(if ready && works { step } else { Step::Failing }, drained)
+            };
+            let ranks = [text.contains('4'), text.contains('6'), text.contains(['4', '6'])].map(rank);
+            CandidateState {
+                band: Band::new(DistanceRank::ELSEWHERE, false),
+                ready,
+                drained,
+                ipv4: text.contains(['4', 'x']),
+                ipv6: text.contains(['6', 'y']),
+                down: PerFamily { ipv4: text.contains('x'), ipv6: text.contains('y') },
+                ranks,
+                follows: [Rank::BEFORE_ALL; 3],
+                omitted: None,
+            }
         };
         list.iter().map(|text| NamedCandidate(text, state(text))).collect()
     }
@@ -404,44 +431,14 @@ mod tests {
     }
 
     #[test]
-    fn unready_candidates_are_selected_only_if_no_ready_one_has_the_family() {
-        for (list, v4, expected) in [
-            (&["r4", "4", "r4"][..], true, &["r4", "r4"][..]),
-            (&["4", "4"], true, &["4", "4"]),
-            (&["r6", "4"], true, &["r6", "4"]),
-            (&["r6", "4"], false, &["r6"]),
-            (&["r", "4"], true, &["4"]),
-            (&["r", ""], true, &[]),
-            (&["r4", "rd4", "4"], true, &["r4"]),
-            (&["rd4", "rd4", "4"], true, &["rd4", "rd4"]),
-            (&["d4", "4"], true, &["4"]),
-            (&["d4", "d4"], true, &["d4", "d4"]),
-            (&["r6", "rd4"], true, &["r6", "rd4"]),
-            (&["r6", "rd4"], false, &["r6"]),
-            (&["r4", "rx"], true, &["r4"]),
-            (&["rx", "rx", "4"], true, &["rx", "rx"]),
-            (&["rx", "rd4"], true, &["rx", "rd4"]),
-            (&["x", "4"], true, &["4"]),
-            (&["x", "x"], true, &["x", "x"]),
-            (&["rx6", "r46"], true, &["r46"]),
-            (&["rx6", "r46"], false, &["rx6", "r46"]),
-        ] {
-            let candidates = candidates(list);
-            let selection = Selection::among(&candidates, RequestedRecords::family(v4), |c| c.1.has_family(v4));
-            assert_eq!(summary(&candidates).selection(v4), selection, "{list:?}");
-            let selected: Vec<&str> = candidates.iter().filter(|c| selection.includes(&c.1)).map(|c| c.0).collect();
-            assert_eq!(selected, expected, "{list:?}");
-        }
-    }
-
-    #[test]
     fn a_target_is_down_only_if_all_its_families_are() {
         for (list, expected, fails_open) in [
             (&["r4", "rx"][..], &["r4"][..], false),
             (&["rx6", "ry4", "r4"], &["rx6", "ry4", "r4"], false),
             (&["rxy", "r4", "d4"], &["r4"], false),
             (&["rxy", "rx"], &["rxy", "rx"], true),
-            (&["rx", "4"], &["rx"], true),
+            (&["rx", "4"], &["rx", "4"], true),
+            (&["rx", "rd4"], &["rd4"], false),
         ] {
             let candidates = candidates(list);
             let selection = Selection::among(&candidates, RequestedRecords::Targets, |_| true);
@@ -489,14 +486,7 @@ mod tests {
             (band(200, true), true),
             (band(0, false), true),
         ] {
-            summary.add(&CandidateState {
-                band,
-                ready: false,
-                drained: false,
-                ipv4,
-                ipv6: false,
-                down: PerFamily::default(),
-            });
+            summary.add(&CandidateState { band, ipv4, ..candidates(&[""])[0].1 });
         }
         let expected = [(0, false), (3, false), (63, false), (0, true), (63, true)]
             .map(|(distance, overloaded)| band(distance, overloaded));

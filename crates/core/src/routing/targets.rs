@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::ladder::Rank;
 use super::selection::RequestedRecords;
 use super::view::in_band;
 use super::{Scratch, Selection, ServiceView, VisibleCandidate};
@@ -179,7 +180,8 @@ impl<'a> ServiceView<'a> {
             state.down = Default::default();
             // Without a ready cluster, the answer has all clusters anyway.
             if let Some(last) = last {
-                (state.ready, state.band) = (true, last.later_by(1));
+                state.band = last.later_by(1);
+                state.follows = [if state.drained { Rank::BEFORE_ALL } else { Rank::NONE }; 3];
             }
         }
         summary.set_bands(candidates.iter().map(|candidate| &candidate.state));

@@ -14,6 +14,7 @@ pub use gateways::RankedGateways;
 pub use ranked::RankedAddress;
 use ranked::{band_length, group_length, sort};
 
+use super::order::draw_weighted;
 use super::targets::{PRIORITY_STEP, WeightScale};
 use super::{ServiceView, SrvNumbers, TargetName};
 use crate::load::Shedding;
@@ -229,6 +230,17 @@ impl<'a> EqualCandidates<'a> {
             (records[n], records[drawn]) = (records[drawn], records[n]);
         }
         count
+    }
+}
+
+impl<'a> ServiceEntry<'a> {
+    /// Draws the entry of one cluster for an external client, if this entry [has them](ServiceEntry::has_share_entries). With
+    /// the same `random`, the full path draws the same cluster.
+    #[inline(always)]
+    pub(crate) fn draw_share_entry(self, random: &mut Random) -> ServiceEntry<'a> {
+        let shares = self.share_entries();
+        let weights = shares.iter().map(|[low, high, ..]| u16::from_le_bytes([*low, *high]));
+        self.share_entry(shares[draw_weighted(weights, &mut Draws::new(random))])
     }
 }
 

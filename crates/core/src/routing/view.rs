@@ -3,13 +3,14 @@
 use std::hint::cold_path;
 
 use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
+use super::ladder::keep_active_group;
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Omission, Selection, VisibleCandidate};
 use crate::defects::defect;
 use crate::dns::wire::record::max_rrset_addresses;
 use crate::load::Shedding;
-use crate::location::Proximity;
+use crate::location::{DistanceRank, Proximity};
 use crate::model::ClusterId;
 use crate::random::Random;
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
@@ -71,8 +72,10 @@ impl<'a> ServiceView<'a> {
 
     /// Fills `scratch` with the candidates: the service's clusters that are visible to this client. Returns false if there
     /// are none, which means that the service does not exist.
-    pub fn gather(&self, scratch: &mut Scratch) -> bool {
-        self.gather_with(scratch, |_, _| {})
+    ///
+    /// `draw` returns a random number below 255. It is only called if a gradual drain moves clients to the next group.
+    pub fn gather(&self, scratch: &mut Scratch, draw: impl FnOnce() -> u8) -> bool {
+        self.gather_with(scratch, draw, |_, _| {})
     }
 
     /// Fills `scratch` like [`gather`](ServiceView::gather). Passes each candidate to `report`, with its index in
@@ -81,6 +84,7 @@ impl<'a> ServiceView<'a> {
     pub fn gather_with(
         &self,
         scratch: &mut Scratch,
+        draw: impl FnOnce() -> u8,
         mut report: impl FnMut(CandidateEntry, Result<usize, Omission>),
     ) -> bool {
         let candidates = &mut scratch.candidates;
@@ -96,6 +100,7 @@ impl<'a> ServiceView<'a> {
                 continue;
             }
             let (mut shedding, mut unresponsive) = (candidate.shedding(), false);
+            let (mut is_held, mut drain_share) = (false, 0);
             if !self.unimpaired {
                 let cluster_state = &self.cluster_states[cluster.index()];
                 if cluster_state.has_lost(candidate, self.entry) {
@@ -103,6 +108,7 @@ impl<'a> ServiceView<'a> {
                 }
                 (shedding, unresponsive) =
                     (shedding.combine(cluster_state.shedding()), cluster_state.is_unresponsive());
+                (is_held, drain_share) = (cluster_state.is_mass_unready(), cluster_state.drain_share());
             }
             if has_import || !candidate.is_visible_from(proximity) {
                 let reason = match (candidate.has(flag::IMPORT), has_import) {
@@ -115,9 +121,10 @@ impl<'a> ServiceView<'a> {
             }
             report(candidate, Ok(candidates.len()));
             max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
-            let visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive);
+            let mut visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive, is_held);
+            visible.drain_share = visible.drain_share.max(drain_share);
             summary.add(&visible.state);
-            has_several_addresses |= visible.addresses.v4.count > 1 || visible.addresses.v6.count > 1;
+            has_several_addresses |= visible.has_several_addresses();
             if candidate.has(flag::PODS) || candidate.has_ingress_details() {
                 cold_path();
                 has_pods |= visible.pods.is_some();
@@ -128,6 +135,24 @@ impl<'a> ServiceView<'a> {
             candidates.push(visible);
             has_import = visible.has(flag::IMPORT);
         }
+        (scratch.has_shares, scratch.has_only_unlisted) = (false, false);
+        if self.entry.has_groups() {
+            scratch.has_only_unlisted = !keep_active_group(candidates, draw);
+            (summary, has_aliases) = (CandidateSummary::default(), false);
+            (is_loaded, has_several_addresses) = (false, false);
+            for candidate in candidates.iter_mut().filter(|c| c.state.has_address()) {
+                if candidate.has_share && candidate.state.band != Band::OWN_CLUSTER {
+                    candidate.state.band = Band::new(DistanceRank::ELSEWHERE, false);
+                    // A lost API server is no reason to take the whole share away.
+                    candidate.unresponsive = false;
+                }
+                scratch.has_shares |= candidate.has_share;
+                has_aliases |= candidate.aliases.is_some();
+                is_loaded |= candidate.shedding != Shedding::default();
+                has_several_addresses |= candidate.has_several_addresses();
+                summary.add(&candidate.state);
+            }
+        }
         if is_loaded {
             apply_shedding(candidates, &mut summary);
         }
@@ -136,7 +161,7 @@ impl<'a> ServiceView<'a> {
         }
         if self.internal
             && summary.has_ipv6()
-            && let Some(own) = candidates.iter().find(|candidate| candidate.is_working_own_cluster())
+            && let Some(own) = candidates.iter().find(|c| c.state.has_address() && c.is_working_own_cluster())
             // The families of a gateway's load balancer say nothing about those of the pods that want to reach it.
             && (!self.is_host || own.state.ipv4 && own.state.ipv6)
         {
@@ -217,6 +242,10 @@ pub struct Scratch {
     pub summary: CandidateSummary,
     /// True if one of the service's clusters has aliases, which are host names of load balancers.
     pub has_aliases: bool,
+    /// True if the active group has shares, so that an answer has the addresses of only one cluster.
+    pub(super) has_shares: bool,
+    /// True if only clusters that the name's `order` does not list have addresses.
+    pub has_only_unlisted: bool,
     /// True if the answer will be signed. Each different set of records needs a signature, so an answer that cannot have
     /// all records is then one of few fixed subsets.
     pub is_signed: bool,
@@ -241,17 +270,13 @@ impl Scratch {
             is_simple: false,
             max_penalty: 0,
             has_aliases: false,
+            has_shares: false,
+            has_only_unlisted: false,
             is_signed: false,
             has_several_addresses: false,
             address_order: AddressOrder::UNCHANGED,
             addresses: Vec::with_capacity(max_rrset_addresses(true)),
         }
-    }
-
-    /// Returns the clusters that `selection` includes, in non-empty groups of equally preferred ones, best group first.
-    pub fn bands(&self, selection: Selection) -> impl Iterator<Item = impl Iterator<Item = &VisibleCandidate> + Clone> {
-        let bands = self.summary.bands().map(move |band| in_band(&self.candidates, band, selection));
-        bands.filter(|band| band.clone().next().is_some())
     }
 
     /// Chooses `address_order`, the order in which this answer lists the addresses of each cluster.

@@ -26,8 +26,7 @@ pub struct ClusterConfig {
     pub ingress: IngressRanges,
     pub export: ExportRule,
     pub namespaces: Namespaces,
-    /// Weight of this cluster's addresses relative to equally near clusters. 0: drained; used only if all
-    /// clusters are drained.
+    /// Weight of this cluster's addresses relative to equally near clusters. 0: drained.
     pub weight: u16,
     /// Namespace of the Leases with this cluster's votes on health; `None`: it does not vote.
     pub vote_namespace: Option<Label>,

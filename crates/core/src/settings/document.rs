@@ -334,6 +334,10 @@ impl<'a> Key<'a> {
         matches!(self.node, Some(Node { value: Value::Map(_), .. }))
     }
 
+    pub fn is_list(&self) -> bool {
+        matches!(self.node, Some(Node { value: Value::List(_), .. }))
+    }
+
     pub fn is_empty_list(&self) -> bool {
         matches!(self.node, Some(Node { value: Value::List(items), .. }) if items.is_empty())
     }

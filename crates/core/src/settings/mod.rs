@@ -14,6 +14,7 @@ mod listener;
 mod location;
 mod location_warning;
 mod name_servers;
+mod order;
 mod publish;
 mod registered;
 mod scope;
@@ -41,6 +42,7 @@ pub use self::listener::{DEFAULT_ADMIN_PORT, DEFAULT_LISTENER, Listener, Listene
 pub use self::location::{Database, LatencyConfig, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::name_servers::NameServer;
+pub use self::order::{OrderEntry, TrafficOrder};
 pub use self::publish::{ProviderRouting, PublishConfig};
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
@@ -273,6 +275,11 @@ impl Config {
         let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
         let publish = at.key("publish").if_set().map(|at| PublishConfig::read(&at, &clusters, &names, &namespace));
+        at.key("publish").report_if(
+            publish.as_ref().is_some_and(|publish| publish.routing != ProviderRouting::Route53Weighted)
+                && zones.iter().flat_map(ZoneConfig::orders).any(TrafficOrder::has_shares),
+            "an `order` has shares, which a provider only applies with `routing: route53-weighted`",
+        );
         let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own));
         zones
             .iter_mut()

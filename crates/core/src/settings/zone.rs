@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::ingress::published_address;
 use super::values::{earlier_use, is_not, is_topology, quoted, zone_name};
-use super::{ClaimRule, ClusterNames, Key, PathKind};
+use super::{ClaimRule, ClusterNames, Key, PathKind, TrafficOrder};
 use crate::dns::dnssec::ZoneKeys;
 use crate::dns::names::{Name, NameError};
 use crate::model::probe_spec::ProbeSpec;
@@ -42,6 +42,8 @@ pub struct ZoneConfig {
     pub internal_mode: AnswerMode,
     pub families: FamilyRule,
     pub hostnames: BalancerNameMode,
+    /// Groups of clusters to which traffic goes; `None`: all clusters are one group.
+    pub order: Option<TrafficOrder>,
     /// Services or host names that have their own settings.
     pub services: HashMap<FederatedKey, ServiceConfig>,
     /// Rules that permit Ingresses and routes to use host names in this zone; empty unless the zone serves such names.
@@ -88,6 +90,8 @@ pub struct ServiceConfig {
     pub external_mode: AnswerMode,
     pub internal_mode: AnswerMode,
     pub hostnames: BalancerNameMode,
+    /// Order that replaces that of the zone.
+    pub order: Option<TrafficOrder>,
     /// Addresses of a load balancer in front of all clusters. They replace the external addresses of each
     /// cluster.
     pub addresses: Vec<IpAddr>,
@@ -149,6 +153,16 @@ impl Schema {
 }
 
 impl ZoneConfig {
+    /// Returns the order that applies to a service or host name; `None`: all clusters are one group.
+    pub fn order_of(&self, key: &FederatedKey) -> Option<&TrafficOrder> {
+        self.services.get(key).and_then(|service| service.order.as_ref()).or(self.order.as_ref())
+    }
+
+    /// Returns the orders of the zone and of its services.
+    pub(super) fn orders(&self) -> impl Iterator<Item = &TrafficOrder> {
+        self.order.iter().chain(self.services.values().filter_map(|service| service.order.as_ref()))
+    }
+
     /// Reads the section `zones`.
     pub(super) fn read_all(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Vec<ZoneConfig> {
         let (mut zones, mut names) = (Vec::new(), HashMap::new());
@@ -194,6 +208,7 @@ impl ZoneConfig {
                 .word(&[("common", FamilyRule::Common), ("any", FamilyRule::Any)])
                 .unwrap_or(families),
             hostnames: BalancerNameMode::read(&at.key("hostnames"), schema).unwrap_or(BalancerNameMode::Addresses),
+            order: TrafficOrder::read(&at.key("order"), clusters),
             services: HashMap::new(),
             claims: ClaimRule::read_all(&at.key("claims"), &name, schema == Hosts, clusters),
             ingress_classes: read_classes(&at.key("ingressClasses")),
@@ -207,7 +222,7 @@ impl ZoneConfig {
             dnssec: at.key("dnssec").if_set().and_then(|at| DnssecConfig::read(&at, &name)),
             name,
         };
-        zone.services = zone.read_services(&at.key("services"), modes);
+        zone.services = zone.read_services(&at.key("services"), modes, clusters);
         zone.check_schema(at, clusters);
         zone
     }
@@ -229,7 +244,7 @@ impl ZoneConfig {
             let is_misplaced = self.schema != Schema::Hosts && at.key(name).is_set();
             at.key(name).report_if(is_misplaced, format_args!("`{name}` needs the schema `hosts`"));
         }
-        for (name, reason) in [("services", ""), ("httpsRecords", ", which has no generated records")] {
+        for (name, reason) in [("services", ""), ("order", ""), ("httpsRecords", ", which has no generated records")] {
             if self.schema == Schema::Static && at.key(name).is_set() {
                 at.key(name).report(format!("`{name}` is not allowed in a zone with the schema `static`{reason}"));
             }
@@ -237,7 +252,12 @@ impl ZoneConfig {
     }
 
     /// Reads the services that have their own settings. The zone's settings and `modes` are their defaults.
-    fn read_services(&self, at: &Key<'_>, modes: Modes) -> HashMap<FederatedKey, ServiceConfig> {
+    fn read_services(
+        &self,
+        at: &Key<'_>,
+        modes: Modes,
+        clusters: &ClusterNames<'_>,
+    ) -> HashMap<FederatedKey, ServiceConfig> {
         let (mut services, mut keys) = (HashMap::new(), HashMap::new());
         for (i, at) in at.list(10_000, "services").iter().enumerate() {
             let key = self.read_service_key(at);
@@ -248,6 +268,7 @@ impl ZoneConfig {
                 external_mode: modes.external,
                 internal_mode: modes.internal,
                 hostnames: BalancerNameMode::read(&at.key("hostnames"), self.schema).unwrap_or(self.hostnames),
+                order: TrafficOrder::read(&at.key("order"), clusters),
                 addresses: at.key("addresses").values(100, "addresses", published_address),
             };
             let Some(key) = key else { continue };

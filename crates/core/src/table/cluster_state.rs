@@ -1,6 +1,6 @@
 //! States of whole clusters. They are stored outside the entries, so that a change needs a single write.
 
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 
 use arc_swap::ArcSwap;
 
@@ -22,6 +22,8 @@ pub(crate) struct ClusterState {
     /// Conditions that affect all services of the cluster: the bits of its [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`]
     /// and [`MASS_LOSS`]. 0 in normal operation.
     pub(super) impairments: AtomicU16,
+    /// Part of the shedding that a gradual drain of the whole cluster causes, in 255ths.
+    pub(super) drain_share: AtomicU8,
     /// Services that the cluster still has after losing most of them. Only used while [`MASS_LOSS`] is set.
     pub(super) survivors: ArcSwap<SurvivingServices>,
 }
@@ -45,6 +47,7 @@ impl ClusterState {
             from_snapshot: AtomicBool::new(false),
             namespaces: cluster.namespaces.clone(),
             impairments: AtomicU16::new(0),
+            drain_share: AtomicU8::new(0),
             survivors: ArcSwap::default(),
         }
     }
@@ -54,6 +57,10 @@ impl ClusterState {
         let bits = self.impairments.load(Ordering::Relaxed);
         let shedding = Shedding::from_bits(bits);
         Shedding { overloaded: shedding.overloaded | (bits & MASS_UNREADY != 0), ..shedding }
+    }
+
+    pub fn drain_share(&self) -> u8 {
+        self.drain_share.load(Ordering::Relaxed)
     }
 
     pub fn is_mass_unready(&self) -> bool {

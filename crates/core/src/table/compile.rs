@@ -6,20 +6,20 @@ use std::net::IpAddr;
 
 use super::entry::{
     CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily,
-    ServiceSettings, flag,
+    ServiceSettings, UNLISTED, flag, routing_flag,
 };
 use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
-use super::views::{backends_in_view, is_in_view};
+use super::views::backends_in_view;
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
 use crate::defects::defect;
 use crate::dns::names::Name;
 use crate::load::Shedding;
 use crate::model::{
-    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note, Port, Reason,
-    sorted_unique,
+    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note,
+    Port, Reason, sorted_unique,
 };
-use crate::settings::{self, ClusterConfig, Config, Visibility};
+use crate::settings::{self, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
 
 /// Load shedding and health of a service: the inputs for its answers that do not come from Kubernetes objects.
 pub struct RuntimeOverrides<'a> {
@@ -27,12 +27,17 @@ pub struct RuntimeOverrides<'a> {
     pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
     /// Health of each external address of a backend.
     pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> Health,
+    /// True for a failing address whose TCP probe is up, so that only the service's own probe fails.
+    pub is_port_up: &'a dyn Fn(&ClusterBackend, IpAddr) -> bool,
 }
 
 impl RuntimeOverrides<'_> {
     /// Overrides without load shedding, with all addresses up.
-    pub const NONE: RuntimeOverrides<'static> =
-        RuntimeOverrides { shedding: &|_| Shedding { fraction: 0, overloaded: false }, health: &|_, _| Health::Up };
+    pub const NONE: RuntimeOverrides<'static> = RuntimeOverrides {
+        shedding: &|_| Shedding { fraction: 0, overloaded: false },
+        health: &|_, _| Health::Up,
+        is_port_up: &|_, _| false,
+    };
 }
 
 /// Record table entry of a service in one zone, with the reasons why it omits addresses or names.
@@ -61,6 +66,7 @@ struct BackendRules<'a> {
     hostnames: settings::BalancerNameMode,
     /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
     replacement: &'a [IpAddr],
+    order: Option<&'a TrafficOrder>,
     overrides: &'a RuntimeOverrides<'a>,
     /// Backends of the service before those of one cluster are merged. Probes belong to these.
     backends: &'a [ClusterBackend],
@@ -80,18 +86,11 @@ impl BackendRules<'_> {
     /// `None` in the usual case, in which each backend is used as it is.
     fn select_by_view(&self) -> Option<Vec<(ClientGroup, ClusterBackend)>> {
         let has_several = self.backends.windows(2).any(|pair| pair[0].cluster == pair[1].cluster);
-        if !has_several && self.backends.iter().all(|backend| backend.grade() != Grade::Doubtful) {
+        if !has_several {
             return None;
         }
-        let [external, internal] = [false, true].map(|internal| {
-            let mut backends = backends_in_view(self.backends, self.clusters, internal, self.overrides.health);
-            let is_visible = |own: &&ClusterBackend| is_in_view(own, &self.clusters[own.cluster.index()], internal);
-            // Routing only knows ready and unready, so the best grade in the view counts as ready.
-            if backends.iter().filter(is_visible).all(|backend| !backend.ready) {
-                backends.iter_mut().for_each(|backend| backend.ready |= backend.grade() == Grade::Doubtful);
-            }
-            backends
-        });
+        let [external, internal] = [false, true]
+            .map(|internal| backends_in_view(self.backends, self.clusters, internal, self.overrides.health));
         let for_clients = |(external, internal)| match external == internal {
             true => vec![(ClientGroup::All, external)],
             false => vec![(ClientGroup::External, external), (ClientGroup::Internal, internal)],
@@ -99,11 +98,27 @@ impl BackendRules<'_> {
         Some(external.into_iter().zip(internal).flat_map(for_clients).collect())
     }
 
-    /// Returns the health of an address of `backend`, which may be merged from several gateways.
-    fn health(&self, backend: &ClusterBackend, address: IpAddr) -> Health {
+    /// Returns the backend from which `backend`, which may be merged from several gateways, has an address.
+    fn source_of<'b>(&'b self, backend: &'b ClusterBackend, address: IpAddr) -> &'b ClusterBackend {
         let has_address = |own: &&ClusterBackend| own.cluster == backend.cluster && own.ingress.contains(&address);
-        let source = backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address));
-        (self.overrides.health)(source.unwrap_or(backend), address)
+        backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address)).unwrap_or(backend)
+    }
+
+    /// Returns the group, the weight and the routing flags of a backend. Its priority splits the group of the order.
+    fn place(&self, backend: &ClusterBackend) -> (u16, u16, u8) {
+        const PRIORITIES: u16 = AnnotationOverrides::MAX_PRIORITY as u16 + 1;
+        /// Weight of the share 1. Annotations and load reduce it, so it is as high as 16 bits allow.
+        const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
+        let cluster = &self.clusters[backend.cluster.index()];
+        let entry = self.order.map_or(Some(OrderEntry::default()), |order| order.entry(&cluster.name));
+        let priority = backend.overrides.priority.unwrap_or(0).min(AnnotationOverrides::MAX_PRIORITY);
+        let group = entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority));
+        let (weight, flags) = match entry.and_then(|entry| entry.share) {
+            Some(share) => (if cluster.weight == 0 { 0 } else { share * SHARE_UNIT }, routing_flag::SHARE),
+            None => (cluster.weight, 0),
+        };
+        let has_endpoints = if backend.grade() == Grade::Doubtful { routing_flag::HAS_ENDPOINTS } else { 0 };
+        (group, backend.overrides.backend_weight(weight), flags | has_endpoints)
     }
 
     /// Appends the candidates of a backend. `parts` describe it for internal clients; others get the addresses `external`.
@@ -142,12 +157,18 @@ impl BackendRules<'_> {
         addresses: &'i [IpAddr],
         aliases: &[Name],
     ) -> (Cow<'i, [IpAddr]>, IngressHealth) {
-        let (addresses, mut health) = order_by_health(addresses, |address| self.health(backend, address));
+        let RuntimeOverrides { health, is_port_up, .. } = self.overrides;
+        let (addresses, mut health) = order_by_health(
+            addresses,
+            |address| health(self.source_of(backend, address), address),
+            |address| is_port_up(self.source_of(backend, address), address),
+        );
         if !aliases.is_empty() {
             // Clients resolve an alias for both families, so it is down only if all addresses are.
             let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
             let down = !addresses.is_empty() && addresses.iter().all(|address| is_down(address.is_ipv4()));
             health.down = PerFamily { ipv4: down, ipv6: down };
+            health.port_up = PerFamily { ipv4: health.port_up.any(), ipv6: health.port_up.any() };
         }
         (addresses, health)
     }
@@ -168,8 +189,7 @@ impl Compiler {
         if zone.has_deep_names() && zone.is_occluded(&names.name(&[])) {
             return Err(Reason::Occluded { name: names.name(&[]).to_string() });
         }
-        let service_config = config.zones[zone.config_index].services.get(&service.key);
-        self.encode(service, &mut names, service_config, &config.clusters, overrides);
+        self.encode(service, &mut names, &config.zones[zone.config_index], &config.clusters, overrides);
         let shares_addresses = self.shares_addresses();
         Ok(CompiledService {
             entry: self.encoder.end(shares_addresses, names.is_overridden_host()),
@@ -177,16 +197,16 @@ impl Compiler {
         })
     }
 
-    /// Encodes the entry of a service. `service_config` contains the service's settings from the
-    /// configuration.
+    /// Encodes the entry of a service.
     fn encode(
         &mut self,
         service: &FederatedService,
         names: &mut NameChecker<'_>,
-        service_config: Option<&settings::ServiceConfig>,
+        zone: &settings::ZoneConfig,
         clusters: &[ClusterConfig],
         overrides: &RuntimeOverrides<'_>,
     ) {
+        let (service_config, order) = (zone.services.get(&service.key), zone.order_of(&service.key));
         names.check_static(&[]);
         names.check_ports(service);
         names.check_wildcard();
@@ -198,7 +218,7 @@ impl Compiler {
         };
         let settings = settings(service, &names.zone.policy, service_config, hostnames);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
-        let rules = BackendRules { clusters, hostnames, replacement, overrides, backends: &service.backends };
+        let rules = BackendRules { clusters, hostnames, replacement, order, overrides, backends: &service.backends };
         let selected = rules.select_by_view();
         let unchanged = if selected.is_some() { &[] } else { &service.backends[..] };
         let backends = || {
@@ -218,6 +238,9 @@ impl Compiler {
                 cluster: *cluster,
                 clients: ClientGroup::All,
                 weight: clusters[cluster.index()].weight,
+                group: 0,
+                drain_share: 0,
+                routing_flags: 0,
                 flags: flag::READY | flag::IMPORT,
                 shedding: Shedding::default(),
                 health: IngressHealth::default(),
@@ -298,10 +321,14 @@ impl Compiler {
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
         let (ingress, health) = rules.apply_health(backend, internal, &aliases);
+        let (group, weight, routing_flags) = rules.place(backend);
         let parts = CandidateParts {
             cluster: backend.cluster,
             clients,
-            weight: backend.overrides.backend_weight(cluster.weight),
+            weight,
+            group,
+            drain_share: backend.drain_share,
+            routing_flags,
             flags,
             shedding: (overrides.shedding)(backend.cluster),
             health,
@@ -342,8 +369,13 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
 }
 
 /// Sorts the addresses of each family so that the suspect ones come last, and summarises their health. Addresses
-/// that are confirmed to be down are omitted, unless their whole family is down.
-fn order_by_health(addresses: &[IpAddr], health: impl Fn(IpAddr) -> Health) -> (Cow<'_, [IpAddr]>, IngressHealth) {
+/// that are confirmed to be down are omitted, unless their whole family is down. In a family without a working address,
+/// those that still accept connections replace the others.
+fn order_by_health(
+    addresses: &[IpAddr],
+    health: impl Fn(IpAddr) -> Health,
+    is_port_up: impl Fn(IpAddr) -> bool,
+) -> (Cow<'_, [IpAddr]>, IngressHealth) {
     if addresses.iter().all(|&address| health(address) == Health::Up) {
         return (Cow::Borrowed(addresses), IngressHealth::default());
     }
@@ -351,6 +383,9 @@ fn order_by_health(addresses: &[IpAddr], health: impl Fn(IpAddr) -> Health) -> (
     let (mut ordered, mut summary) = (Vec::with_capacity(addresses.len()), IngressHealth::default());
     for v4 in [true, false] {
         let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
+        let port_up = family().all(|(_, health)| *health != Health::Up) && family().any(|(ip, _)| is_port_up(*ip));
+        *(if v4 { &mut summary.port_up.ipv4 } else { &mut summary.port_up.ipv6 }) = port_up;
+        let family = || family().filter(|(address, _)| !port_up || is_port_up(**address));
         let mut append = |verdict| {
             let before = ordered.len();
             ordered.extend(family().filter(|(_, health)| **health == verdict).map(|(address, _)| *address));

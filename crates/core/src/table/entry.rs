@@ -13,7 +13,7 @@
 //! ```text
 //! head         name length (1), kind (1), number of candidates (2), zone (1), labels of `S.N` or of a host name
 //! settings     only with WITH_SETTINGS: TTL (4), limits of external and internal answers (3 each), sticky (1)
-//! candidates   21 octets each: imports first, then ordered by cluster
+//! candidates   25 octets each: imports first, then ordered by cluster
 //! data         for each candidate: new port lists, aliases, addresses, pods
 //!
 //! candidate     0  cluster (2)
@@ -25,6 +25,9 @@
 //!              14  offset of the addresses (4)
 //!              18  ingress flags (1), see `ingress_flag`
 //!              19  number of suspect ingress addresses (1 each): IPv4, IPv6; they are the last of their family
+//!              21  group (2): lower numbers get the traffic first, and UNLISTED gets none
+//!              23  share of answers that a gradual drain has moved away, in 255ths (1)
+//!              24  routing flags (1), see `routing_flag`
 //!
 //! aliases      only with ALIASES: names in wire form, then their total length (2); the addresses follow
 //! addresses    ingress IPv4, clusterIP IPv4, ingress IPv6, clusterIP IPv6
@@ -53,9 +56,16 @@
 //!
 //! [Uniform gateways](ServiceEntry::has_uniform_gateways) have this layout too. Their addresses follow the port list, and
 //! [`GatewaySpans`] take the places of both the ingress address and the clusterIP.
+//!
+//! With WITH_GROUPS, the compact layout has only the active group, so that the fast path need not know about orders. The
+//! [complete entry](ServiceEntry::complete) follows in the general layout, and then its offset (4).
+//!
+//! With WITH_SHARE_ENTRIES, an entry of the general layout is followed by a compact entry for each cluster that can be drawn
+//! by its share. Then follow the weight (2) and the offset (2) of each, and their number (1).
 
 mod bindings;
 mod candidate;
+mod compact;
 mod encoder;
 mod gateways;
 mod pods;
@@ -67,7 +77,7 @@ use std::num::NonZero;
 
 pub(crate) use bindings::BindingEntry;
 pub(super) use candidate::RuntimeState;
-pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, flag};
+pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, UNLISTED, flag, routing_flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
 pub(crate) use gateways::GatewaySpans;
 pub(crate) use pods::{Host, PodList};
@@ -81,11 +91,12 @@ use crate::model::{ClusterId, Protocol};
 use crate::settings::AnswerMode;
 
 /// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.
-const CANDIDATE_OCTETS: usize = 21;
+const CANDIDATE_OCTETS: usize = 25;
 /// Offsets of fields within an encoded candidate (one cluster that has the service).
 const PORTS_AT: usize = 10;
 const ADDRESSES_AT: usize = 14;
 const HEALTH_AT: usize = 18;
+const GROUP_AT: usize = 21;
 /// Maximum number of candidates (clusters) of a uniform service, the common case that is stored in a compact layout.
 pub(crate) const MAX_UNIFORM_CANDIDATES: usize = 8;
 
@@ -96,6 +107,8 @@ const SERVICE_WITH_SHARED_ADDRESSES: u8 = 1;
 /// Value of the octet `kind` for a service that is stored in the compact layout (see the module's documentation).
 const UNIFORM_SERVICE: u8 = 2;
 pub(super) const NAMESPACE: u8 = 3;
+/// Flag in an entry's `kind` octet, see [`ServiceEntry::has_share_entries`].
+const WITH_SHARE_ENTRIES: u8 = 1 << 2;
 /// Flag in an entry's `kind` octet: the compact layout stores the addresses of gateways.
 const WITH_GATEWAYS: u8 = 1 << 3;
 /// Flag in an entry's `kind` octet: the compact layout stores a state per cluster, because one sheds load or is unready.
@@ -107,6 +120,8 @@ const WITH_UNREADY: u8 = 1 << 6;
 const UNREADY: u16 = 1 << 15;
 /// Flag in an entry's `kind` octet: the service has settings, such as a TTL, that differ from those of its zone.
 const WITH_SETTINGS: u8 = 1 << 4;
+/// Flag in an entry's `kind` octet: the clusters are not all in one group, or they have shares.
+const WITH_GROUPS: u8 = 1 << 7;
 /// Encoded length in octets of a service's own settings: TTL, answer limits and session affinity.
 const SETTINGS_OCTETS: usize = 11;
 
@@ -147,7 +162,42 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether several candidates (clusters that have the service) have the same address.
     #[inline]
     pub(crate) fn shares_addresses(self) -> bool {
-        self.0[1] & !WITH_SETTINGS == SERVICE_WITH_SHARED_ADDRESSES
+        self.0[1] & !(WITH_SETTINGS | WITH_GROUPS) == SERVICE_WITH_SHARED_ADDRESSES
+    }
+
+    /// Reports whether an `order` or priorities divide the clusters into groups, leave some out, or give them shares.
+    #[inline]
+    pub(crate) fn has_groups(self) -> bool {
+        self.0[1] & WITH_GROUPS != 0
+    }
+
+    /// Reports whether the active group has shares, and each of its ready clusters has a compact entry for the fast path.
+    #[inline]
+    pub(crate) fn has_share_entries(self) -> bool {
+        self.0[1] & WITH_SHARE_ENTRIES != 0
+    }
+
+    /// Returns the weight and the offset of each [share entry](ServiceEntry::has_share_entries).
+    #[inline(always)]
+    pub(crate) fn share_entries(self) -> &'a [[u8; 4]] {
+        let (count, rest) = self.0.split_last().expect("an entry has a head");
+        rest[rest.len() - 4 * usize::from(*count)..].as_chunks().0
+    }
+
+    /// Returns the compact entry for an item of [`share_entries`](ServiceEntry::share_entries).
+    #[inline(always)]
+    pub(crate) fn share_entry(self, share: [u8; 4]) -> ServiceEntry<'a> {
+        ServiceEntry(&self.0[usize::from(u16_at(&share, 2))..])
+    }
+
+    /// Returns the entry with all clusters. Only the fast path may use an entry without this call.
+    #[inline]
+    pub(crate) fn complete(self) -> ServiceEntry<'a> {
+        if !self.has_groups() || !self.is_compact() {
+            return self;
+        }
+        let end = self.0.len() - 4;
+        ServiceEntry(&self.0[offset_at(self.0, end)..end])
     }
 
     /// Returns the service's own settings, or `None` if those of its zone apply, as they do for all compact entries.
@@ -182,7 +232,7 @@ impl<'a> ServiceEntry<'a> {
     /// addresses are different, and none is suspect or down.
     #[inline]
     pub fn is_uniform(self) -> bool {
-        self.0[1] & !(WITH_STATES | WITH_UNREADY) == UNIFORM_SERVICE
+        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GROUPS) == UNIFORM_SERVICE
     }
 
     /// Reports whether this is a host name whose clusters are like those of a [uniform](ServiceEntry::is_uniform) service,
@@ -195,7 +245,7 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the entry has the compact layout. It is used for uniform services and uniform gateways.
     #[inline]
     fn is_compact(self) -> bool {
-        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS) == UNIFORM_SERVICE
+        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS | WITH_GROUPS) == UNIFORM_SERVICE
     }
 
     /// Reports whether the entry has the compact layout, and one of its clusters is unready.
@@ -213,7 +263,7 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the service is uniform (ready clusters with equal weights and ports) and no cluster sheds its load.
     #[inline]
     pub(crate) fn is_uniform_without_load(self) -> bool {
-        self.0[1] == UNIFORM_SERVICE
+        self.0[1] & !WITH_GROUPS == UNIFORM_SERVICE
     }
 
     /// Reports whether a cluster in a compact entry is unready or sheds load.
@@ -312,7 +362,7 @@ impl<'a> ServiceEntry<'a> {
     }
 
     #[inline]
-    pub(crate) fn candidates(self) -> impl Iterator<Item = CandidateEntry> + use<'a> {
+    pub(crate) fn candidates(self) -> impl Iterator<Item = CandidateEntry> + Clone + use<'a> {
         (0..self.len()).map(move |n| self.candidate(n))
     }
 

@@ -253,6 +253,12 @@ impl Publisher {
         self.set_impairments(cluster, SHEDDING, shedding.to_bits());
     }
 
+    /// Sets the share of the answers that a gradual drain has moved away from a whole cluster, in 255ths. Unlike the rest of
+    /// the [shedding](Publisher::set_cluster_shedding), which must include it, this share can go to the next group.
+    pub fn set_cluster_drain_share(&mut self, cluster: ClusterId, share: u8) {
+        self.table.cluster_states[cluster.index()].drain_share.store(share, Ordering::Relaxed);
+    }
+
     /// Sets whether a cluster's API server is unresponsive. Its data may be outdated, so answers list it last among equally
     /// preferred clusters. This is a single write, whatever the number of services.
     pub fn set_unresponsive(&mut self, cluster: ClusterId, unresponsive: bool) {

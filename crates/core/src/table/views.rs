@@ -44,7 +44,7 @@ pub fn backends_in_view(
 }
 
 /// Reports whether a backend has an address for the clients inside clusters (`internal`) or outside.
-pub(super) fn is_in_view(backend: &ClusterBackend, cluster: &ClusterConfig, internal: bool) -> bool {
+fn is_in_view(backend: &ClusterBackend, cluster: &ClusterConfig, internal: bool) -> bool {
     let addresses = IngressAddresses::new(backend, cluster);
     let is_unresolved = backend.ingress.is_empty() && !backend.hostnames.is_empty();
     match internal {

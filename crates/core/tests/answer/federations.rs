@@ -129,6 +129,7 @@ fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
                 external_mode,
                 internal_mode,
                 hostnames: BalancerNameMode::Addresses,
+                order: None,
                 addresses,
             }
         },
@@ -138,7 +139,7 @@ fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
 fn overrides() -> impl Strategy<Value = AnnotationOverrides> {
     let weight = prop_oneof![4 => Just(None), 1 => Just(Some(0)), 1 => Just(Some(3)), 1 => Just(Some(100))];
     let ttl = prop_oneof![4 => Just(None), 1 => Just(Some(5)), 1 => Just(Some(60))];
-    (weight, ttl).prop_map(|(weight, ttl)| AnnotationOverrides { weight, ttl, load: None })
+    (weight, ttl).prop_map(|(weight, ttl)| AnnotationOverrides { weight, ttl, ..AnnotationOverrides::default() })
 }
 
 fn modes() -> impl Strategy<Value = AnswerMode> {

@@ -12,4 +12,5 @@ mod properties;
 mod service_records;
 mod session_affinity;
 mod static_data;
+mod traffic_order;
 mod unhealthy_addresses;

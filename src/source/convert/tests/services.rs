@@ -157,7 +157,7 @@ fn invalid_annotations_are_ignored_one_by_one() {
          signpost.dev/address: '203.0.113.5, 2001:db8::5,203.0.113.5', signpost.dev/export: 'true', other.dev/weight: x",
     );
     let load = Some(Load::new(0.835).unwrap());
-    assert_eq!(service.overrides, AnnotationOverrides { weight: Some(0), ttl: Some(86_400), load });
+    assert_eq!(service.overrides, AnnotationOverrides { weight: Some(0), ttl: Some(86_400), load, priority: None });
     assert_eq!(service.ingress, addresses(&["203.0.113.5", "2001:db8::5"]));
     assert_eq!(omitted, []);
     let (service, omitted) = annotated("signpost.dev/probe: 'http path=/healthz port=http interval=10s'");
@@ -167,6 +167,7 @@ fn invalid_annotations_are_ignored_one_by_one() {
 
     let without_annotations = annotated("").0;
     for (name, values) in [
+        ("priority", &["10", "-1", "", "standby"][..]),
         ("weight", &["101", "65536", "-1", "1.5", "", "heavy", "0x10", "1e3"][..]),
         ("ttl", &["4", "86401", "2d", "-5", "NaN"]),
         ("load", &["7", "-0.1", "1.01", "NaN", "inf", "80%", ""]),

@@ -1,6 +1,6 @@
 //! A, AAAA and HTTPS records of host names with [uniform gateways](ServiceEntry::has_uniform_gateways).
 
-use super::{FastAnswer, available_space, finish, write_negative};
+use super::{FastAnswer, available_space, finish, has_active_group, write_negative};
 use crate::answer::RcodeClass;
 use crate::answer::service::svcb::{PARAMETER_HEADER, RequestedBinding, alpn_parameters, hint_header};
 use crate::dns::wire::record::{RR_HEADER, rr_header};
@@ -38,6 +38,7 @@ impl FastAnswer<'_> {
         let FastAnswer { plain, zone, use_subnet, service } = self;
         let [ipv4, ipv6] = entry.gateway_address_counts();
         let records = match plain.qtype {
+            _ if !has_active_group(table, entry) => return None,
             rtype::A => (ipv4 > 0).then_some(Records::A),
             rtype::AAAA => (ipv6 > 0).then_some(Records::Aaaa),
             rtype::HTTPS => {

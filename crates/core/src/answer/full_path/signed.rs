@@ -59,7 +59,7 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
             SearchResult::NoData { pending } => {
                 Proof::Types(if pending { zone.nxdomain_ttl() } else { zone.nodata_ttl() })
             }
-            SearchResult::NxDomain | SearchResult::NotReady => Proof::NoName,
+            SearchResult::NxDomain | SearchResult::NotReady | SearchResult::Unlisted => Proof::NoName,
             SearchResult::Referral { node, labels, mandatory_glue } => {
                 Proof::Delegation { node, labels, mandatory_glue }
             }

@@ -70,7 +70,7 @@ impl<'a> HostTree<'a, '_, '_> {
 
     /// Returns the table entry of a host name (`name` lacks the zone's suffix), if the client's view contains it.
     fn entry(self, name: &[u8]) -> Option<ServiceEntry<'a>> {
-        let entry = self.table.service(self.table.hash_name(self.zone, name), self.zone, name)?;
+        let entry = self.table.service(self.table.hash_name(self.zone, name), self.zone, name)?.complete();
         entry.is_visible_from(self.client_context.proximities()).then_some(entry)
     }
 }

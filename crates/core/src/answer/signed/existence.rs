@@ -32,7 +32,7 @@ pub fn collect_types(
         index += 1;
         let mut is_found = || match (ZoneSearch { qtype: rtype, ..search }).run(scratch, tie_breaker) {
             SearchResult::Static { rrset, .. } => rrset.rtype() == rtype,
-            SearchResult::Service { .. } | SearchResult::Explanation { .. } => true,
+            SearchResult::Service { .. } | SearchResult::Explanation { .. } | SearchResult::Unlisted => true,
             _ => false,
         };
         // A wildcard or another of several equal clusters can have an alias, but this answer has none.

@@ -2,7 +2,9 @@
 
 use std::num::NonZero;
 
-use super::{ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, HEALTH_AT, PORTS_AT, UNREADY, u16_at, u32_at};
+use super::{
+    ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, GROUP_AT, HEALTH_AT, PORTS_AT, UNREADY, u16_at, u32_at,
+};
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::ClusterId;
@@ -49,6 +51,21 @@ pub(super) mod ingress_flag {
     pub const ALIASES: u8 = 1 << 4;
     /// Flag of a candidate that has no clusterIPs, so clients in its own cluster get its load balancer addresses too.
     pub const GATEWAY: u8 = 1 << 5;
+    /// Position of two bits for [`IngressHealth::port_up`](super::IngressHealth::port_up).
+    pub const PORT_UP_SHIFT: u8 = 6;
+}
+
+/// Group of a cluster that the `order` of the service does not list.
+pub(crate) const UNLISTED: u16 = u16::MAX;
+
+/// Flags for the choice among the candidates.
+pub(crate) mod routing_flag {
+    /// Flag of a candidate whose weight is its share of the group's answers, whatever its distance.
+    pub const SHARE: u8 = 1;
+    /// Flag of an unready candidate whose application and gateway have ready pods.
+    pub const HAS_ENDPOINTS: u8 = 1 << 1;
+    /// Flag of the first candidate if the zone file answers some queries for the name, so that the fast path must not.
+    pub const OVERRIDDEN: u8 = 1 << 2;
 }
 
 /// Readiness and load shedding of a service in one cluster. They change while the Service object stays the same.
@@ -78,6 +95,8 @@ pub(crate) struct IngressHealth {
     pub down: PerFamily,
     /// Numbers of suspect IPv4 and IPv6 addresses. They are stored last in their family.
     pub suspect: [u8; 2],
+    /// Address families without a working address in which one still accepts TCP connections.
+    pub port_up: PerFamily,
 }
 
 /// One flag per address family.
@@ -161,16 +180,34 @@ impl CandidateEntry {
     }
 
     /// Reports whether the candidate's load balancer needs special handling, for example because addresses fail their
-    /// probes or it has host names. If not, all bytes from [`HEALTH_AT`] on are 0 and need no decoding.
+    /// probes or it has host names. If not, the three bytes at [`HEALTH_AT`] are 0 and need no decoding.
     #[inline]
     pub fn has_ingress_details(self) -> bool {
-        self.fields[HEALTH_AT..] != [0; 3]
+        self.fields[HEALTH_AT..GROUP_AT] != [0; 3]
     }
 
     #[cold]
     pub fn health(self) -> IngressHealth {
         let [flags, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
-        IngressHealth { down: PerFamily::from_bits(flags), suspect: [ipv4, ipv6] }
+        let port_up = PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT);
+        IngressHealth { down: PerFamily::from_bits(flags), suspect: [ipv4, ipv6], port_up }
+    }
+
+    /// Returns the number of the candidate's group, or [`UNLISTED`]. Lower numbers get the traffic first.
+    #[inline]
+    pub fn group(self) -> u16 {
+        u16_at(&self.fields, GROUP_AT)
+    }
+
+    /// Returns the share of answers that a gradual drain of the service has moved away, in 255ths.
+    #[inline]
+    pub fn drain_share(self) -> u8 {
+        self.fields[GROUP_AT + 2]
+    }
+
+    #[inline]
+    pub fn has_routing_flag(self, flag: u8) -> bool {
+        self.fields[GROUP_AT + 3] & flag != 0
     }
 
     /// Returns the offset of the candidate's addresses within the service's encoded entry.

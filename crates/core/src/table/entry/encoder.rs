@@ -8,20 +8,25 @@ use super::candidate::ingress_flag;
 use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
-    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GatewaySpans, HEALTH_AT, IngressHealth, MAX_UNIFORM_CANDIDATES,
-    PORTS_AT, RuntimeState, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNIFORM_SERVICE,
-    UNREADY, WITH_GATEWAYS, WITH_SETTINGS, WITH_STATES, WITH_UNREADY, encode_limits, flag,
+    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GROUP_AT, HEALTH_AT, IngressHealth, PORTS_AT, SERVICE,
+    SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED, WITH_GROUPS, WITH_SETTINGS, encode_limits,
+    flag, routing_flag,
 };
 use crate::dns::names::Name;
 use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
-use crate::table::map::{NameKey, append_head, name_end};
+use crate::table::map::{NameKey, append_head};
 
 /// Input for encoding one candidate. A candidate is a set of addresses and ports that one cluster offers for a service.
 pub(in crate::table) struct CandidateParts<'a> {
     pub cluster: ClusterId,
     pub clients: ClientGroup,
     pub weight: u16,
+    /// Number of the cluster's group, or [`UNLISTED`].
+    pub group: u16,
+    /// Share of answers that a gradual drain of the service has moved away, in 255ths.
+    pub drain_share: u8,
+    pub routing_flags: u8,
     /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
     pub flags: u8,
     pub shedding: Shedding,
@@ -135,7 +140,7 @@ impl Encoder {
         fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, i4, i6, c4, c6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
-        let IngressHealth { down, suspect: [suspect4, suspect6] } = parts.health;
+        let IngressHealth { down, suspect: [suspect4, suspect6], port_up } = parts.health;
         let clients = match parts.clients {
             ClientGroup::All => 0,
             ClientGroup::External => ingress_flag::EXTERNAL_ONLY,
@@ -143,8 +148,10 @@ impl Encoder {
         };
         let aliases = if parts.aliases.is_empty() { 0 } else { ingress_flag::ALIASES };
         let gateway = if parts.is_behind_gateway { ingress_flag::GATEWAY } else { 0 };
-        fields[HEALTH_AT..].copy_from_slice(&[
-            down.to_bits() | clients | aliases | gateway,
+        let [low, high] = parts.group.to_le_bytes();
+        fields[GROUP_AT..].copy_from_slice(&[low, high, parts.drain_share, parts.routing_flags]);
+        fields[HEALTH_AT..GROUP_AT].copy_from_slice(&[
+            down.to_bits() | clients | aliases | gateway | port_up.to_bits() << ingress_flag::PORT_UP_SHIFT,
             suspect4.min(i4),
             suspect6.min(i6),
         ]);
@@ -224,110 +231,18 @@ impl Encoder {
     /// `is_overridden` is true if the zone file answers some queries for the name, so that the fast path must not.
     pub fn end(&mut self, shares_addresses: bool, is_overridden: bool) -> &[u8] {
         debug_assert_eq!(self.next, self.candidates);
-        if shares_addresses {
-            self.octets[1] |= SERVICE_WITH_SHARED_ADDRESSES;
-        } else if !is_overridden && self.fits_compact_layout() {
-            return self.write_compact();
-        }
-        &self.octets
-    }
-
-    /// Reports whether the service is [uniform](ServiceEntry::is_uniform) apart from readiness, or has
-    /// [uniform gateways](ServiceEntry::has_uniform_gateways).
-    fn fits_compact_layout(&self) -> bool {
-        if self.octets[1] != SERVICE || !(1..=MAX_UNIFORM_CANDIDATES).contains(&self.candidates) {
-            return false;
-        }
         let entry = ServiceEntry(&self.octets);
-        let common = |c: CandidateEntry| (c.weight(), c.ports_at(), c.counts().map(|count| count > 0));
-        let first = common(entry.candidate(0));
-        entry.candidates().all(|c| {
-            let has_simple_addresses = match (&c.fields[HEALTH_AT..], c.counts()) {
-                ([0, 0, 0], [1, 1, 0, 0]) => true,
-                ([ingress_flag::GATEWAY, 0, 0], [ipv4, 0, ipv6, 0]) => {
-                    ipv4 + ipv6 > 0 && self.octets.len() <= usize::from(u16::MAX)
-                }
-                _ => false,
-            };
-            has_simple_addresses && c.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED && common(c) == first
-        })
-    }
-
-    /// Re-encodes the service in the shorter layout for clusters that all have the same weight and ports.
-    fn write_compact(&mut self) -> &[u8] {
-        let Encoder { octets, compact, .. } = self;
-        let entry = ServiceEntry(octets);
-        let (start, count) = (name_end(octets), entry.len());
-        let first = entry.candidate(0);
-        // The entry has one port list, directly followed by the addresses.
-        let (ports, addresses) = (first.ports_at() as usize, first.addresses_at() as usize);
-        compact.clear();
-        compact.extend_from_slice(&octets[..start]);
-        compact[1] = UNIFORM_SERVICE;
-        compact.extend_from_slice(&first.weight().to_le_bytes());
-        entry.candidates().for_each(|c| compact.extend_from_slice(&c.cluster().0.to_le_bytes()));
-        let end = if first.is_behind_gateway() {
-            compact[1] |= WITH_GATEWAYS;
-            let spans = entry.candidates().map(|c| [GatewaySpans::new(c).0.to_le_bytes(); 2]);
-            spans.for_each(|spans| compact.extend_from_slice(spans.as_flattened()));
-            octets.len()
-        } else {
-            compact.extend_from_slice(&octets[addresses..addresses + 8 * count]);
-            addresses
-        };
-        append_compact_states(compact, entry.candidates().map(CandidateEntry::state));
-        compact.extend_from_slice(&octets[ports..end]);
-        compact
-    }
-}
-
-impl ServiceEntry<'_> {
-    /// Copies this entry to `octets`, letting `change` update the readiness and load shedding of each cluster.
-    pub(in crate::table) fn write_with_states(
-        self,
-        octets: &mut Vec<u8>,
-        change: impl Fn(ClusterId, &mut RuntimeState),
-    ) {
-        let changed_state = |candidate: CandidateEntry| {
-            let mut state = candidate.state();
-            // An import is no backend of the cluster.
-            if !candidate.has(flag::IMPORT) {
-                change(candidate.cluster(), &mut state);
-            }
-            state
-        };
-        octets.clear();
-        if self.is_compact() {
-            octets.extend_from_slice(&self.0[..self.compact_states_at()]);
-            octets[1] &= !(WITH_STATES | WITH_UNREADY);
-            append_compact_states(octets, self.candidates().map(changed_state));
-            octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
-            return;
+        let first_group = entry.candidates().next().map(CandidateEntry::group).filter(|group| *group != UNLISTED);
+        let has_groups =
+            entry.candidates().any(|c| Some(c.group()) != first_group || c.has_routing_flag(routing_flag::SHARE));
+        let routing_flags_at = entry.candidates_at() + GROUP_AT + 3;
+        if is_overridden && self.candidates > 0 {
+            self.octets[routing_flags_at] |= routing_flag::OVERRIDDEN;
         }
-        octets.extend_from_slice(self.0);
-        let fields = octets[self.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
-        for (candidate, fields) in self.candidates().zip(fields) {
-            let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate);
-            let mut flags = candidate.flags() & !(flag::READY | flag::OVERLOADED);
-            flags |= if ready { flag::READY } else { 0 };
-            flags |= if overloaded { flag::OVERLOADED } else { 0 };
-            fields[4..6].copy_from_slice(&[flags, fraction]);
-        }
+        self.octets[1] |= if has_groups { WITH_GROUPS } else { 0 };
+        self.octets[1] |= if shares_addresses { SERVICE_WITH_SHARED_ADDRESSES } else { 0 };
+        if ServiceEntry(&self.octets).write_compact(&mut self.compact) { &self.compact } else { &self.octets }
     }
-}
-
-/// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load.
-fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = RuntimeState>) {
-    let (at, mut any) = (octets.len(), 0);
-    for state in states.map(RuntimeState::to_bits) {
-        octets.extend_from_slice(&state.to_le_bytes());
-        any |= state;
-    }
-    if any == 0 {
-        octets.truncate(at);
-        return;
-    }
-    octets[1] |= WITH_STATES | if any & UNREADY == 0 { 0 } else { WITH_UNREADY };
 }
 
 fn append_address(octets: &mut Vec<u8>, address: &IpAddr) {

@@ -178,19 +178,15 @@ fn published_ports<'a>(
     backend.ports.iter().filter(|port| !(has(&backend.unready_ports, port) && is_ready(port))).collect()
 }
 
-/// Prefers ready backends, and then backends that are not drained. Each preference is skipped if no
-/// preferred backend has the requested records.
+/// Returns the backends that are no worse than the best one with the requested records. Ready ones are better, and then
+/// those that are not drained.
 fn preferred<'a, 'b>(
     backends: &[&'a VisibleBackend<'b>],
     wanted: impl Fn(&VisibleBackend<'_>) -> bool,
 ) -> Vec<&'a VisibleBackend<'b>> {
-    let mut list = backends.to_vec();
-    for is in [|s: &VisibleBackend<'_>| s.ready, |s: &VisibleBackend<'_>| s.weight > 0] {
-        if list.iter().any(|s| is(s) && wanted(s)) {
-            list.retain(|s| is(s));
-        }
-    }
-    list
+    let rank = |s: &VisibleBackend<'_>| (!s.ready, s.weight == 0);
+    let best = backends.iter().filter(|s| wanted(s)).map(|s| rank(s)).min();
+    backends.iter().copied().filter(|s| best.is_none_or(|best| rank(s) <= best)).collect()
 }
 
 /// Adds the names of one service.

@@ -1,0 +1,278 @@
+//! The key `order` and the ladder of failures, compared with a model of docs/reference/answers.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::rdata::svcb::SvcParamValue;
+use hickory_proto::rr::{RData, RecordType};
+use proptest::prelude::*;
+use signpost_core::load::Shedding;
+use signpost_core::model::{
+    Alpn, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName, HostOrigin,
+    ServiceBinding, View,
+};
+use signpost_core::settings::{AnswerMode, FamilyRule, OrderEntry, Schema};
+use signpost_core::table::RuntimeOverrides;
+use signpost_core::test_support::test_query::TestQuery;
+use signpost_core::test_support::*;
+
+const NAME: &str = "cart.shop.example.com";
+
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+enum Fault {
+    #[default]
+    None,
+    Unready,
+    Suspect,
+    Down,
+    /// The HTTP probe is down, and the TCP probe is up.
+    HttpDown,
+    MassUnready,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Cluster {
+    entry: Option<OrderEntry>,
+    priority: u8,
+    drained: bool,
+    drain_share: u8,
+    fault: Fault,
+    ipv6: bool,
+    has_second_address: bool,
+}
+
+fn listed(group: u16, share: Option<u16>) -> Cluster {
+    Cluster { entry: Some(OrderEntry { group, share }), ..Cluster::default() }
+}
+
+fn service_key(is_host: bool) -> FederatedKey {
+    if is_host { FederatedKey::Host(HostName::parse(NAME).unwrap()) } else { key("shop", "cart") }
+}
+
+/// Publishes one name. The last octet of each address is the number of its cluster.
+fn start(clusters: &[Cluster], is_host: bool, sticky: bool) -> TestServer {
+    let mut config = config((0..clusters.len()).map(|n| cluster(&format!("c{n}"), &format!("r{}", n % 2))).collect());
+    let entries = config.clusters.iter().zip(clusters).filter_map(|(own, c)| Some((own.name.clone(), c.entry?)));
+    let zone = &mut config.zones[0];
+    (zone.order, zone.families, zone.external_mode) = (Some(entries.collect()), FamilyRule::Any, AnswerMode::Ordered);
+    zone.schema = if is_host { Schema::Hosts } else { Schema::Federation };
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let backend = |(n, c): (u16, &Cluster)| {
+        let mut backend = load_balancer(n, &format!("10.0.0.{n}"), &[&format!("104.0.0.{n}")]);
+        backend.ingress.extend(c.has_second_address.then(|| IpAddr::from([104, 0, 1, n as u8])));
+        backend.ingress.extend(c.ipv6.then(|| IpAddr::from([0x2600, 0, 0, 0, 0, 0, 0, n])));
+        (backend.ready, backend.sticky, backend.drain_share) = (c.fault != Fault::Unready, sticky, c.drain_share);
+        (backend.overrides.priority, backend.overrides.weight) = (Some(c.priority), c.drained.then_some(0));
+        backend.bindings = vec![ServiceBinding::https(HTTPS_PORT, Alpn::HTTP1)];
+        if is_host {
+            backend.cluster_address = signpost_core::model::ClusterAddress::Virtual(Vec::new());
+            backend.origin = Some(Box::new(HostOrigin { is_behind_gateway: true, ..HostOrigin::default() }));
+        }
+        backend
+    };
+    let fault = |backend: &ClusterBackend| clusters[backend.cluster.index()].fault;
+    let health = |backend: &ClusterBackend, _| match fault(backend) {
+        Fault::Suspect => Health::Suspect,
+        Fault::Down | Fault::HttpDown => Health::Down,
+        Fault::None | Fault::Unready | Fault::MassUnready => Health::Up,
+    };
+    let is_port_up = |backend: &ClusterBackend, _| fault(backend) == Fault::HttpDown;
+    let overrides = RuntimeOverrides { health: &health, is_port_up: &is_port_up, ..RuntimeOverrides::NONE };
+    let service = FederatedService::new(service_key(is_host), (0..).zip(clusters).map(backend).collect());
+    server.publisher.publish_with(&service.key, Some(&service), &overrides);
+    for (n, c) in (0..).zip(clusters) {
+        server.publisher.set_mass_unready(ClusterId(n), c.fault == Fault::MassUnready);
+    }
+    server
+}
+
+/// Returns the numbers of the clusters in an answer, in its order.
+fn clusters_in(message: &Message) -> Vec<usize> {
+    let of_data = |data: &RData| match data {
+        RData::A(a) => vec![a.0.octets()[3]],
+        RData::AAAA(a) => vec![a.0.octets()[15]],
+        RData::SRV(srv) => vec![srv.target.to_string().as_bytes()[1] - b'0'],
+        RData::HTTPS(https) => {
+            let hints = https.0.svc_params.iter().flat_map(|(_, value)| match value {
+                SvcParamValue::Ipv4Hint(hints) => hints.0.iter().map(|a| a.0.octets()[3]).collect(),
+                _ => Vec::new(),
+            });
+            hints.collect()
+        }
+        other => panic!("unexpected record {other}"),
+    };
+    message.answers.iter().flat_map(|record| of_data(&record.data)).map(usize::from).collect()
+}
+
+/// Model: returns the best clusters of the active group, and those of its others that may follow them. `own` is the cluster
+/// whose clusterIP the client gets.
+fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet<usize>) {
+    let place = |n: usize| {
+        let Cluster { entry, priority, drained, fault, .. } = clusters[n];
+        let drained = drained || entry?.share == Some(0);
+        let step = match fault {
+            Fault::Unready => 5,
+            Fault::MassUnready => 2,
+            Fault::HttpDown if own != Some(n) => 3,
+            Fault::Suspect if own != Some(n) => 4,
+            Fault::Down if own != Some(n) => 5,
+            _ => 1 + u8::from(drained),
+        };
+        Some((step, drained, (entry?.group, priority)))
+    };
+    let best = (0..clusters.len()).filter_map(place).min();
+    let follows = |n: &usize| {
+        let is_doubted = matches!(clusters[*n].fault, Fault::Suspect | Fault::MassUnready);
+        place(*n)
+            .zip(best)
+            .is_some_and(|(own, best)| is_doubted && !own.1 && own.2 == best.2 && best.0 <= 2 && own > best)
+    };
+    (
+        (0..clusters.len()).filter(|n| best.is_some() && place(*n) == best).collect(),
+        (0..clusters.len()).filter(follows).collect(),
+    )
+}
+
+fn random_clusters() -> impl Strategy<Value = Vec<Cluster>> {
+    use Fault::{Down, HttpDown, MassUnready, Suspect, Unready};
+    let fault = prop_oneof![3 => Just(Fault::None), 1 => Just(Unready), 2 => prop::sample::select(vec![Suspect, Down, HttpDown, MassUnready])];
+    let rarely = || prop::bool::weighted(0.15);
+    let cluster = (prop::option::weighted(0.85, 0_u16..3), 0_u16..4, rarely(), rarely(), fault, rarely());
+    (prop::collection::vec(cluster, 1..6), any::<[bool; 3]>()).prop_map(|(clusters, has_shares)| {
+        let cluster = |(group, share, is_standby, drained, fault, ipv6): (Option<u16>, u16, bool, _, _, _)| Cluster {
+            entry: group.map(|group| OrderEntry { group, share: has_shares[usize::from(group)].then_some(share) }),
+            priority: is_standby.into(),
+            drained,
+            drain_share: 0,
+            fault,
+            ipv6,
+            has_second_address: false,
+        };
+        clusters.into_iter().map(cluster).collect()
+    })
+}
+
+/// Compares all record types in all views with the model. The test server also compares the fast path with the full path.
+fn check_answers(server: &mut TestServer, clusters: &[Cluster], is_host: bool) -> Result<(), TestCaseError> {
+    for inside in (0..clusters.len()).map(Some).chain([None]) {
+        let view = inside.map_or(View::External, |n| View::Internal(ClusterId(n as u16)));
+        let (best, following) = model(clusters, inside.filter(|_| !is_host));
+        for rtype in [RecordType::A, RecordType::AAAA, RecordType::HTTPS, RecordType::SRV] {
+            if is_host && rtype == RecordType::SRV {
+                continue;
+            }
+            let name = if rtype == RecordType::SRV { format!("_client._tcp.{NAME}") } else { NAME.to_owned() };
+            let message = server.query(view, &name, rtype);
+            let (found, context) = (clusters_in(&message), format!("{view:?} {rtype}: {message}"));
+            let rcode = if best.is_empty() { ResponseCode::ServFail } else { ResponseCode::NoError };
+            prop_assert_eq!(message.metadata.response_code, rcode, "{}", context);
+            let Some(first) = best.first() else { continue };
+            let group = |n: &usize| (clusters[*n].entry.map(|entry| entry.group), clusters[*n].priority);
+            prop_assert!(found.iter().all(|n| group(n) == group(first)), "{context}");
+            if rtype == RecordType::AAAA {
+                // Only some clusters have IPv6, and the family gets the best of those.
+                continue;
+            }
+            let is_drawn =
+                clusters[*first].entry.is_some_and(|entry| entry.share.is_some()) && rtype != RecordType::SRV;
+            if is_drawn {
+                prop_assert!(found.len() == 1 && best.contains(&found[0]), "{context}");
+            } else {
+                let (head, tail) = found.split_at(best.len().min(found.len()));
+                let sets = [head, tail].map(|part| BTreeSet::from_iter(part.iter().copied()));
+                prop_assert_eq!(sets, [best.clone(), following.clone()], "{}", context);
+            }
+        }
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1_000, max_shrink_time: 10_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn answers_have_only_the_active_group(mut clusters in random_clusters(), is_host: bool) {
+        let mut server = start(&clusters, is_host, false);
+        check_answers(&mut server, &clusters, is_host)?;
+        // Readiness changes an entry without a compilation.
+        if let Fault::None | Fault::Unready = clusters[0].fault {
+            let ready = clusters[0].fault == Fault::Unready;
+            clusters[0].fault = if ready { Fault::None } else { Fault::Unready };
+            server.publisher.set_ready(&service_key(is_host), ClusterId(0), ready);
+            check_answers(&mut server, &clusters, is_host)?;
+        }
+    }
+}
+
+proptest! {
+    /// The test server fails if the paths differ.
+    #[test]
+    fn load_and_further_addresses_of_other_groups_keep_both_paths_equal(
+        mut clusters in random_clusters(),
+        changes in any::<[(bool, bool); 5]>(),
+        is_host: bool,
+    ) {
+        for (cluster, (_, has_second_address)) in clusters.iter_mut().zip(changes) {
+            (cluster.fault, cluster.has_second_address) = (Fault::None, has_second_address);
+        }
+        let mut server = start(&clusters, is_host, false);
+        for fraction in [0, 100] {
+            let shedding = |id: ClusterId| Shedding { fraction: fraction * u8::from(changes[id.index()].0), overloaded: false };
+            server.publisher.set_service_shedding(&service_key(is_host), shedding);
+            for view in [View::External, View::Internal(ClusterId(0))] {
+                for rtype in [RecordType::A, RecordType::AAAA, RecordType::HTTPS, RecordType::A] {
+                    server.query(view, NAME, rtype);
+                }
+            }
+        }
+    }
+}
+
+/// Asserts each cluster's percentage of the first addresses.
+fn assert_shares(server: &mut TestServer, view: View, expected: &[u32]) {
+    let mut counts = vec![0_u32; expected.len()];
+    (0..10_000).for_each(|_| counts[clusters_in(&server.query(view, NAME, RecordType::A))[0]] += 1);
+    assert!(
+        counts.iter().zip(expected).all(|(count, share)| count.abs_diff(100 * share) <= 200),
+        "{view:?} {counts:?}"
+    );
+}
+
+#[test]
+fn shares_arrive_at_any_distance_and_a_failed_one_goes_to_the_others() {
+    let mut clusters = vec![listed(0, Some(45)), listed(0, Some(45)), listed(0, Some(10)), listed(1, None)];
+    let (mut server, in_standby) = (start(&clusters, false, false), View::Internal(ClusterId(3)));
+    assert_shares(&mut server, View::External, &[45, 45, 10, 0]);
+    assert_shares(&mut server, in_standby, &[45, 45, 10, 0]);
+    assert_shares(&mut server, View::Internal(ClusterId(2)), &[0, 0, 100, 0]);
+    clusters[0].fault = Fault::Down;
+    assert_shares(&mut start(&clusters, false, false), in_standby, &[0, 82, 18, 0]);
+}
+
+#[test]
+fn a_gradual_drain_moves_clients_to_the_next_group_only_if_its_own_has_no_other_cluster() {
+    let draining = Cluster { drain_share: 51, ..listed(0, None) };
+    assert_shares(&mut start(&[draining, listed(1, None)], false, false), View::External, &[80, 20]);
+    let unready = Cluster { fault: Fault::Unready, ..listed(1, None) };
+    assert_shares(&mut start(&[draining, unready], false, false), View::External, &[100, 0]);
+    let with_other = [draining, listed(0, None), listed(1, None)];
+    assert_shares(&mut start(&with_other, false, false), View::Internal(ClusterId(0)), &[100, 0, 0]);
+}
+
+#[test]
+fn with_session_affinity_a_higher_share_only_attracts_clients() {
+    let first_clusters = |canary| {
+        let mut server = start(&[listed(0, Some(45)), listed(0, Some(45)), listed(0, Some(canary))], false, true);
+        let of_network = |n: u8| {
+            let query = TestQuery::new(NAME, 1).edns(1232).option(8, &[0, 1, 24, 0, 198, 51, n]);
+            let message = query.send(&mut server, View::External);
+            let subnet = message.edns.as_ref().and_then(|edns| edns.option(8.into())).expect("a client subnet");
+            assert_eq!(Vec::<u8>::try_from(subnet).unwrap()[3], 24, "the scope is the client's network");
+            (n, clusters_in(&message)[0])
+        };
+        (0..=255).map(of_network).collect::<BTreeMap<_, _>>()
+    };
+    let (before, after) = (first_clusters(10), first_clusters(40));
+    assert!(before != after && after.iter().all(|(network, now)| *now == before[network] || *now == 2));
+}
