@@ -51,8 +51,21 @@ zones:
     externalMode: nearest
     # Groups of clusters, of which answers have only one: the first of those that work best. A group is a name, a list
     # of names (the nearest first), or a mapping from names to shares of 0 to 1000, as in [berlin, {oregon: 90, tokyo: 10}].
-    # A cluster that is not listed is never returned. At most 1024 groups. Default: all clusters are one group.
+    # A cluster that is not listed is never returned. At most 1024 groups. Default: all clusters without `addresses`
+    # are one group.
     order: null
+    # Other orders for some clients: up to 32 entries, of which the first with any match applies. Other clients get `order`.
+    # Default: none. The keys of an entry are:
+    #   order: required. The order for these clients.
+    #   continents: codes from location.databases, as in [EU].
+    #   countries: codes from location.databases, as in [CH, GB].
+    #   regions: regions of clusters, whose pods match, or of clients in `location`.
+    #   cidrs: addresses of clients outside of the clusters, or of their resolvers.
+    # A configuration can have 32 different combinations of these lists.
+    clients: null
+    # Time for which a cluster must work after a failure before it gets the traffic of a name back. Seconds, 0 to 86400, or a
+    # duration such as 10m. Default: 0.
+    returnAfter: 0
     # Selection for clients inside a cluster. The nearest cluster is their own, then one in the same
     # availability zone, then one in the same region. Same values as for externalMode. Default: ordered.
     internalMode: ordered
@@ -121,6 +134,8 @@ zones:
         externalMode: nearest
         internalMode: ordered
         order: null
+        clients: null
+        returnAfter: 0
         spare: 0
         hostnames: addresses
         # Addresses of one load balancer in front of all clusters. They replace the external addresses of each
@@ -154,11 +169,14 @@ clusters:
   - # Required. Name of the cluster: one DNS label. It appears in names of the form
     # <cluster>.<service>.<namespace>.<zone>.
     name: cluster-1
-    # Source of the cluster's objects. Exactly one of manifests, kubeconfig and inCluster is required.
+    # Source of the cluster's objects. Exactly one of manifests, addresses, kubeconfig and inCluster is required.
     #
     # manifests: directory with YAML files as `kubectl get -o yaml` prints them. Changes are detected. Up to
     # 10000 files of up to 64 MiB each are read.
     manifests: demo/cluster-1
+    # IP addresses or host names outside of Kubernetes, such as a virtual machine, a CDN or a maintenance page: up to 16. The
+    # cluster serves the names whose `order` lists it.
+    addresses: null
     # API server of the cluster: the path of a kubeconfig, or a file and a context as for cluster-2.
     kubeconfig: null
     # true: API server of the cluster in which this process runs, with the service account of its pod.

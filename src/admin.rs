@@ -30,6 +30,7 @@ use crate::report::changes::{ChangeLog, ChangesAfter};
 use crate::report::directives::{ClusterDirectives, DirectivesRequest};
 use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
+use crate::report::ladder::DrainImpact;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
@@ -129,6 +130,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/dump", get(show_dump))
         .route("/status", get(show_status))
         .route("/directives", get(show_directives))
+        .route("/drain-impact", get(show_drain_impact))
         .route("/services", get(show_services))
         .route("/changes", get(show_changes))
         .route_layer(from_fn(run_on_main))
@@ -194,6 +196,10 @@ async fn show_directives(State(state): State<AdminState>, request: Parameters<Di
     let Query(request) = request?;
     let directives = state.reports.inspector.inspect(move |state| ClusterDirectives::new(state, &request));
     Ok(report(&state, &directives.await.unwrap_or_default()))
+}
+
+async fn show_drain_impact(State(state): State<AdminState>, request: Parameters<DirectivesRequest>) -> Reply {
+    Ok(report(&state, &DrainImpact::find(request?.0, &state.reports.inspector).await))
 }
 
 async fn show_services(State(state): State<AdminState>, filter: Parameters<ServiceFilter>) -> Reply {

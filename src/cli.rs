@@ -30,7 +30,6 @@ use crate::daemon;
 use crate::diagnose::{self, check};
 use crate::directives::{DirectiveCommand, DirectiveOptions};
 use crate::report::dump::DumpRequest;
-use crate::report::explain::ExplainRequest;
 use crate::setup::ContextSelection;
 
 /// Exit code for a failed command or a check that found problems.
@@ -125,22 +124,7 @@ enum Command {
     /// configuration and the manifests.
     ///
     /// Bands are groups of equally near clusters. Band 1 is the nearest.
-    Explain {
-        /// Domain name to query. The zone can be omitted, as in cart.shop.
-        name: String,
-        #[command(flatten)]
-        server: ServerArgs,
-        /// Record type to query.
-        #[arg(long = "type", short = 't', value_name = "TYPE", default_value = "A")]
-        rtype: String,
-        #[command(flatten)]
-        client: ClientArgs,
-        /// Read the configuration and the manifests instead of querying the running server.
-        #[arg(long)]
-        offline: bool,
-        #[command(flatten)]
-        output: Output,
-    },
+    Explain(explain::ExplainArgs),
     /// Check the environment of this instance, and suggest a fix for each problem.
     ///
     /// Checks the configuration and zone files; the directory of `state`; API server, clock, identity and
@@ -198,11 +182,17 @@ enum Command {
         /// Move the traffic away gradually during this time, such as 30m.
         #[arg(long, value_name = "DURATION")]
         over: Option<String>,
+        /// Do not ask before a drain that leaves a name without a working cluster.
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Delete the directive that `drain` or `force-up` wrote.
     Undrain {
         #[command(flatten)]
         target: DirectiveArgs,
+        /// Bring the traffic of an active drain back gradually during this time, such as 30m.
+        #[arg(long, value_name = "DURATION", conflicts_with = "no_wait")]
+        over: Option<String>,
     },
     /// Treat endpoints as up, regardless of probes and votes.
     ForceUp {
@@ -366,11 +356,13 @@ fn run(command: Command) -> Result<ExitCode, String> {
                 OutputFormat::Json => to_json(&dump::to_json(&zone_file)),
             }
         }
-        Command::Explain { name, server, rtype, client: ClientArgs { client, cluster, subnet }, offline, output } => {
-            output.text(&explain::run(&server, ExplainRequest { name, rtype, client, cluster, subnet }, offline)?)
+        Command::Explain(arguments) => explain::run(arguments),
+        Command::Drain { target, options, over, yes } => {
+            run_directive(target, DirectiveCommand::Drain { options, over, is_confirmed: yes })
         }
-        Command::Drain { target, options, over } => run_directive(target, DirectiveCommand::Drain { options, over }),
-        Command::Undrain { target } => run_directive(target, DirectiveCommand::Delete),
+        Command::Undrain { target, over } => {
+            run_directive(target, over.map_or(DirectiveCommand::Delete, |over| DirectiveCommand::Undrain { over }))
+        }
         Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
         Command::Keys(arguments) => keys::run(&arguments),
         Command::Kubeconfig(arguments) => init::write_kubeconfig(&arguments),

@@ -20,9 +20,10 @@ use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
 use crate::diagnose::known_uids::KnownUids;
+use crate::report::directives::ClusterDirectives;
 use crate::source::directive::{self, DirectiveData};
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct DirectiveOptions {
     /// Start: a time such as 2026-01-31T18:00:00Z, or a duration from now such as 30m or 1h30m. Default: now.
     #[arg(long, value_name = "TIME")]
@@ -38,7 +39,16 @@ pub struct DirectiveOptions {
 /// Change that the operator requests: writing or deleting a directive (manual override, such as a drain).
 #[derive(Debug)]
 pub enum DirectiveCommand {
-    Drain { options: DirectiveOptions, over: Option<String> },
+    /// `is_confirmed` is true if the operator accepts names without a working cluster.
+    Drain {
+        options: DirectiveOptions,
+        over: Option<String>,
+        is_confirmed: bool,
+    },
+    /// Replacement of a drain by a gradual return of the traffic.
+    Undrain {
+        over: String,
+    },
     ForceUp(DirectiveOptions),
     Delete,
 }
@@ -60,13 +70,14 @@ pub fn apply(
     let name = object_name(service.as_ref());
     let data = data(command, service.as_ref(), Timestamp::now())?;
     let confirmation = Confirmation { config, cluster: &cluster, service: service.as_ref() };
-    let state =
-        execute(access, wait, &confirmation, &name, data.as_ref()).map_err(|error| format!("{target}: {error}"))?;
+    let state = execute(command, access, wait, &confirmation, &name, data.as_ref())
+        .map_err(|error| format!("{target}: {error}"))?;
     Ok((data, state))
 }
 
 /// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
 fn execute(
+    command: &DirectiveCommand,
     access: &ClusterAccess,
     wait: Option<Duration>,
     confirmation: &Confirmation<'_>,
@@ -74,6 +85,11 @@ fn execute(
     data: Option<&DirectiveData>,
 ) -> Result<String, String> {
     let Confirmation { config, cluster, service } = *confirmation;
+    if cluster.source.has_addresses() {
+        return Err(
+            "a cluster with `addresses` has no place for directives: to drain it, set its `weight` to 0".to_owned()
+        );
+    }
     // Validate the directive with the parser of the instances that will read it.
     let directive = data.map(directive::read).transpose().map_err(|problem| problem.to_string())?;
     let (known, uids) = if wait.is_none() {
@@ -92,10 +108,16 @@ fn execute(
     let store = DirectiveStore::open(config, cluster, access, &KnownUids::collect(config, names, uids))?;
     match data {
         Some(data) => {
+            if let DirectiveCommand::Undrain { .. } = command {
+                check_drained(known.as_ref(), name)?;
+            }
             match service.zip(known.and_then(|known| known.service)) {
                 Some((FederatedKey::Service(key), found)) => check_service(config, cluster, &store, key, &found)?,
                 Some((FederatedKey::Host(host), found)) => check_host(config, cluster, host, &found)?,
                 None => {}
+            }
+            if let (DirectiveCommand::Drain { is_confirmed, .. }, Some(_)) = (command, wait) {
+                confirmation.check_impact(*is_confirmed)?;
             }
             store.write(name, data)?;
         }
@@ -107,6 +129,19 @@ fn execute(
     }
     let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
     confirmation.wait(name, data, timeout)
+}
+
+/// Checks that the directive `name` is a drain that has moved all traffic away. A gradual undrain starts without traffic, so
+/// it would otherwise take clients away.
+fn check_drained(known: Option<&ClusterDirectives>, name: &str) -> Result<(), String> {
+    let current = known.into_iter().flat_map(|known| &known.directives).find(|directive| directive.name == name);
+    match current.map(|directive| &directive.status) {
+        Some(status) if status.action == "drain" && status.phase == "active" => Ok(()),
+        Some(status) => {
+            Err(format!("--over needs an active drain, but the {} is {}: omit --over", status.action, status.phase))
+        }
+        None => Err("--over needs an active drain, but there is no directive".to_owned()),
+    }
 }
 
 /// Returns an error if an operator's override would do nothing, such as a drain of a cluster that exports no Services.
@@ -181,7 +216,8 @@ fn data(
     now: Timestamp,
 ) -> Result<Option<DirectiveData>, String> {
     let (action, options, over) = match command {
-        DirectiveCommand::Drain { options, over } => ("drain", options, over.clone()),
+        DirectiveCommand::Drain { options, over, .. } => ("drain", options, over.clone()),
+        DirectiveCommand::Undrain { over } => ("undrain", &DirectiveOptions::default(), Some(over.clone())),
         DirectiveCommand::ForceUp(options) => ("force-up", options, None),
         DirectiveCommand::Delete => return Ok(None),
     };
@@ -255,6 +291,7 @@ mod tests {
         let drain = |from, until, over: Option<&str>| DirectiveCommand::Drain {
             options: options(from, until),
             over: over.map(str::to_owned),
+            is_confirmed: false,
         };
         assert_eq!(
             text(&drain(None, Some("2h"), Some("10m"))).unwrap(),

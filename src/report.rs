@@ -8,6 +8,7 @@ mod client;
 pub mod directives;
 pub mod dump;
 pub mod explain;
+pub mod ladder;
 mod message;
 pub mod notes;
 pub mod rate_limit;

@@ -127,6 +127,8 @@ fn start_server(with_location: bool) -> TestServer {
                 internal_mode: zone.internal_mode,
                 hostnames: zone.hostnames,
                 order,
+                clients: None,
+                return_after: zone.return_after,
                 addresses: Vec::new(),
             };
             zone.services.insert(key("ns", &format!("{prefix}{n}")), service);

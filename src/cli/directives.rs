@@ -39,7 +39,8 @@ pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, S
     let config = crate::config::load(&target.config.path()?).map_err(|errors| errors.to_string())?;
     let wait = (!target.no_wait).then_some(target.timeout);
     let (data, state) = directives::apply(&config, &target.target, &command, &target.access, wait)?;
-    let undo = data.is_some().then(|| undo_command(&target, &config));
+    let verb = if matches!(command, DirectiveCommand::Undrain { .. }) { "drain" } else { "undrain" };
+    let undo = data.is_some().then(|| undo_command(verb, &target, &config));
     if let OutputFormat::Json = target.output.format {
         return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
     }
@@ -55,9 +56,9 @@ pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, S
     Ok(text + &format!(" ({state}); to undo: {undo}\n"))
 }
 
-/// Returns the command that deletes the directive again. It repeats all options that it needs, so that it can be pasted.
-fn undo_command(target: &DirectiveArgs, config: &Config) -> String {
+/// Returns the command `verb`, which reverts the directive. It repeats all options that it needs, so that it can be pasted.
+fn undo_command(verb: &str, target: &DirectiveArgs, config: &Config) -> String {
     let no_wait = if target.no_wait { " --no-wait" } else { "" };
     let (config, access) = (config_option(&config.path), target.access.options());
-    format!("signpost undrain {}{config}{access}{no_wait}", shell_word(&target.target))
+    format!("signpost {verb} {}{config}{access}{no_wait}", shell_word(&target.target))
 }

@@ -3,15 +3,41 @@
 use std::path::Path;
 
 use super::server::ServerArgs;
+use super::{ClientArgs, Output};
 use crate::daemon::{Offline, location_lookup};
 use crate::report::explain::{ExplainRequest, Explanation, TableAnswer, random_seed};
 
-/// Explains the answer to `query` by asking the server, or from the files if `offline`.
-pub fn run(server: &ServerArgs, query: ExplainRequest, offline: bool) -> Result<Explanation, String> {
-    if offline {
-        return explain_files(&server.config.path()?, query);
-    }
-    server.server()?.or_suggest("--offline").json("/explain", query)
+#[derive(Debug, clap::Args)]
+pub struct ExplainArgs {
+    /// Domain name to query. The zone can be omitted, as in cart.shop.
+    name: String,
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Record type to query.
+    #[arg(long = "type", short = 't', value_name = "TYPE", default_value = "A")]
+    rtype: String,
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Read the configuration and the manifests instead of querying the running server.
+    #[arg(long)]
+    offline: bool,
+    /// Show the answer after a failure of these clusters.
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
+    without: Vec<String>,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Explains an answer by asking the server, or from the files. Returns the output for the user.
+pub fn run(arguments: ExplainArgs) -> Result<String, String> {
+    let ExplainArgs { name, server, rtype, client, offline, without, output } = arguments;
+    let ClientArgs { client, cluster, subnet } = client;
+    let without = (!without.is_empty()).then(|| without.join(","));
+    let query = ExplainRequest { name, rtype, client, cluster, subnet, without };
+    output.text(&match offline {
+        true => explain_files(&server.config.path()?, query)?,
+        false => server.server()?.or_suggest("--offline").json("/explain", query)?,
+    })
 }
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {

@@ -16,8 +16,11 @@ use super::*;
 const OTHER_FORMS: &str = "
 zones:
   - {name: a, schema: hosts, file: a, dnssec: {keys: a}, claims: [{suffix: a, namespaces: [a], clusters: [a]}]}
-  - {name: b, order: &order [a, [b], {any: 1}], services: [{order: *order}]}
-clusters: [{name: a, kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
+  - name: b
+    order: &order [a, [b], {any: 1}]
+    clients: &clients [{continents: [a], countries: [a], regions: [a], cidrs: [a], order: *order}]
+    services: [{order: *order, clients: *clients}]
+clusters: [{name: a, addresses: [a], kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}
 ";
@@ -136,7 +139,8 @@ impl Keys {
 
     /// Reports whether the reference has the key, or names it in the comment of an enclosing key.
     fn is_shown(&self, parent: &str, name: &str) -> bool {
-        let comment = self.comments.get(parent.trim_end_matches("[]"));
+        // The reference describes `clients` only once, for the zone.
+        let comment = self.comments.get(&parent.trim_end_matches("[]").replace("services[].clients", "clients"));
         let is_in_other_entry = self.comments.contains_key(&child(parent, name));
         is_in_other_entry || comment.is_some_and(|comment| comment.contains(&format!("{name}:")))
     }

@@ -14,7 +14,7 @@ use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, ClusterId, Moment};
-use signpost_core::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
+use signpost_core::settings::{ClusterConfig, ClusterScope, Config};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
@@ -256,9 +256,11 @@ impl Driver {
     pub async fn restore_snapshots(&mut self, config: &Config, wanted: impl Fn(&ClusterConfig) -> bool) {
         let Some(directory) = config.state_directory.clone() else { return };
         snapshot::remove_abandoned_drafts(&directory, SystemTime::now());
-        for (id, cluster) in
-            config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing && wanted(cluster))
-        {
+        let mut clusters =
+            Vec::from_iter(config.clusters_with_ids().filter(|(_, own)| own.has_backends() && wanted(own)));
+        // The services of the other clusters start the probes of fixed addresses, whose health must be known by then.
+        clusters.sort_by_key(|(_, cluster)| !cluster.source.has_addresses());
+        for (id, cluster) in clusters {
             let (state_directory, name) = (directory.clone(), cluster.name.clone());
             let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
             let error = match read {
@@ -290,9 +292,9 @@ impl Driver {
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let ClusterSnapshot { header, hostnames, objects, overdue, health } = snapshot;
+        let ClusterSnapshot { header, hostnames, objects, overdue, health, waits } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
-        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, health };
+        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, health, waits };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use signpost_core::location::{
-    DatabaseError, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips, cloud_region_coordinates,
-    find_in_database, parse_latency_file, parse_place_file, read_database, sample_records,
+    DatabaseError, GeoCode, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips,
+    cloud_region_coordinates, find_in_database, parse_latency_file, parse_place_file, read_database, sample_records,
 };
 use signpost_core::model::Region;
 use signpost_core::model::count_of;
@@ -59,6 +59,8 @@ pub enum LocationFileError {
     Database { path: PathBuf, error: DatabaseError },
     #[error("{}: no client gets a location from this database: {}", path.display(), describe_sample(sample))]
     NoLocations { path: PathBuf, sample: RecordSample },
+    #[error("`{0}` in `clients` matches no client, because no database in location.databases has {0}")]
+    NoCodes(&'static str),
     #[error("{}:{}: {}; the line is ignored", path.display(), line.line, line.fault)]
     Line { path: PathBuf, line: PlaceFileError },
     #[error("{}: {} ignored", path.display(), count_of(*more, "more line"))]
@@ -70,9 +72,9 @@ pub enum LocationFileError {
 }
 
 impl LocationFileError {
-    /// Reports whether this is only a warning: the geolocation database is valid, but gives no client a location.
+    /// Reports whether this is only a warning: the databases are valid, but lack locations or codes.
     pub fn is_warning(&self) -> bool {
-        matches!(self, LocationFileError::NoLocations { .. })
+        matches!(self, LocationFileError::NoLocations { .. } | LocationFileError::NoCodes(_))
     }
 }
 
@@ -150,11 +152,15 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
         });
     }
     let mut databases = Vec::new();
+    let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
     for database in &config.location.databases {
         let path = &database.file;
         let layer = match read_limited(path, MAX_DATABASE_SIZE) {
             Ok(bytes) => {
-                let layer = read_database(&bytes, |network| network_location(network, database));
+                let layer = read_database(&bytes, |network| match needs_codes {
+                    true => location_with_codes(network, database),
+                    false => network_location(network, database),
+                });
                 if layer.as_ref().is_ok_and(Vec::is_empty) {
                     let sample = sample_records(&bytes).unwrap_or_default();
                     errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
@@ -169,6 +175,7 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
             Err(error) => errors.push(error),
         }
     }
+    errors.extend(missing_codes(config, &databases));
     let geo_map = GeoMap::with_round_trips(config, measured, places, databases);
     let orderings = geo_map.client_orderings();
     if orderings.omitted_prefixes() > 0 {
@@ -182,6 +189,20 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
         unreadable_files: unusable.iter().filter(|unusable| **unusable).count() as u64,
     };
     (geo_map, LocationFilesReport { errors, stamps, unusable, sample })
+}
+
+/// Returns a warning for each kind of code that `clients` uses and none of the `databases` has.
+fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileError> {
+    let (selectors, locations) = (config.client_selectors(), || databases.iter().flatten().map(|(_, at)| at));
+    let lacks_countries =
+        selectors.iter().any(|own| !own.countries.is_empty()) && locations().all(|at| at.country.is_none());
+    let lacks_continents =
+        selectors.iter().any(|own| !own.continents.is_empty()) && locations().all(|at| at.continent.is_none());
+    let kinds = [("countries", lacks_countries), ("continents", lacks_continents)].into_iter();
+    kinds
+        .filter(|(_, lacks)| *lacks && !databases.is_empty())
+        .map(|(kind, _)| LocationFileError::NoCodes(kind))
+        .collect()
 }
 
 /// Returns a function that finds the location of a client address for `explain`. It caches its results while
@@ -312,6 +333,13 @@ fn network_location(network: NetworkInfo<'_>, database: &Database) -> Option<Geo
         return Some(GeoLocation { coordinates: network.coordinates, ..GeoLocation::default() });
     }
     network.continent.and_then(|code| database.continents.get(code)).map(region)
+}
+
+/// Returns the [location](network_location) of a network with its country and continent, or only these.
+fn location_with_codes(network: NetworkInfo<'_>, database: &Database) -> Option<GeoLocation> {
+    let [country, continent] = [network.country, network.continent].map(|code| code.and_then(GeoCode::parse));
+    let location = GeoLocation { country, continent, ..network_location(network, database).unwrap_or_default() };
+    (location.has_position() || location.has_codes()).then_some(location)
 }
 
 fn read_text(path: &Path) -> io::Result<String> {

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use signpost_core::index::{ObjectKey, ObjectKind};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
-use signpost_core::settings::{Config, ExportRule};
+use signpost_core::settings::Config;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -127,6 +127,7 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
     if let Some(health) = state.control.health() {
         snapshot::write_health(&mut lines, health.save(&head.cluster));
     }
+    snapshot::write_waits(&mut lines, state.control.saved_waits(cluster));
     let mut host_kinds = config.cluster(cluster).kinds();
     host_kinds.retain(|kind| kind.is_for_hosts());
     Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
@@ -192,7 +193,7 @@ impl SnapshotWriter {
         }
         // Health and resolved hostnames also change in clusters whose objects stay the same.
         let Some(config) = self.inspector.inspect(|state| state.control.config().clone()).await else { return };
-        for (cluster, _) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
+        for (cluster, _) in config.clusters_with_ids().filter(|(_, cluster)| cluster.has_backends()) {
             self.save(cluster, &mut failing).await;
         }
     }

@@ -10,7 +10,7 @@ use signpost_core::dns::zonefile::{self, ZoneData};
 use signpost_core::model::{
     Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, count_of,
 };
-use signpost_core::settings::{Config, Schema, ZoneConfig};
+use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
 use signpost_core::table::{IngressAddresses, is_exported_to};
 
 use crate::daemon::{self, LoadedConfig, Offline};
@@ -79,6 +79,7 @@ impl CheckReport {
             Certificates::load(&config.listeners).inspect_err(|error| self.add(false, error)).unwrap_or_default();
         self.warnings.extend(certificates.warnings());
         self.warnings.extend(config.location_warnings().iter().map(ToString::to_string));
+        self.warnings.extend(config.order_warnings());
         let (geo_map, location_files) = daemon::read_location_files(config);
         location_files.errors.iter().for_each(|error| self.add(error.is_warning(), error));
         let contents = self.read_sources(config);
@@ -227,7 +228,7 @@ impl ClusterReport {
         let cluster = config.cluster(backend.cluster);
         ClusterReport {
             cluster: cluster.name.to_string(),
-            state: describe_backend(backend, &IngressAddresses::new(backend, cluster)),
+            state: describe_backend(backend, cluster),
             origin: backend.origin.as_deref().map(|origin| CandidateOrigin::from(origin).to_string()),
         }
     }
@@ -245,7 +246,8 @@ fn list(addresses: &[std::net::IpAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn describe_backend(backend: &ClusterBackend, ingress: &IngressAddresses) -> String {
+fn describe_backend(backend: &ClusterBackend, cluster: &ClusterConfig) -> String {
+    let ingress = IngressAddresses::new(backend, cluster);
     let external = match (backend.exposure, &ingress.external[..]) {
         (Exposure::ClusterOnly, _) => "only for clients in the cluster".to_owned(),
         (Exposure::LoadBalancer, []) if backend.hostnames.is_empty() => "no external address yet".to_owned(),
@@ -263,12 +265,13 @@ fn describe_backend(backend: &ClusterBackend, ingress: &IngressAddresses) -> Str
         format!(", for clients in other clusters {}", list(&internal))
     };
     let cluster_address = match &backend.cluster_address {
-        _ if backend.is_behind_gateway() => String::new(),
+        _ if backend.is_behind_gateway() || cluster.source.has_addresses() => String::new(),
         ClusterAddress::Virtual(addresses) => format!(", clusterIP {}", list(addresses)),
         ClusterAddress::Headless => format!(", headless, ready pods: {}", backend.pods.len()),
     };
     let ready = match backend.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
         Some(reason) => format!("not ready: {reason}"),
+        None if backend.ready && backend.is_below_minimum => "fewer ready pods than min-ready".to_owned(),
         None if backend.ready => "ready".to_owned(),
         None => "no ready endpoint".to_owned(),
     };

@@ -1,17 +1,20 @@
 //! Questions of the directive commands to the running server: would a directive have an effect, and have the
 //! answers changed?
 
+use std::io::{IsTerminal, stdin};
 use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use signpost_core::model::FederatedKey;
+use serde::de::DeserializeOwned;
+use signpost_core::model::{FederatedKey, count_of};
 use signpost_core::settings::{ClusterConfig, Config};
 
 use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
+use crate::report::ladder::DrainImpact;
 use crate::source::directive::DirectiveData;
 use crate::source::directive_namespace;
 
@@ -28,9 +31,35 @@ pub struct Confirmation<'c> {
 impl Confirmation<'_> {
     /// Asks the running server for the cluster's directives (overrides such as drains) and the target service's state.
     pub fn ask(&self) -> Result<ClusterDirectives, String> {
+        self.request("/directives")
+    }
+
+    fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
         let server = Server::of(self.config).or_suggest("--no-wait");
-        server.json("/directives", DirectivesRequest { cluster, service })
+        server.json(path, DirectivesRequest { cluster, service })
+    }
+
+    /// Warns if a drain would leave names without a working cluster. On a terminal, it then asks whether to go on, unless
+    /// the drain `is_confirmed`. A script goes on, because such names keep their addresses or get their maintenance page.
+    pub fn check_impact(&self, is_confirmed: bool) -> Result<(), String> {
+        let DrainImpact { count, names } = self.request("/drain-impact")?;
+        if count == 0 {
+            return Ok(());
+        }
+        let more = if count > names.len() { format!(" and {} more", count - names.len()) } else { String::new() };
+        let (cluster, count, names) = (&self.cluster.name, count_of(count, "name"), names.join(", "));
+        eprintln!("warning: {cluster} is the last working cluster of {count}: {names}{more}");
+        if is_confirmed || !stdin().is_terminal() {
+            return Ok(());
+        }
+        eprint!("Their clients stay in {cluster}, or get the maintenance page if there is one. Drain anyway? [y/N] ");
+        let mut reply = String::new();
+        stdin().read_line(&mut reply).map_err(|error| format!("cannot read the reply: {error}"))?;
+        match reply.trim().to_ascii_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err("nothing was drained".to_owned()),
+        }
     }
 
     /// Checks that the running server will see a directive (such as a drain) that this command writes to the cluster.

@@ -14,7 +14,8 @@
 //! {"route":{...}}
 //! {"directive":{...},"key":{...}}
 //! {"health":[{"address":"192.0.2.1:80",...},...]}
-//! {"end":{"lines":10,"sha256":"..."}}
+//! {"waits":[{"name":"shop/cart","ends":"2026-11-29T05:10:00Z"},...]}
+//! {"end":{"lines":11,"sha256":"..."}}
 //! ```
 //!
 //! The last line has the checksum of all lines before it.
@@ -34,7 +35,7 @@ use jiff::Timestamp;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use signpost_core::control::ResolvedHostnames;
-use signpost_core::health::SavedHealth;
+use signpost_core::health::{SavedHealth, SavedWait};
 use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
@@ -91,6 +92,7 @@ pub struct ClusterSnapshot {
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
     pub health: Vec<SavedHealth>,
+    pub waits: Vec<SavedWait>,
 }
 
 /// Reason why a snapshot cannot be used. Each message is worded to be printed after the file's name.
@@ -146,6 +148,8 @@ struct SnapshotLine {
     key: Option<ObjectKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     health: Vec<SavedHealth>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waits: Vec<SavedWait>,
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<SnapshotTrailer>,
 }
@@ -257,6 +261,13 @@ pub fn write_health(out: &mut Vec<u8>, health: Vec<SavedHealth>) {
     }
 }
 
+/// Appends a line with the names for which the cluster fails or waits to return, if there are any.
+pub fn write_waits(out: &mut Vec<u8>, waits: Vec<SavedWait>) {
+    if !waits.is_empty() {
+        push_line(out, &SnapshotLine { waits, ..SnapshotLine::default() });
+    }
+}
+
 /// Returns the path of a cluster's snapshot.
 pub fn path(directory: &Path, cluster: &Label) -> PathBuf {
     directory.join(format!("{cluster}.snapshot"))
@@ -344,6 +355,7 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
         objects: Vec::new(),
         overdue: Vec::new(),
         health: Vec::new(),
+        waits: Vec::new(),
     };
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
@@ -387,6 +399,7 @@ impl ClusterSnapshot {
             key,
             namespace,
             health,
+            waits,
             end: _,
         } = line;
         self.hostnames.extend(hostnames);
@@ -404,6 +417,7 @@ impl ClusterSnapshot {
         self.objects.extend(route.map(Object::Route));
         self.objects.extend(namespace.map(Object::Namespace));
         self.health.extend(health);
+        self.waits.extend(waits);
         self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));
     }
 }

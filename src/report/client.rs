@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{Client, Responder, Transport};
 use signpost_core::dns::wire;
-use signpost_core::model::{ClusterId, ListenerPolicy, View, ViewRule};
+use signpost_core::model::{ClusterId, Label, ListenerPolicy, View, ViewRule};
 use signpost_core::settings::Config;
 use signpost_core::table::{ClientAddress, ClientContext, PinnedTable, TableReader, Zone};
 
@@ -28,6 +28,16 @@ pub struct ExplainRequest {
     pub cluster: Option<String>,
     /// Client subnet option of the query (RFC 7871).
     pub subnet: Option<IpNet>,
+    /// Names of clusters, separated by commas, that are assumed to have failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub without: Option<String>,
+}
+
+impl ExplainRequest {
+    /// Returns the names in `without`.
+    pub fn failed_clusters(&self) -> impl Iterator<Item = &str> {
+        self.without.iter().flat_map(|names| names.split(','))
+    }
 }
 
 fn default_type() -> String {
@@ -54,6 +64,8 @@ pub(super) struct TableClient {
     pub client: Client,
     /// Simulated client's address, cluster and client subnet, with the name and type of its latest query.
     pub request: ExplainRequest,
+    /// Clusters that are assumed to have failed.
+    failed: Vec<Label>,
     reader: TableReader,
     responder: Responder,
     buffer: Vec<u8>,
@@ -81,7 +93,9 @@ impl TableClient {
     ) -> Result<TableClient, ExplainError> {
         let client = client(&config, &request, internal_view(&config, &request)?);
         let (responder, buffer) = (Responder::new(seed), vec![0; wire::MAX_TCP_MESSAGE]);
-        Ok(TableClient { config, client, request, reader, responder, buffer })
+        let name = |name| find_cluster(&config, name).map(|id| config.cluster(id).name.clone());
+        let failed = request.failed_clusters().map(name).collect::<Result<_, _>>()?;
+        Ok(TableClient { config, client, request, failed, reader, responder, buffer })
     }
 
     pub fn set_question(&mut self, name: &str, rtype: &str) -> &mut TableClient {
@@ -92,15 +106,15 @@ impl TableClient {
     /// Returns the answer to the question, and the result of `inspect`. Both come from the same version of the table.
     pub fn query<T>(&mut self, inspect: impl FnOnce(TableQuery<'_>) -> T) -> Result<(Message, T), ExplainError> {
         let octets = encode_query(&self.request)?;
-        let TableClient { reader, client, responder, buffer, .. } = self;
+        let TableClient { failed, reader, client, responder, buffer, .. } = self;
         let (mut question, mut header) = (wire::Question::new(), wire::RequestHeader::default());
         let is_query = wire::parse(&octets, &mut question, &mut header);
         let subnet = is_query.ok().and_then(|()| header.edns?.subnet?.address());
-        let (reply, result) = reader.with(|table| {
+        let (reply, result) = reader.with_failed(failed, |table| {
             let view = table.view(client.policy.view, &client.address, subnet.is_some());
             let subnet = subnet.filter(|_| client.policy.client_subnet);
-            let address = || ClientAddress::new(subnet.as_ref().unwrap_or(&client.address), subnet.is_some());
-            let context = table.client_context(view, address);
+            let address = ClientAddress::new(subnet.as_ref().unwrap_or(&client.address), subnet.is_some());
+            let context = table.full_client_context(view, address);
             let zone = table.find_zone(&question).map(|index| table.zone_at(index));
             buffer[..octets.len()].copy_from_slice(&octets);
             let reply = responder.answer(table, *client, buffer, octets.len());
@@ -114,14 +128,18 @@ pub fn random_seed() -> Result<u64, ExplainError> {
     getrandom::u64().map_err(|error| ExplainError::Answer(error.to_string()))
 }
 
+fn find_cluster(config: &Config, name: &str) -> Result<ClusterId, ExplainError> {
+    let found = config.clusters_with_ids().find(|(_, cluster)| cluster.name.as_str() == name);
+    found.map(|(id, _)| id).ok_or_else(|| {
+        let known = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect::<Vec<_>>().join(", ");
+        ExplainError::Cluster { name: name.to_owned(), known }
+    })
+}
+
 /// Returns the cluster whose internal view the request asks for.
 fn internal_view(config: &Config, request: &ExplainRequest) -> Result<Option<ClusterId>, ExplainError> {
     let Some(name) = &request.cluster else { return Ok(None) };
-    let found = config.clusters_with_ids().find(|(_, cluster)| cluster.name.as_str() == name);
-    let id = found.map(|(id, _)| id).ok_or_else(|| {
-        let known = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect::<Vec<_>>().join(", ");
-        ExplainError::Cluster { name: name.clone(), known }
-    })?;
+    let id = find_cluster(config, name)?;
     match config.views().contains(&View::Internal(id)) {
         true => Ok(Some(id)),
         false => Err(ExplainError::NoView(config.cluster(id).name.to_string())),

@@ -129,6 +129,7 @@ impl Dump {
             client: request.client,
             cluster: request.cluster.clone(),
             subnet: request.subnet,
+            without: None,
         };
         let client = TableClient::new(config.clone(), reader, template, random_seed()?)?;
         let view = request.cluster.as_ref().map_or("external".to_owned(), |cluster| format!("internal to {cluster}"));

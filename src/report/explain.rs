@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
 use signpost_core::control::Control;
 use signpost_core::dns::names::Name;
-use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule};
+use signpost_core::model::{
+    Category, ClusterBackend, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule,
+};
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
 
@@ -127,6 +129,9 @@ pub struct ExplainedService {
     /// the service's available clusters has only IPv4 addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withholds_ipv6: bool,
+    /// Position of the entry of `clients` whose order applies to this client. `None`: the key `order` applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients_entry: Option<usize>,
     /// Backends of the service, from the most to the least preferred. Those omitted from answers are last.
     pub candidates: Vec<ExplainedCandidate>,
     #[serde(flatten)]
@@ -213,7 +218,8 @@ impl TableAnswer {
             let TableQuery { table, question, zone, view, subnet, context } = query;
             let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
             let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].distance == pair[1].distance);
-            (view, subnet, context.scope(), is_equidistant, zone.map(|zone| zone.name().to_string()), service)
+            let scope = service.as_ref().map_or(context.scope(), |service| service.scope);
+            (view, subnet, scope, is_equidistant, zone.map(|zone| zone.name().to_string()), service)
         })?;
         let TableClient { config, client, request, .. } = client;
         let mut location = (view == View::External).then(|| {
@@ -284,7 +290,11 @@ impl TableAnswer {
             explanation.unexported = unexported.filter(|backend| !is_candidate(&backend.cluster)).collect();
             explanation.omissions = omissions(state, key, &notes);
             details = ServiceDetails::new(state, key, &backends, is_candidate);
-            known = Some(ClusterNotes { config: state.control.config(), backends, notes });
+            let (config, waits) = (state.control.config(), state.control.waits());
+            let wait = |own: &ClusterBackend| {
+                Some((own.cluster, waits.remaining(&config.cluster(own.cluster).name, key, state.now)?))
+            };
+            known = Some(ClusterNotes { config, waits: backends.iter().filter_map(wait).collect(), backends, notes });
         }
         if let Some(state) = state {
             let lacks_host = schema == Some(Schema::Hosts) && key.is_none() && is_unanswered;
@@ -310,6 +320,7 @@ impl TableAnswer {
             ttl: service.ttl,
             families: families.map(|(name, _)| (*name).to_owned()).collect(),
             withholds_ipv6: service.withholds_ipv6,
+            clients_entry: service.clients_entry,
             candidates: explain_candidates(
                 &self.config,
                 service,

@@ -178,6 +178,7 @@ mod tests {
                 client: None,
                 cluster: None,
                 subnet: None,
+                without: None,
             };
             let query = Message::from_vec(&encode_query(&request).unwrap()).unwrap();
             assert_eq!(u16::from(query.queries[0].query_type()), number);

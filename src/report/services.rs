@@ -10,10 +10,12 @@ use signpost_core::load::LoadSubject;
 use signpost_core::model::{
     Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Label, Note, Reason, ServiceKey,
 };
+use signpost_core::routing::Omission;
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::IngressAddresses;
 use strum::{EnumString, VariantNames};
 
+use super::ladder::explain_key;
 use super::{Inspector, InspectorClient, SERVICES_PER_REQUEST, notes, percent};
 
 /// Maximum length of one page of services.
@@ -161,6 +163,11 @@ pub struct BackendSummary {
     pub load: Option<f64>,
     /// Percentage of answers that list other clusters before this one, to take load off it.
     pub shed_percent: u8,
+    /// Step on the ladder of failures for external clients, from 1 (working) to 5. `None`: they cannot use the cluster.
+    pub step: Option<u8>,
+    /// `standby` or `unlisted`, if the `order` of the name keeps the cluster out of the answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
 }
 
 fn has_host_zones(config: &Config) -> bool {
@@ -299,7 +306,18 @@ fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary
 fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&FederatedService>) -> Option<ServiceSummary> {
     let backends = service.map(|service| state.control.backends_in_view(service.clone(), false)).unwrap_or_default();
     let notes = notes::of_service(state, key, &backends, None);
-    let summary = |backend: &ClusterBackend| summarize_backend(state, key, backend, &notes);
+    let candidates =
+        explain_key(state, key, 0).into_iter().next().map(|service| service.candidates).unwrap_or_default();
+    let summary = |backend: &ClusterBackend| {
+        let candidate = candidates.iter().find(|candidate| candidate.cluster == backend.cluster && !candidate.import);
+        let omission = candidate.and_then(|candidate| candidate.role.band.err());
+        let role = omission.filter(|omission| matches!(omission, Omission::Standby | Omission::Unlisted));
+        BackendSummary {
+            step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.step.number())),
+            role: role.map(|role| <&str>::from(role).to_owned()),
+            ..summarize_backend(state, key, backend, &notes)
+        }
+    };
     // Ignored claims and Services that are not in the index have entries of their own.
     let without_backend = |note: &Note| {
         let (cluster, category) = (note.cluster?, note.category());
@@ -407,6 +425,7 @@ fn summarize_backend(
         down,
         load: load.or_else(|| loads.load(&whole, now).map(|load| load.fraction())),
         shed_percent: percent(shed.fraction),
+        ..BackendSummary::default()
     }
 }
 

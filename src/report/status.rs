@@ -257,6 +257,13 @@ impl ClusterStatus {
         let (expiring, lasting): (Vec<_>, Vec<_>) =
             state.source(id).expiries().iter().filter(is_shown).cloned().partition(|expiry| expiry.is_near);
         let times = state.control.latency().between_clusters().from(id);
+        let wait = state.control.waits().running(&cluster.name, state.now).map(|(count, longest)| {
+            format!(
+                "waits up to {} more to return for {} (step 2)",
+                age(longest.as_secs_f64()),
+                count_of(count, "name")
+            )
+        });
         ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, state.control.index().is_synced(id)) {
@@ -285,7 +292,7 @@ impl ClusterStatus {
                 .chain(claim_problem)
                 .chain(strings(expiring))
                 .collect(),
-            notes: strings(not_installed).into_iter().chain(note).chain(strings(lasting)).collect(),
+            notes: strings(not_installed).into_iter().chain(note).chain(wait).chain(strings(lasting)).collect(),
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
                 counted: voter.ballots as u64,
                 ballot_age_seconds: state.seconds_since(voter.last_ballot),
@@ -361,7 +368,7 @@ impl fmt::Display for HealthSummary {
 /// Results of the probes of one cluster.
 #[derive(Debug, Default)]
 struct ClusterFailures {
-    /// True if the cluster has addresses that are removed or suspect, and none that works.
+    /// True if the cluster has addresses that are down or suspect, and none that works.
     has_failed: bool,
     /// Messages about failing addresses: one for those that are down, and one for each reason to keep serving some.
     problems: Vec<String>,
@@ -371,7 +378,7 @@ struct ClusterFailures {
 
 impl ClusterFailures {
     fn new(health: &HealthMonitor, cluster: &Label) -> ClusterFailures {
-        // First address and number of addresses by reason. `None`: they are removed.
+        // First address and number of addresses by reason. `None`: they are down.
         let mut groups = BTreeMap::new();
         let mut total = 0;
         // A service's own probe has no result while it waits for the shared one.
@@ -391,6 +398,13 @@ impl ClusterFailures {
         let failing: usize = groups.values().map(|(_, count)| count).sum();
         let has_failed = failing == total && count(KeptReason::Reached) == 0 && count(KeptReason::NeverReached) < total;
         let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedAddress, usize))| {
+            let step = match reason {
+                // Only a service's own probe can fail while the port accepts connections.
+                None | Some(KeptReason::TooFewVotes { .. }) if first.service.is_some() => " (step 3 if its port is up)",
+                None => " (step 5)",
+                Some(KeptReason::TooFewVotes { .. }) => " (step 4)",
+                Some(KeptReason::NeverReached | KeptReason::Reached) => "",
+            };
             let first = first.host_port();
             let down = format!(
                 "down, so only names without a better cluster still get {}",
@@ -400,7 +414,7 @@ impl ClusterFailures {
                 1 => format!("{first} fails and is"),
                 _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
             };
-            format!("{subject} {}", reason.map_or(down, KeptReason::describe))
+            format!("{subject} {}{step}", reason.map_or(down, KeptReason::describe))
         };
         let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
         ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }
@@ -416,7 +430,7 @@ pub(super) enum KeptReason {
 }
 
 impl KeptReason {
-    /// Returns `None` if the address works or is removed.
+    /// Returns `None` if the address works or is down.
     pub(super) fn of(state: &AddressState, health: &HealthMonitor) -> Option<KeptReason> {
         let if_up = if state.was_reached { KeptReason::Reached } else { KeptReason::NeverReached };
         match state.health() {

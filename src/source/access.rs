@@ -23,7 +23,9 @@ pub fn locate(name: &str, source: &ClusterSource) -> Result<Access, AccessError>
         ClusterSource::InCluster => Ok(Access::InCluster),
         ClusterSource::Registered(Some(credentials)) => Ok(Access::Registered(credentials.kubeconfig().to_owned())),
         ClusterSource::Registered(None) => Err(AccessError::SecretNotRead { cluster: name.to_owned() }),
-        ClusterSource::Manifests { .. } => Err(AccessError::NoApi { cluster: name.to_owned() }),
+        ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } => {
+            Err(AccessError::NoApi { cluster: name.to_owned() })
+        }
     }
 }
 

@@ -70,6 +70,8 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
     };
     let action = match (text("action"), duration) {
         (Some("drain"), duration) => DirectiveAction::Drain { duration: duration.unwrap_or_default() },
+        (Some("undrain"), Some(duration)) => DirectiveAction::Undrain { duration },
+        (Some("undrain"), None) => return Err(field("action", Fault::MISSING_OVER)),
         (Some("force-up"), None) => DirectiveAction::ForceUp,
         (Some("force-up"), Some(_)) => {
             return Err(field("over", Fault::DURATION_WITHOUT_DRAIN));

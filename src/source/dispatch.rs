@@ -30,8 +30,8 @@ use super::{Feed, kube};
 pub enum PreparedSource {
     Manifests(PathBuf),
     Kube(Box<ApiClient>),
-    /// Registered cluster whose Secret has not been read yet.
-    Pending,
+    /// Cluster with `addresses`, or registered cluster whose Secret has not been read yet.
+    Idle,
 }
 
 impl PreparedSource {
@@ -39,7 +39,7 @@ impl PreparedSource {
     pub async fn new(cluster: &ClusterConfig) -> Result<PreparedSource, AccessError> {
         Ok(match &cluster.source {
             ClusterSource::Manifests { directory } => PreparedSource::Manifests(directory.clone()),
-            ClusterSource::Registered(None) => PreparedSource::Pending,
+            ClusterSource::Addresses { .. } | ClusterSource::Registered(None) => PreparedSource::Idle,
             ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(Some(_)) => {
                 PreparedSource::Kube(Box::new(kube::prepare(cluster).await?))
             }
@@ -50,7 +50,7 @@ impl PreparedSource {
     pub fn prefers_single_thread(&self) -> bool {
         match self {
             PreparedSource::Kube(_) => true,
-            PreparedSource::Manifests(_) | PreparedSource::Pending => false,
+            PreparedSource::Manifests(_) | PreparedSource::Idle => false,
         }
     }
 
@@ -62,7 +62,7 @@ impl PreparedSource {
                 Box::pin(manifests::run(directory, feed, last_good))
             }
             PreparedSource::Kube(source) => Box::pin(kube::run(*source, feed, retained.identities.clone())),
-            PreparedSource::Pending => Box::pin(feed.stop.cancelled_owned()),
+            PreparedSource::Idle => Box::pin(feed.stop.cancelled_owned()),
         }
     }
 }
@@ -102,6 +102,7 @@ pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceConte
             let (origin, problems) = (directory.display().to_string(), problems.into_iter().map(describe).collect());
             Some(SourceContents { origin, objects, conditions, problems, more_problems })
         }
+        ClusterSource::Addresses { .. } => Some(SourceContents::default()),
         ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
     }
 }

@@ -87,6 +87,10 @@ impl Fault {
         Annotation,
         "is not true, false or a comma-separated list of host names; all names of the object are excluded",
     );
+    pub const INVALID_MIN_READY: Fault = fault(
+        Annotation,
+        "is not a number of pods from 1 to 65535, or a percentage from 1% to 100%; annotation ignored",
+    );
     pub const INVALID_INTERNAL: Fault = fault(Annotation, "is not true or false; the load balancer counts as internal");
     pub const INVALID_ALB_ANNOTATION: Fault =
         fault(Annotation, "is not the JSON that the AWS Load Balancer Controller expects; annotation ignored");
@@ -98,16 +102,17 @@ impl Fault {
     );
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
-        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, priority, probe, ttl, \
-         weight); annotation ignored",
+        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, min-ready, priority, \
+         probe, ttl, weight); annotation ignored",
     );
 
     // Directives. The directive is rejected.
-    pub const NOT_AN_ACTION: Fault = fault(Directive, "is not drain or force-up");
+    pub const NOT_AN_ACTION: Fault = fault(Directive, "is not drain, undrain or force-up");
     pub const NOT_A_SERVICE: Fault = fault(Directive, "is not NAMESPACE/SERVICE or a host name with a domain");
     pub const NOT_A_TIME: Fault = fault(Directive, "is not a time such as 2026-01-31T18:00:00Z");
     pub const INVALID_DRAIN_DURATION: Fault = fault(Directive, "is not a duration from 1s to 24h, such as 30m");
-    pub const DURATION_WITHOUT_DRAIN: Fault = fault(Directive, "is only possible with the action drain");
+    pub const DURATION_WITHOUT_DRAIN: Fault = fault(Directive, "is only possible with the actions drain and undrain");
+    pub const MISSING_OVER: Fault = fault(Directive, "requires the key `over`; delete the drain to end it at once");
     pub const MISSING_FROM: Fault = fault(Directive, "requires the key `from`");
     pub const UNTIL_NOT_AFTER_FROM: Fault = fault(Directive, "is not later than `from`");
 

@@ -30,6 +30,7 @@ mod snapshots;
 mod startup;
 mod status_page;
 mod system_calls;
+mod traffic;
 mod transports;
 mod views;
 mod xdp;

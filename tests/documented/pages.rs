@@ -199,8 +199,18 @@ const PROXIES: &[Step] = &[
     Step::example("frontend dns", |_, _| is_used_by_resolvers_test("docs/transports.md", "Behind HAProxy", "")),
 ];
 
-/// All examples of `order` start with the same line.
-const ORDER: &[Step] = &[Step::example("zones:", |w, example| w.write_config_with("order.yaml", example))];
+/// tests/daemon/traffic.rs runs each of these examples with the failure that it is meant for.
+const ORDER: &[Step] = &[
+    Step::example("zones:", |w, example| {
+        w.write_config_with("order.yaml", example)?;
+        w.serve("signpost serve --config order.yaml")
+    }),
+    Step::command("signpost explain cart.shop --without berlin").check_output(|_, output| contains(output, "*")),
+    Step::command("signpost undrain berlin --over 30m").prepare(|w| w.machine().run("signpost drain berlin").map(drop)),
+    Step::example("clusters:", |_, _| {
+        contains(include_str!("../daemon/traffic.rs"), "recipe(\"Show a maintenance page\")")
+    }),
+];
 
 const LOAD: &[Step] = &[
     Step::command("config/publish-load.sh berlin shop cart hpa")

@@ -327,6 +327,7 @@ impl Case {
             client: Some(self.client),
             cluster: is_internal.then(|| self.view.clone()),
             subnet: self.subnet.as_ref().map(|subnet| subnet.parse().expect("a client subnet")),
+            without: None,
         })
     }
 

@@ -315,6 +315,8 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     let key = |name: &str| format!("n/{name}").parse::<FederatedKey>().unwrap();
     let expected = ServiceConfig {
         order: None,
+        clients: None,
+        return_after: std::time::Duration::ZERO,
         ttl: Some(9),
         max_answers: 2,
         external_mode: AnswerMode::Ordered,
@@ -326,6 +328,8 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     let (external_mode, internal_mode) = (AnswerMode::Nearest { spare: 0 }, AnswerMode::Ordered);
     let expected_default = ServiceConfig {
         order: None,
+        clients: None,
+        return_after: std::time::Duration::ZERO,
         ttl: None,
         max_answers: 8,
         external_mode,

@@ -187,7 +187,7 @@ async function testWindow(tab, isFirst, isFull) {
     await tab.has('three synced clusters', '#facts', '3 of 3 synced');
     await tab.has('the failed cluster in the summary', '#facts', '1 of 3 failed');
     await tab.has('the failed cluster in the table', '#cluster-table tbody tr', 'failed');
-    await tab.has('the effect of the failure', '#notices li', 'tokyo: 104.16.3.1:8080 fails and is removed');
+    await tab.has('the effect of the failure', '#notices li', 'tokyo: 104.16.3.1:8080 fails and is down');
     await tab.has('the live connection', '#live', 'Live');
     const background = await page.$eval('body', node => getComputedStyle(node).backgroundColor);
     const [red] = background.match(/\d+/g).map(Number);

@@ -47,13 +47,14 @@ use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
 use crate::dns::zonefile::ZoneData;
-use crate::health::{HealthEffects, HealthMonitor, SavedHealth};
+use crate::health::{HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
     SlicePolicy, Store, Update,
 };
 use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
+use crate::model::health::Ballot;
 use crate::model::{
     Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
 };
@@ -122,6 +123,8 @@ impl Control {
         };
         // A cluster that exports nothing and only votes is synced from the start.
         config.clusters_with_ids().for_each(|(id, _)| control.publish_sync_state(id));
+        // Clusters with `addresses` serve some names without any object.
+        control.queue_services(control.index.keys(), None);
         control
     }
 
@@ -155,6 +158,7 @@ impl Control {
             }
         }
         self.apply_health_effects();
+        self.apply_wait_effects();
         self.actions.extend(self.publisher.take_changes().map(Action::Publish));
         std::mem::take(&mut self.actions)
     }
@@ -181,6 +185,7 @@ impl Control {
         // Ballots must also be sent and expire while constant updates leave the driver no time for timeouts.
         let now = self.now;
         self.update_health(|health| health.tick(now));
+        self.overrides.waits.tick(now);
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
         self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
         self.request_relists();
@@ -195,7 +200,13 @@ impl Control {
     /// Turns the work that the health monitor has left into actions and rebuilds of table entries.
     fn apply_health_effects(&mut self) {
         let Some(health) = &mut self.overrides.health else { return };
-        let HealthEffects { commands, ballot, verdicts, services, unsaved_clusters } = health.take_effects();
+        let HealthEffects { commands, ballot, has_other_ballots, verdicts, services, unsaved_clusters } =
+            health.take_effects();
+        let waits = &mut self.overrides.waits;
+        if has_other_ballots && waits.is_enabled() {
+            waits.set_ballots(health.waits_of_others(), self.now);
+        }
+        let ballot = ballot.map(|ballot| Ballot { waits: waits.for_ballot(self.now).map(Into::into), ..ballot });
         self.actions.extend(commands.into_iter().map(Action::Probe).chain(ballot.map(Action::WriteBallot)));
         let unsaved = unsaved_clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
         self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
@@ -211,6 +222,24 @@ impl Control {
             self.actions.push(change(None, None, text));
         }
         self.queue_services(services.into_iter().collect(), None);
+    }
+
+    /// Turns the work that the waits for `returnAfter` have left into ballots, snapshots and rebuilds of table entries.
+    fn apply_wait_effects(&mut self) {
+        let WaitEffects { names, clusters } = self.overrides.waits.take_effects();
+        if !clusters.is_empty() {
+            self.update_health(HealthMonitor::hurry_ballot);
+        }
+        let unsaved = clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
+        self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
+        let names = names.into_iter().collect::<Option<Vec<_>>>().unwrap_or_else(|| self.index.keys());
+        self.queue_services(names, None);
+    }
+
+    /// Returns the time of day of the event that is being handled.
+    fn clock(&self) -> Timestamp {
+        let (reading, read_at) = self.wall_clock;
+        reading.checked_add(self.now - read_at).unwrap_or(Timestamp::MAX)
     }
 
     /// Adds an entry about a cluster to the list of recent changes.
@@ -280,9 +309,11 @@ impl Control {
     /// their table entries instead.
     ///
     /// A large number of readiness changes is left to the rebuild, so that other updates do not wait. The same applies
-    /// during a drain, when readiness decides whether answers fall back to a drained cluster.
+    /// during a drain, when readiness decides whether answers fall back to a drained cluster, and with
+    /// `returnAfter`, when it starts a wait.
     fn set_ready(&mut self, cluster: ClusterId, mut changes: IndexChanges) -> IndexChanges {
-        if changes.readiness.len() > SERVICES_PER_TURN || self.overrides.directives.has_drains() {
+        let Overrides { directives, waits, .. } = &self.overrides;
+        if changes.readiness.len() > SERVICES_PER_TURN || directives.has_drains() || waits.is_enabled() {
             return changes.merge_readiness();
         }
         if !changes.readiness.is_empty() {
@@ -445,8 +476,7 @@ fn apply_latency(latency: &LatencyTracker, table: &Publisher) {
 /// Effects of directives, which are operators' instructions such as a drain, on the table and the health checks.
 impl Control {
     fn apply_directive(&mut self, cluster: ClusterId, update: Update) {
-        let (reading, read_at) = self.wall_clock;
-        let wall_clock = reading.checked_add(self.now - read_at).unwrap_or(Timestamp::MAX);
+        let wall_clock = self.clock();
         let changes = self.overrides.directives.apply(cluster, update, self.now, wall_clock);
         if changes.exceeded_limit {
             self.warn_of_limit(cluster, LimitExceeded::Objects(ObjectKind::Directive));
@@ -536,8 +566,13 @@ impl Control {
     }
 
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, hostnames, objects, overdue, health } = snapshot;
+        let RestoredCluster { written, hostnames, objects, overdue, health, waits } = snapshot;
         self.restore_health(cluster, health);
+        let (name, clock) = (self.cluster_name(cluster).clone(), self.clock());
+        self.overrides.waits.restore(&name, waits, self.now, clock);
+        if self.config().cluster(cluster).source.has_addresses() {
+            return;
+        }
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
@@ -605,6 +640,9 @@ impl Control {
             return;
         }
         self.publisher.set_mass_unready(cluster, is_unready);
+        if self.overrides.waits.is_enabled() {
+            self.queue_services(self.index.keys(), None);
+        }
         let name = self.cluster_name(cluster);
         let change = if is_unready {
             warn!(
@@ -918,6 +956,15 @@ impl Control {
         &self.overrides.directives
     }
 
+    pub fn waits(&self) -> &WaitTracker {
+        &self.overrides.waits
+    }
+
+    /// Returns the waits of a cluster for its snapshot.
+    pub fn saved_waits(&self, cluster: ClusterId) -> Vec<SavedWait> {
+        self.overrides.waits.save(self.cluster_name(cluster), self.now, self.clock())
+    }
+
     pub fn hostnames(&self) -> &BalancerNameTracker {
         &self.overrides.hostnames
     }
@@ -995,6 +1042,7 @@ impl Control {
 pub fn new_index(config: &Config) -> Index {
     Index::new(config.clusters.iter().map(index_policy).collect())
         .with_host_rules(config)
+        .with_fixed_clusters(config)
         .with_max_objects(config.limits.objects_per_cluster)
         .with_max_endpoints(config.limits.endpoints_per_service)
 }

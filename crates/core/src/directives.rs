@@ -2,6 +2,7 @@
 //! own.
 //!
 //! * A drain acts like `weight: 0`. Before that, it can move the traffic gradually to other clusters.
+//! * An undrain replaces a drain, and moves the traffic back gradually.
 //! * `force-up` overrides the health that probes and votes determine.
 //!
 //! Answers have a short TTL for one normal TTL before a backend is removed. Afterwards, no client uses a
@@ -61,7 +62,7 @@ impl DirectiveEffect {
 pub enum DirectivePhase {
     /// The start time is in the future.
     Scheduled,
-    /// A gradual drain is in progress. The value is the share of answers that list other clusters first, in 1/255.
+    /// A gradual drain or undrain is in progress. The value is the share of answers that list other clusters first, in 1/255.
     Shifting(u8),
     Active,
     Over,
@@ -149,16 +150,19 @@ impl ScheduledDirective {
         if now < self.from {
             return (DirectivePhase::Scheduled, Some(self.from));
         }
-        if let DirectiveAction::Drain { duration: over } = self.directive.action {
-            let over = over.as_secs_f64();
-            let elapsed = now - self.from;
-            if elapsed < over {
-                let step = (over / f64::from(SHIFT_STEPS)).max(MIN_STEP_INTERVAL.as_secs_f64());
-                let next = (now + step).min(self.from + over).min(self.until.unwrap_or(f64::INFINITY));
-                return (DirectivePhase::Shifting((elapsed / over * 255.0) as u8), Some(next));
-            }
+        let (over, is_undrain) = match self.directive.action {
+            DirectiveAction::Drain { duration } => (duration.as_secs_f64(), false),
+            DirectiveAction::Undrain { duration } => (duration.as_secs_f64(), true),
+            DirectiveAction::ForceUp => (0.0, false),
+        };
+        let elapsed = now - self.from;
+        if elapsed < over {
+            let step = (over / f64::from(SHIFT_STEPS)).max(MIN_STEP_INTERVAL.as_secs_f64());
+            let next = (now + step).min(self.from + over).min(self.until.unwrap_or(f64::INFINITY));
+            let progress = (elapsed / over * 255.0) as u8;
+            return (DirectivePhase::Shifting(if is_undrain { u8::MAX - progress } else { progress }), Some(next));
         }
-        (DirectivePhase::Active, self.until)
+        if is_undrain { (DirectivePhase::Over, None) } else { (DirectivePhase::Active, self.until) }
     }
 
     /// Returns the directive's effect on answers at `now`, and the time at which the effect next changes. For a drain,
@@ -167,11 +171,15 @@ impl ScheduledDirective {
         let (phase, next) = self.phase(now);
         let removes_backend = match self.directive.action {
             DirectiveAction::Drain { .. } => true,
-            DirectiveAction::ForceUp => false,
+            DirectiveAction::Undrain { .. } | DirectiveAction::ForceUp => false,
         };
         let none = DirectiveEffect::default();
         match (phase, self.directive.action) {
-            (DirectivePhase::Over, _) => (none, None),
+            (DirectivePhase::Over, _) | (DirectivePhase::Active, DirectiveAction::Undrain { .. }) => (none, None),
+            // The clock of this instance may be behind that of the command.
+            (DirectivePhase::Scheduled, DirectiveAction::Undrain { .. }) => {
+                (DirectiveEffect { drained: true, ..none }, next)
+            }
             (DirectivePhase::Scheduled, _) => {
                 let short_ttl_from = self.from - lead_time.as_secs_f64();
                 let short_ttl = removes_backend && now >= short_ttl_from;

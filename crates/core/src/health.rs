@@ -7,6 +7,7 @@ mod monitor;
 mod probe;
 mod targets;
 mod verdict;
+mod waits;
 mod witnesses;
 
 pub use ballot::{BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
@@ -16,4 +17,5 @@ pub use probe::{
     default_probe_interval, may_be_probed,
 };
 pub use verdict::VoteTally;
+pub use waits::{SavedWait, WaitEffects, WaitTracker};
 pub use witnesses::{Voters, WitnessAdvice, WitnessBenefit};

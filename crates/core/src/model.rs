@@ -17,7 +17,7 @@ pub use self::label::{
 };
 pub use self::note::{Category, Note, Reason};
 pub use self::objects::{
-    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, Service, ServiceExport, ServiceImport,
+    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, MinReady, Service, ServiceExport, ServiceImport,
 };
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{
@@ -244,6 +244,8 @@ pub struct ClusterBackend {
     /// True if the backend is not ready, but Kubernetes publishes its pods because of `publishNotReadyAddresses`. SRV answers
     /// then list it last, so that members of a quorum can find each other while they start.
     pub is_starting: bool,
+    /// True if the backend has fewer ready pods than its annotation `signpost.dev/min-ready` requires.
+    pub is_below_minimum: bool,
     /// Ports without a ready endpoint, if the backend is ready because of its other ports.
     pub unready_ports: Vec<Port>,
     /// Ready endpoints of a headless backend, ordered by hostname; empty for other backends.
@@ -279,6 +281,7 @@ impl ClusterBackend {
             ports: Vec::new(),
             ready: false,
             is_starting: false,
+            is_below_minimum: false,
             unready_ports: Vec::new(),
             pods: Vec::new(),
             exported: true,
@@ -420,7 +423,7 @@ pub struct ClusterPlace {
 pub struct Network(pub Arc<str>);
 
 /// Returns the items sorted and without duplicates.
-pub(crate) fn sorted_unique<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+pub fn sorted_unique<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     items.sort_unstable();
     items.dedup();

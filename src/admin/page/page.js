@@ -795,6 +795,8 @@ function backendItem(backend) {
     }
     if (backend.load !== null && backend.load !== undefined) notes.push(`load ${percent(backend.load)}`);
     if (backend.shedPercent > 0 && backend.state !== 'drained') notes.push(`sheds ${backend.shedPercent} %`);
+    if (backend.step > 1) notes.push(`step ${backend.step}`);
+    if (backend.role) notes.push(backend.role === 'unlisted' ? 'not in the order' : backend.role);
     if (Number.isInteger(backend.pods)) notes.push(`headless, ${plural(backend.pods, 'pod')}`);
     if (backend.exposure === 'clusterOnly' && !['notExported', 'rejected'].includes(backend.state)) notes.push('only inside the cluster');
     const label = el(`span.s-${symbolOf(backend.state)}`, { title: STATES[backend.state]?.[1] }, mark(backend.state));

@@ -2,7 +2,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Load, Port, Protocol, directive::DirectiveAction,
+    AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Load, MinReady, Port, Protocol, directive::DirectiveAction,
 };
 use signpost_core::settings::{ExportRule, Namespaces};
 
@@ -44,7 +44,13 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         ingress: vec![address("192.0.2.1"), address("2001:db8::1")],
         hostnames: vec!["lb.example".into()],
         sticky: true,
-        overrides: AnnotationOverrides { weight: Some(7), ttl: Some(60), load: Load::new(0.75).ok(), priority: None },
+        overrides: AnnotationOverrides {
+            weight: Some(7),
+            ttl: Some(60),
+            load: Load::new(0.75).ok(),
+            priority: Some(1),
+            min_ready: MinReady::parse("50%"),
+        },
         probe: Some(Arc::new(ProbeSpec::parse("https path=/healthz port=http", &ports).unwrap())),
         ports: ports.clone(),
         ..Service::example(key("n/full"))
@@ -55,6 +61,7 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         hostname: hostname.map(label),
         ready,
         serving: !ready,
+        terminating: !ready,
     };
     let slice = |name: &str, endpoints| EndpointSlice {
         namespace: label("n"),
@@ -96,6 +103,8 @@ fn write(directory: &Path) -> ClusterSnapshot {
     write_export(&mut lines, export.clone());
     write_import(&mut lines, import.clone());
     write_directive(&mut lines, name.clone(), directive.clone());
+    let waits = vec![SavedWait { name: Some(key("n/full").into()), ends: Some(header.written) }];
+    write_waits(&mut lines, waits.clone());
     draft.append(&lines).unwrap();
     let mut objects = vec![Object::Export(export), Object::Import(import), Object::Directive(name, directive)];
     for service in services {
@@ -113,6 +122,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
         objects,
         overdue: vec![key("n/empty")],
         health: Vec::new(),
+        waits,
     }
 }
 

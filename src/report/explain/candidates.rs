@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::{DistanceRank, GeoLocation};
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostOrigin, Label, Note, Region};
+use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, HostOrigin, Label, Note, Region};
 use signpost_core::routing::{Omission, Step};
 use signpost_core::settings::Config;
 
 use crate::report::client::ExplainRequest;
 use crate::report::message::{binding, hints};
-use crate::report::{notes, percent, strings};
+use crate::report::{age, notes, percent, strings};
 
 /// One cluster's backend of a service, with its rank in answers to the given client and the reason for that rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -101,11 +102,21 @@ pub(super) struct ClusterNotes<'a> {
     pub config: &'a Config,
     pub backends: Vec<ClusterBackend>,
     pub notes: Vec<Note>,
+    /// Remaining time of each cluster that waits to return.
+    pub waits: BTreeMap<ClusterId, Duration>,
 }
 
 impl ClusterNotes<'_> {
     fn backend(&self, cluster: &str) -> Option<&ClusterBackend> {
         self.backends.iter().find(|backend| self.config.cluster(backend.cluster).name.as_str() == cluster)
+    }
+
+    /// Returns the reason why the backend of a working cluster is at the second step of the ladder, if it has one.
+    fn reserve_reason(&self, cluster: &str) -> Option<String> {
+        let backend = self.backend(cluster)?;
+        let wait =
+            self.waits.get(&backend.cluster).map(|time| format!("waits {} more to return", age(time.as_secs_f64())));
+        backend.is_below_minimum.then(|| "fewer ready pods than min-ready".to_owned()).or(wait)
     }
 }
 
@@ -125,13 +136,14 @@ pub(super) fn explain_candidates(
         let (band, view) = (candidate.role.band.ok(), candidate.view.as_ref());
         (band.is_none(), band, view.is_some_and(|v| v.unresponsive), &candidate.name)
     });
-    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, &answer, known)).collect()
+    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, request, &answer, known)).collect()
 }
 
 fn explain_candidate(
     config: &Config,
     candidate: &CandidateExplanation,
     origin: &ClientOrigin,
+    request: &ExplainRequest,
     answer: &AnswerTargets,
     known: Option<&ClusterNotes<'_>>,
 ) -> ExplainedCandidate {
@@ -154,19 +166,11 @@ fn explain_candidate(
         aliases.iter().filter(|name| answer.hostnames.contains(name)).cloned().collect();
 
     let backend = known.and_then(|known| known.backend(&candidate.name));
-    let note = |categories: &[Category]| Some(notes::find(&known?.notes, backend?.cluster, categories)?.to_string());
-    let unready = note(&[Category::NotReady]).unwrap_or_else(|| match backend {
-        Some(backend) if backend.is_starting => "no serving endpoint; SRV answers list the cluster last".to_owned(),
-        Some(_) | None => "no ready endpoint".to_owned(),
-    });
+    let texts = OmissionTexts::new(candidate, request, known);
     let (ready, step) = (candidate.ready, candidate.view.as_ref().map(|view| view.step));
-    let no_address = match candidate.headless {
-        true => "no ready pod".to_owned(),
-        false => note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned()),
-    };
-    let (band, text) = (candidate.role.band.ok(), |omission| omission_text(omission, &no_address, &unready));
+    let (band, text) = (candidate.role.band.ok(), |omission| texts.of(omission));
     let mut reason = match candidate.role.band {
-        Ok(band) => band_reason(candidate, band, distance, (!ready).then_some(&unready)),
+        Ok(band) => band_reason(candidate, band, distance, &texts),
         Err(omission) => format!("omitted: {}", text(omission)),
     };
     if band.is_some() && !aliases.is_empty() {
@@ -247,31 +251,62 @@ impl AnswerTargets {
     }
 }
 
-/// Returns the sentence for an omission. `no_address` and `unready` are the sentences for a candidate without an address and
-/// for one that is not ready.
-fn omission_text<'a>(omission: Omission, no_address: &'a str, unready: &'a str) -> &'a str {
-    match omission {
-        Omission::ZoneFile => "the zone file has records at this name",
-        Omission::ForeignImport => "its ServiceImport is only for clients in its cluster",
-        Omission::ReplacedByImport => "clients in this cluster get the ServiceImport",
-        Omission::NotExposed => "not of type LoadBalancer, so only for clients in its cluster",
-        Omission::NotReady => unready,
-        Omission::Down => "external addresses are down",
-        Omission::Drained => "drained",
-        Omission::Unlisted => "not listed in the order",
-        Omission::Suspect => "external addresses are suspect",
-        Omission::MassUnready => "most services of the cluster became unready at once",
-        Omission::Standby => "standby, an earlier group of the order is active",
-        Omission::NotDrawn => "another cluster of the group was drawn",
-        Omission::NoAddress => no_address,
-        Omission::Ipv6Withheld => "an available cluster has only IPv4",
-        Omission::OwnClusterPreferred => "the client might prefer it to its own cluster (RFC 6724)",
+/// Sentences for the omissions whose cause differs among candidates.
+struct OmissionTexts {
+    no_address: String,
+    unready: String,
+    /// Reason why the candidate is at the second step of the ladder at best, if it is known.
+    reserve: Option<String>,
+}
+
+impl OmissionTexts {
+    fn new(
+        candidate: &CandidateExplanation,
+        request: &ExplainRequest,
+        known: Option<&ClusterNotes<'_>>,
+    ) -> OmissionTexts {
+        let backend = known.and_then(|known| known.backend(&candidate.name));
+        let note =
+            |categories: &[Category]| Some(notes::find(&known?.notes, backend?.cluster, categories)?.to_string());
+        let failed =
+            request.failed_clusters().any(|name| name == candidate.name).then(|| "assumed to have failed".to_owned());
+        let unready = failed.or_else(|| note(&[Category::NotReady])).unwrap_or_else(|| match backend {
+            Some(backend) if backend.is_starting => "no serving endpoint; SRV answers list the cluster last".to_owned(),
+            Some(_) | None => "no ready endpoint".to_owned(),
+        });
+        let no_address = match candidate.headless {
+            true => "no ready pod".to_owned(),
+            false => note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned()),
+        };
+        let last_resort = candidate.is_last_resort.then(|| "last group of fixed addresses".to_owned());
+        OmissionTexts { no_address, unready, reserve: last_resort.or_else(|| known?.reserve_reason(&candidate.name)) }
+    }
+
+    fn of(&self, omission: Omission) -> &str {
+        match omission {
+            Omission::ZoneFile => "the zone file has records at this name",
+            Omission::ForeignImport => "its ServiceImport is only for clients in its cluster",
+            Omission::ReplacedByImport => "clients in this cluster get the ServiceImport",
+            Omission::NotExposed => "not of type LoadBalancer, so only for clients in its cluster",
+            Omission::NotReady => &self.unready,
+            Omission::Down => "external addresses are down",
+            Omission::Drained => "drained",
+            Omission::Unlisted => "not listed in the order",
+            Omission::Suspect => "external addresses are suspect",
+            Omission::MassUnready => "most services of the cluster became unready at once",
+            Omission::Standby => "standby, an earlier group of the order is active",
+            Omission::NotDrawn => "another cluster of the group was drawn",
+            Omission::NoAddress => &self.no_address,
+            Omission::Reserve => self.reserve.as_deref().unwrap_or("below min-ready, or waits to return"),
+            Omission::Ipv6Withheld => "an available cluster has only IPv4",
+            Omission::OwnClusterPreferred => "the client might prefer it to its own cluster (RFC 6724)",
+        }
     }
 }
 
 /// Returns the sentence that explains why the candidate is in `band`, its group of equally preferred clusters. `distance`
-/// describes its proximity to the client, and `unready` says why the candidate is not ready, if it is not.
-fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, unready: Option<&String>) -> String {
+/// describes its proximity to the client.
+fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts: &OmissionTexts) -> String {
     let view = candidate.view.as_ref().expect("only visible candidates have a band");
     let is_by_share = view.has_share && candidate.distance != DistanceRank::OWN_CLUSTER;
     let mut reasons = vec![format!("band {band}: {}", if is_by_share { "by share" } else { distance })];
@@ -290,8 +325,11 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, unrea
     } else if candidate.shedding.fraction > 0 {
         reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
-    if let Some(unready) = unready {
-        reasons.push(format!("{unready}, failing open"));
+    if !candidate.ready {
+        reasons.push(format!("{}, failing open", texts.unready));
+    }
+    if let Some(reserve) = texts.reserve.as_ref().filter(|_| view.step == Step::Reserve) {
+        reasons.push(format!("{reserve}, but no other cluster is better"));
     }
     if candidate.weight == 0 {
         reasons.push("drained, failing open".to_owned());

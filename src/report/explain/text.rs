@@ -26,6 +26,9 @@ impl fmt::Display for Explanation {
             answer,
         } = self;
         writeln!(f, "question   {} {}", question.name, question.rtype)?;
+        if let Some(clusters) = &question.without {
+            writeln!(f, "without    {clusters}: assumed to have failed")?;
+        }
         writeln!(f, "view       {view} ({view_reason})")?;
         if let Some(location) = location {
             writeln!(f, "location   {location}")?;
@@ -87,6 +90,9 @@ impl fmt::Display for ExplainedService {
         writeln!(f, "{kind:11}{}, {families}, TTL {} s", self.name, self.ttl)?;
         if self.withholds_ipv6 {
             writeln!(f, "           no IPv6, because an available cluster has only IPv4 (families: common)")?;
+        }
+        if let Some(n) = self.clients_entry {
+            writeln!(f, "order      from clients[{n}], which matches this client")?;
         }
         writeln!(f)?;
         let head = ["BAND", "CLUSTER", "DISTANCE", "WEIGHT", "SHED", "READY", "ADDRESSES", "REASON"];

@@ -130,6 +130,7 @@ pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, valu
             set_or_fault(&mut overrides.ttl, ttl, Fault::INVALID_TTL)
         }
         "load" => set_or_fault(&mut overrides.load, Load::parse(value).ok(), Fault::INVALID_LOAD_ANNOTATION),
+        "min-ready" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
         _ => Some(Fault::UNKNOWN_ANNOTATION),
     }
 }

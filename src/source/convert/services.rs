@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer};
 use signpost_core::index::Object;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Exposure, GatewayAddresses, MAX_PORTS, Port, Reason, Service, ServiceBinding,
+    AnnotationOverrides, ClusterAddress, Exposure, GatewayAddresses, MAX_PORTS, MinReady, Port, Reason, Service,
+    ServiceBinding,
 };
 use signpost_core::settings::ExportRule;
 use signpost_core::table::missing_export;
@@ -191,6 +192,10 @@ fn parse_annotations(
                 }
                 Err(error) => Some(Fault::invalid_probe(error)),
             },
+            "min-ready" => {
+                values.overrides.min_ready = MinReady::parse(value);
+                values.overrides.min_ready.is_none().then_some(Fault::INVALID_MIN_READY)
+            }
             _ => set_override(&mut values.overrides, name, value),
         };
         omitted.extend(fault.map(|fault| fault.at(annotation.path(), value)));

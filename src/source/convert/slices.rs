@@ -75,6 +75,8 @@ struct EndpointConditions {
     ready: Option<bool>,
     #[prost(bool, optional, tag = 2)]
     serving: Option<bool>,
+    #[prost(bool, optional, tag = 3)]
+    terminating: Option<bool>,
 }
 
 #[derive(Message, Deserialize)]
@@ -137,7 +139,8 @@ fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec
         text => Some(label_at(|| format!("endpoints[{i}].hostname"), text)?),
     };
     let ready = raw.conditions.ready.unwrap_or(true);
-    Ok(Endpoint { addresses, hostname, ready, serving: raw.conditions.serving.unwrap_or(ready) })
+    let (serving, terminating) = (raw.conditions.serving.unwrap_or(ready), raw.conditions.terminating == Some(true));
+    Ok(Endpoint { addresses, hostname, ready, serving, terminating })
 }
 
 fn slice_ports(raw: &[EndpointPort], omitted: &mut Vec<Reason>) -> Result<Vec<Port>, Reason> {

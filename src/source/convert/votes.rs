@@ -4,12 +4,14 @@
 //! [{"cluster":"berlin","family":"ipv4","shared":true,"vote":"up","exceptions":{"192.0.2.1:80":"down"}}]
 //! ```
 //!
+//! `signpost.dev/waits` lists the clusters that wait to return: `[{"cluster":"berlin","name":"shop/cart","seconds":540}]`.
+//!
 //! Unknown keys are ignored, so that later versions can add some.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use signpost_core::index::Object;
-use signpost_core::model::health::{Ballot, BallotPart};
+use signpost_core::model::health::{Ballot, BallotPart, ListedWait};
 use signpost_core::model::latency::LatencyReport;
 use signpost_core::model::{Category, Label, Reason};
 
@@ -25,6 +27,7 @@ pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> Value {
         CLUSTER_ANNOTATION: cluster.as_str(),
         "signpost.dev/ballot": json!(&*ballot.parts).to_string(),
         "signpost.dev/latency": json!(&*ballot.latency).to_string(),
+        "signpost.dev/waits": json!(ballot.waits.as_deref()).to_string(),
     })
 }
 
@@ -32,10 +35,13 @@ pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> Value {
 pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let mut parts: Vec<BallotPart> = decode(&raw.metadata, "ballot")?;
     parts.sort_by(|one, other| one.key().cmp(&other.key()));
-    // Invalid times do not affect the votes.
+    // Invalid times and waits do not affect the votes.
     let latency = decode::<LatencyReport>(&raw.metadata, "latency").map_err(|problem| conversion.omitted.push(problem));
     let instance = raw.metadata.name.as_str().into();
-    Ok(Object::Ballot(Ballot { instance, parts: parts.into(), latency: latency.unwrap_or_default().into() }))
+    let waits =
+        decode::<Option<Vec<ListedWait>>>(&raw.metadata, "waits").map_err(|problem| conversion.omitted.push(problem));
+    let (latency, waits) = (latency.unwrap_or_default().into(), waits.unwrap_or_default().map(Into::into));
+    Ok(Object::Ballot(Ballot { instance, parts: parts.into(), latency, waits }))
 }
 
 fn decode<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str) -> Result<T, Reason> {
@@ -82,7 +88,9 @@ mod tests {
             let mixed = Vec::from_iter((1..count).map(|port| (address("a", port), vote(port))));
             let (parts, omitted) = summarize_votes(mixed.iter().chain(&of_dead_cluster).map(|(a, vote)| (a, *vote)));
             assert_eq!(parts.last().map(|part| (part.vote, part.exceptions.len())), Some((Vote::Down, 0)));
-            let ballot = Ballot { instance: "r".into(), parts, latency: Default::default() };
+            let wait = ListedWait { cluster: label("dead"), name: "shop/cart".parse().ok(), seconds: 9 };
+            let waits = (count % 4 == 0).then(|| [wait].into());
+            let ballot = Ballot { instance: "r".into(), parts, latency: Default::default(), waits };
             assert_eq!(read(ballot_annotations(&ballot, &label("a"))), Ok(Object::Ballot(ballot)));
             omissions.push(omitted);
         }

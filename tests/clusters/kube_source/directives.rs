@@ -104,7 +104,7 @@ data: {action: drian}
 ";
     cluster.apply(misspelt);
     wait_for("a warning", DEADLINE, || match signpost.log() {
-        log if log.contains(r#"data.action: \"drian\" is not drain or force-up"#) => Ok(()),
+        log if log.contains(r#"data.action: \"drian\" is not drain, undrain or force-up"#) => Ok(()),
         log => Err(log),
     });
 }

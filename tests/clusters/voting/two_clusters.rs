@@ -141,7 +141,7 @@ fn the_standby_takes_over_after_each_failure_of_the_primary() {
     test.start_backend(2);
     test.wait_for_answers("the primary with its load balancer", &[2]);
 
-    let drain = "{apiVersion: v1, kind: ConfigMap, data: {action: drain}, metadata: {name: directive, namespace: signpost, \
+    let drain = "---\n{apiVersion: v1, kind: ConfigMap, data: {action: drain}, metadata: {name: directive, namespace: signpost, \
                  labels: {signpost.dev/directive: ''}}}";
     test.clusters[1].apply(drain);
     expect_standby(&test, "drained");
@@ -150,6 +150,50 @@ fn the_standby_takes_over_after_each_failure_of_the_primary() {
 
     test.lose_last_cluster();
     expect_standby(&test, "cluster gone");
+}
+
+#[test]
+#[ignore = "needs the test bed: run `make test`"]
+fn three_clusters_keep_their_order_and_agree_on_a_wait_after_restarts() {
+    let settings = "  order: [cluster-3, cluster-2, cluster-1]\n  returnAfter: 10m\n";
+    let configure = |setup: &mut Setup| setup.zone_settings = settings.to_owned();
+    let options = VotingOptions { other_services: 0, configure: &configure, ..VotingOptions::new("return") };
+    // The Service has its pods from the start, so that no cluster begins with a wait.
+    let slice = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: return}}\n---\n\
+        {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 8080}], \
+        metadata: {name: web-1, namespace: return, labels: {kubernetes.io/service-name: web}}, endpoints: [{addresses: [10.1.0.1]}]}";
+    let clusters = CLUSTERS.lock();
+    clusters.iter().for_each(|cluster| {
+        cluster.repair();
+        cluster.apply(slice);
+    });
+    let mut test = VotingClusters::start(clusters, options);
+    test.wait_for_answers("the primary", &[3]);
+    test.stop_backend(3);
+    test.wait_for_answers("the first standby", &[2]);
+    test.start_backend(3);
+    let is_waiting = |test: &VotingClusters, instance| {
+        let text = test.get(instance, &format!("/explain?name=web.return.{ZONE}"))?;
+        if text.contains("more to return; step 2") { Ok(()) } else { Err(text) }
+    };
+    for instance in 1..=3 {
+        wait_for("the wait", TIMEOUT, || {
+            test.check_answers(&[2]).expect("the primary does not return for a moment");
+            is_waiting(&test, instance)
+        });
+    }
+    // In the end, no instance is left that has seen the failure.
+    for own in 1..=3 {
+        let state = test.state_directory(own);
+        let instance =
+            test.instances.remove(own - 1).restart(|_| std::fs::remove_dir_all(state).expect("snapshots exist"));
+        test.instances.insert(own - 1, instance);
+        wait_for("the new instance", TIMEOUT, || check_equal(test.get(own, "/readyz")?, "ok\n".to_owned()));
+        println!("instance {own} agrees after {:?}", test.wait_for_answers("agreement on the wait", &[2]));
+        assert_holds("the wait", Duration::from_secs(6), || test.check_answers(&[2]));
+    }
+    test.stop_backend(2);
+    test.wait_for_answers("the second standby", &[1]);
 }
 
 #[test]

@@ -56,6 +56,8 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     let ZoneConfig { max_answers, external_mode, internal_mode, .. } = minimal.zones[0];
     let expected_default = ServiceConfig {
         order: None,
+        clients: None,
+        return_after: std::time::Duration::ZERO,
         ttl: None,
         max_answers,
         external_mode,

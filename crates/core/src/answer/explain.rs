@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::routing::{
     Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, Step, TieBreaker, VisibleCandidate,
 };
-use crate::table::entry::{CandidateEntry, flag};
+use crate::table::entry::{CandidateEntry, flag, routing_flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
 
 /// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
@@ -31,6 +31,8 @@ pub struct CandidateExplanation {
     pub shedding: Shedding,
     /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
+    /// True if the cluster is in a last group of only `addresses`.
+    pub is_last_resort: bool,
     pub distance: DistanceRank,
     pub role: CandidateRole,
     /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
@@ -75,6 +77,10 @@ pub struct ServiceExplanation {
     pub withholds_ipv6: bool,
     /// True if the zone file hides the service: it has addresses at this name, or a delegation or DNAME at or above it.
     pub is_static: bool,
+    /// Position of the entry of `clients` whose order applies to the client.
+    pub clients_entry: Option<usize>,
+    /// Scope prefix length for a client subnet (RFC 7871), without the effect of session affinity.
+    pub scope: u8,
     /// Clusters that have the service, ordered by cluster ID.
     pub candidates: Vec<CandidateExplanation>,
 }
@@ -148,6 +154,7 @@ pub fn explain_service(
             weight: candidate.weight(),
             shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
+            is_last_resort: candidate.has_routing_flag(routing_flag::LAST_RESORT),
             distance: client_context.proximities()[cluster.index()].distance,
             view: visible.ok().map(|visible| CandidateView {
                 band: visible.state.band,
@@ -169,6 +176,8 @@ pub fn explain_service(
         ttl: service_view.ttl,
         families: [families.0, families.1],
         withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
+        clients_entry: entry.client_rule(client_context.selectors()).map(|(position, _)| position),
+        scope: client_context.scope_for(entry),
         candidates: candidates.into_iter().map(candidate).collect(),
     })
 }

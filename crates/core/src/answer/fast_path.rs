@@ -85,10 +85,10 @@ impl FastAnswer<'_> {
         if self.plain.qtype != rtype::A {
             return None;
         }
-        let candidates = EqualCandidates::new(table, entry, self.zone)?;
         let (question_end, header) = (self.plain.end(), self.zone.a_record_header);
         // The assertion below ensures that the records fit.
         let records = buffer.get_mut(question_end..)?.first_chunk_mut::<MAX_UNIFORM_ANSWER>()?.as_chunks_mut().0;
+        let candidates = EqualCandidates::new(table, entry, self.zone, random)?;
         let count = candidates.draw_into(records, |address| header.with_address(address), random);
         let (length, counts) = (count * A_RECORD, [count as u16, 0, 0]);
         Some(finish(self.plain, self.use_subnet, RcodeClass::NoError, counts, 0, buffer, question_end + length))

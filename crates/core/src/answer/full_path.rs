@@ -64,7 +64,7 @@ impl Responder {
         };
         let client = &slot.client;
         let view = table.view(client.policy.view, &client.address, slot.plain.subnet().is_some());
-        let client_context = table.client_context(view, || slot.client_address());
+        let client_context = table.full_client_context(view, slot.client_address());
         let effective_address = slot.client_address().address();
         let (is_tcp, keepalive) = match client.transport {
             Transport::Udp => (false, None),
@@ -401,7 +401,7 @@ impl<'a> AnswerBuilder<'a, '_> {
         let affinity = view.affinity(self.effective_address);
         if rrset.depends_on_location() {
             let network = if self.effective_address.is_ipv4() { SUBNET_BITS.0 } else { SUBNET_BITS.1 };
-            self.writer.narrow_scope(if affinity.is_some() { network } else { self.client_context.scope() });
+            self.writer.narrow_scope(if affinity.is_some() { network } else { self.client_context.scope_for(entry) });
         }
         self.fails_open = rrset.fails_open();
         let mut affinity_random = Random::new(affinity.unwrap_or_default());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Lookup, LookupResult, ResolvedHostnames};
 use crate::dns::zonefile::ZoneData;
-use crate::health::{ProbeUpdate, ProberCommand, SavedHealth};
+use crate::health::{ProbeUpdate, ProberCommand, SavedHealth, SavedWait};
 use crate::index::{Object, Update};
 use crate::model::health::Ballot;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
@@ -87,6 +87,7 @@ pub struct RestoredCluster {
     /// Services that are not ready, because their EndpointSlices did not arrive in time.
     pub overdue: Vec<ServiceKey>,
     pub health: Vec<SavedHealth>,
+    pub waits: Vec<SavedWait>,
 }
 
 /// Entry in the status page's list of recent changes.

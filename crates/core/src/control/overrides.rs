@@ -8,12 +8,14 @@ use super::BalancerNameTracker;
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
 use crate::directives::DirectiveTracker;
-use crate::health::HealthMonitor;
+use crate::health::{HealthMonitor, WaitTracker};
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, Note, ServiceKey};
+use crate::model::{
+    ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Health, Moment, Note, ServiceKey,
+};
 use crate::settings::Config;
-use crate::table::{Publisher, RuntimeOverrides, backends_in_view};
+use crate::table::{IngressAddresses, Publisher, RuntimeOverrides, backends_in_view};
 
 /// Runtime state that modifies services before they are served: resolved hostnames, directives, health and load.
 pub(super) struct Overrides {
@@ -25,6 +27,7 @@ pub(super) struct Overrides {
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
     pub assumed_health: std::collections::BTreeMap<IpAddr, Health>,
+    pub waits: WaitTracker,
     pub loads: LoadTracker,
     pub load_reports: LoadReports,
     /// Services that now shed a different share of traffic because their load annotation changed. The answers for host
@@ -35,7 +38,10 @@ pub(super) struct Overrides {
 impl Overrides {
     pub fn new(config: &Arc<Config>, instance: &Arc<str>, seed: u64) -> Overrides {
         let rules = shedding_rules(config);
+        let mut waits = WaitTracker::default();
+        waits.configure(config);
         Overrides {
+            waits,
             hostnames: BalancerNameTracker::new(config, seed),
             target_users: TargetUsers::default(),
             directives: DirectiveTracker::new(rules.ttl),
@@ -58,6 +64,7 @@ impl Overrides {
         let reader = |old_id| new_id(old_id).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive));
         self.directives = std::mem::take(&mut self.directives).renumbered(rules.ttl, reader, now);
         self.hostnames.reconfigure(config);
+        self.waits.configure(config);
         if old.resolvers != config.resolvers {
             self.hostnames.look_up_all(now);
         }
@@ -73,7 +80,7 @@ impl Overrides {
         let health = self.health.as_ref().and_then(HealthMonitor::next_deadline);
         let deadlines =
             [self.hostnames.next_deadline(), self.directives.next_deadline(), health, self.loads.next_deadline()];
-        deadlines.into_iter().flatten().min()
+        deadlines.into_iter().flatten().chain(self.waits.next_deadline()).min()
     }
 
     /// Writes a service to the table from which queries are answered. It first applies the addresses of load balancer host
@@ -91,7 +98,7 @@ impl Overrides {
         let mut resolved = service.filter(has_hostnames).cloned();
         let targets = resolved.as_mut().map(|service| replace_own_targets(service, index, publisher));
         self.target_users.set(key, targets.unwrap_or_default());
-        let Overrides { loads, directives, hostnames, health: health_monitor, .. } = self;
+        let Overrides { directives, hostnames, health: health_monitor, .. } = self;
         hostnames.set_hostnames(key, resolved.as_ref().map_or(&[], |service| &service.backends), now);
         resolved.iter_mut().for_each(|service| hostnames.add_addresses(&mut service.backends));
         let service = resolved.as_ref().or(service);
@@ -102,11 +109,18 @@ impl Overrides {
         if let Some(health_monitor) = health_monitor {
             health_monitor.update_service(key, backends, &hostname_of, now);
         }
+        let waiting = self.update_waits(publisher.config(), index, key, backends, now);
+        let (is_waiting, loads) = (|cluster| waiting.contains(&cluster), &mut self.loads);
         let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
         if overridden.is_none() && !is_loaded && key.as_host().is_none() {
             let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
             let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
-            let overrides = RuntimeOverrides { health: &health, is_port_up: &is_port_up, ..RuntimeOverrides::NONE };
+            let overrides = RuntimeOverrides {
+                health: &health,
+                is_port_up: &is_port_up,
+                is_waiting: &is_waiting,
+                ..RuntimeOverrides::NONE
+            };
             return publisher.publish_with(key, service, &overrides);
         }
         if is_loaded {
@@ -124,8 +138,55 @@ impl Overrides {
         };
         let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
         let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
-        let overrides = RuntimeOverrides { shedding: &shedding, health: &health, is_port_up: &is_port_up };
+        let overrides =
+            RuntimeOverrides { shedding: &shedding, health: &health, is_port_up: &is_port_up, is_waiting: &is_waiting };
         publisher.publish_with(key, service, &overrides)
+    }
+
+    /// Records which clusters fail for a name with `returnAfter`. Returns those that work, but have to wait.
+    fn update_waits(
+        &mut self,
+        config: &Config,
+        index: &Index,
+        key: &FederatedKey,
+        backends: &[ClusterBackend],
+        now: Moment,
+    ) -> Vec<ClusterId> {
+        if !self.waits.is_enabled() {
+            return Vec::new();
+        }
+        let time = config.return_after(key);
+        let mut waiting = Vec::new();
+        for (id, cluster) in config.clusters_with_ids().filter(|(id, _)| index.is_synced(*id)) {
+            let own =
+                &backends[backends.partition_point(|b| b.cluster < id)..backends.partition_point(|b| b.cluster <= id)];
+            let Some(first) = own.first().filter(|first| first.is_exported_anywhere()) else {
+                self.waits.forget_failure(&cluster.name, key);
+                continue;
+            };
+            // An operator who forces a cluster up also ends its wait.
+            let time = if self.directives.backend_effect(key, first).forced_up { Duration::ZERO } else { time };
+            let fails = !time.is_zero() && self.fails(config, key, own);
+            self.waits.observe(&cluster.name, key, fails || index.held_readiness(id) > 0, time, now);
+            waiting.extend((!time.is_zero() && !fails && self.waits.counts(&cluster.name, key, now)).then_some(id));
+        }
+        waiting
+    }
+
+    /// Reports whether the `backends` of one cluster are at step 3 of the ladder or later, for the clients outside or
+    /// inside of the clusters.
+    fn fails(&self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend]) -> bool {
+        let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
+        let fails_in_view = |internal: bool| {
+            let chosen = &backends_in_view(backends, &config.clusters, internal, &health)[0];
+            let addresses = IngressAddresses::new(chosen, config.cluster(chosen.cluster));
+            let addresses = if internal { addresses.internal } else { addresses.external };
+            // The chosen backend can be merged from several, which have their own probes.
+            let source = |address| backends.iter().find(|own| own.ingress.contains(&address)).unwrap_or(chosen);
+            let best = addresses.into_iter().map(|address| health(source(address), address)).min();
+            !chosen.ready || chosen.exposure == Exposure::LoadBalancer && best > Some(Health::Up)
+        };
+        [false, true].into_iter().any(fails_in_view)
     }
 
     /// Returns the backends that [`publish`](Overrides::publish) selects for the clients inside clusters (`internal`) or

@@ -2,6 +2,7 @@
 
 mod actions;
 mod latency;
+mod traffic;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -383,6 +384,7 @@ fn slices(count: usize, ready: bool) -> Update {
                 hostname: None,
                 ready,
                 serving: ready,
+                terminating: false,
             }],
             ports: service.ports,
         })

@@ -92,6 +92,16 @@ fn a_gradual_drain_shifts_traffic_in_steps() {
 }
 
 #[test]
+fn a_gradual_undrain_continues_the_drain_and_then_ends() {
+    let mut tracker = TestTracker::new();
+    tracker.apply(C0, directive(DirectiveAction::Undrain { duration: Duration::from_secs(100) }, Some(2), None), 0);
+    assert_eq!(tracker.at(1), drained(), "the clock of the instance is behind");
+    let shares = [3, 27, 52, 77, 101].map(|second| i32::from(tracker.at(second).shifted_share));
+    assert!(shares.iter().zip([252, 191, 127, 64, 3]).all(|(share, due)| (share - due).abs() <= 8), "{shares:?}");
+    assert_eq!(tracker.at(103), DirectiveEffect::default());
+}
+
+#[test]
 fn a_directive_continues_after_a_restart() {
     // The first drain began long before the process started; the second one is half done.
     let mut tracker = TestTracker::new();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::defects::defect;
-use crate::model::health::{Ballot, BallotPart, PartKey, ProbedAddress, Vote};
+use crate::model::health::{Ballot, BallotPart, ListedWait, PartKey, ProbedAddress, Vote};
 use crate::model::{Label, Moment};
 
 /// Time between two ballots of an instance while its votes stay the same.
@@ -77,6 +77,7 @@ pub struct BallotBox {
 #[derive(Debug)]
 struct ReceivedBallot {
     parts: Arc<[BallotPart]>,
+    waits: Option<Arc<[ListedWait]>>,
     at: Moment,
 }
 
@@ -123,7 +124,8 @@ impl BallotBox {
         let mut changed = ChangedVotes::default();
         let Some(ballots) = self.voters.get_mut(cluster) else { return changed };
         if ballots.len() < MAX_BALLOTS || ballots.contains_key(&ballot.instance) {
-            let old = ballots.insert(ballot.instance, ReceivedBallot { parts: ballot.parts.clone(), at: now });
+            let old = ballots
+                .insert(ballot.instance, ReceivedBallot { parts: ballot.parts.clone(), waits: ballot.waits, at: now });
             let old = old.map(|old| old.parts).unwrap_or_default();
             if old != ballot.parts {
                 changed.add_differences(&old, &ballot.parts);
@@ -174,6 +176,17 @@ impl BallotBox {
             cluster: cluster.clone(),
             ballots: ballots.len(),
             last_ballot: ballots.values().map(|ballot| ballot.at).max(),
+        })
+    }
+
+    /// Returns the cluster, the waits and the arrival of each ballot with an opinion on waits, except that of `own`.
+    pub fn waits<'a>(
+        &'a self,
+        own: Option<(&'a Label, &'a str)>,
+    ) -> impl Iterator<Item = (&'a Label, &'a [ListedWait], Moment)> {
+        self.voters.iter().flat_map(move |(cluster, ballots)| {
+            let others = ballots.iter().filter(move |(name, _)| own != Some((cluster, name)));
+            others.filter_map(move |(_, ballot)| Some((cluster, ballot.waits.as_deref()?, ballot.at)))
         })
     }
 

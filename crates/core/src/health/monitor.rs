@@ -15,7 +15,7 @@ use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
 use crate::defects::defect;
 use crate::location::is_special_purpose;
 use crate::metrics::Scrape;
-use crate::model::health::{Ballot, ProbedAddress, Vote};
+use crate::model::health::{Ballot, ListedWait, ProbedAddress, Vote};
 use crate::model::latency::LatencyReport;
 use crate::model::{ClusterBackend, Exposure, FederatedKey, Health, Label, Moment};
 use crate::settings::{Config, HealthConfig, QuorumConfig};
@@ -114,8 +114,10 @@ pub struct SavedHealth {
 #[derive(Debug, Default)]
 pub struct HealthEffects {
     pub commands: Vec<ProberCommand>,
-    /// Ballot to write into the own cluster.
+    /// Ballot to write into the own cluster. The owner adds the waits.
     pub ballot: Option<Ballot>,
+    /// True if a ballot has arrived or expired.
+    pub has_other_ballots: bool,
     /// Addresses with a new verdict.
     pub verdicts: Vec<(ProbedAddress, Health)>,
     /// Services that need new answers.
@@ -128,7 +130,7 @@ pub struct HealthEffects {
 impl HealthMonitor {
     /// Creates a monitor for the section `health` of `config`. `instance` names the ballots of this instance.
     pub fn new(config: Arc<Config>, health: &HealthConfig, instance: Arc<str>) -> HealthMonitor {
-        let ballot = Ballot { instance, parts: Arc::default(), latency: Arc::default() };
+        let ballot = Ballot { instance, parts: Arc::default(), latency: Arc::default(), waits: None };
         let mut monitor = HealthMonitor {
             config: config.clone(),
             addresses: BTreeMap::new(),
@@ -293,6 +295,12 @@ impl HealthMonitor {
     pub fn apply_ballot(&mut self, cluster: &Label, ballot: Ballot, now: Moment) {
         let changed = self.ballots.as_mut().map(|ballots| ballots.insert(cluster, ballot, now));
         self.evaluate_changed(changed.unwrap_or_default(), now);
+        self.effects.has_other_ballots = true;
+    }
+
+    /// Sends the next ballot as soon as possible, because its waits have changed.
+    pub fn hurry_ballot(&mut self) {
+        self.own.is_outdated = true;
     }
 
     /// Sets the round-trip times for the next ballots.
@@ -308,6 +316,8 @@ impl HealthMonitor {
 
     /// Ends the ballots and hold times that have expired, and sends the own ballot if it is due.
     pub fn tick(&mut self, now: Moment) {
+        self.effects.has_other_ballots |=
+            self.ballots.as_ref().and_then(BallotBox::next_expiry).is_some_and(|at| at <= now);
         let mut changed = self.ballots.as_mut().map(|ballots| ballots.expire(now)).unwrap_or_default();
         while self.returns.first().is_some_and(|(at, _)| *at <= now) {
             changed.addresses.extend(self.returns.pop_first().map(|(_, address)| address));
@@ -513,6 +523,12 @@ impl HealthMonitor {
     /// Returns the vote of each of the [`voters`](HealthMonitor::voters). With `quorum: local`, returns the own vote.
     pub fn votes(&self, address: &ProbedAddress) -> Vec<Vote> {
         self.votes_with(address, self.state(address).map_or(Vote::Abstain, |state| state.vote))
+    }
+
+    /// Returns the cluster, the waits and the arrival of each ballot of another instance that has an opinion on waits.
+    pub fn waits_of_others(&self) -> impl Iterator<Item = (&Label, &[ListedWait], Moment)> {
+        let own = self.own_cluster().map(|cluster| (cluster, &*self.own.ballot.instance));
+        self.ballots.iter().flat_map(move |ballots| ballots.waits(own))
     }
 
     /// Returns the number of down votes that remove an address.

@@ -156,8 +156,11 @@ fn probe_port(backend: &ClusterBackend) -> Option<NonZeroU16> {
 /// Reports whether `address`, which `cluster` publishes, belongs to another cluster according to the configured load
 /// balancer ranges. An address within the ranges of `cluster` itself never does.
 ///
-/// Clusters registered by Secrets never count as the owner, because they all share the same ranges.
+/// Clusters registered by Secrets never count as the owner, because they all share the same ranges. Clusters
+/// with `addresses` take no part: a maintenance page can be on the gateway of another cluster.
 pub fn belongs_to_another_cluster(address: IpAddr, cluster: ClusterId, clusters: &[ClusterConfig]) -> bool {
     let contains = |cluster: &ClusterConfig| cluster.ingress.contains(address);
-    !contains(&clusters[cluster.index()]) && clusters.iter().any(|other| !other.is_registered() && contains(other))
+    let is_owner = |other: &ClusterConfig| !other.is_registered() && !other.source.has_addresses() && contains(other);
+    let own = &clusters[cluster.index()];
+    !own.source.has_addresses() && !contains(own) && clusters.iter().any(is_owner)
 }

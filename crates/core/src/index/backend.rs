@@ -38,8 +38,9 @@ pub(super) fn build_backend(
     backend.is_internal = service.is_internal;
     backend.ports.clear();
     backend.ports.extend(service.ports.to_ports());
-    let Readiness { ready, is_starting, unready_ports, .. } = entry.readiness(rules);
+    let Readiness { ready, is_starting, is_below_minimum, unready_ports, .. } = entry.readiness(rules);
     (backend.ready, backend.is_starting, backend.unready_ports) = (ready, is_starting, unready_ports);
+    backend.is_below_minimum = is_below_minimum;
     backend.exported = service.exported;
     backend.export_created_at = export_created_at;
     backend.sticky = service.sticky;

@@ -128,6 +128,11 @@ impl ClusterObjects {
         self.entries.read(&EntryKey::new(key)).port_state(port, self.readiness_rules(key))
     }
 
+    /// Reports whether a Service has fewer ready pods than its annotation `min-ready` requires.
+    pub fn is_below_minimum(&self, key: &ServiceKey) -> bool {
+        self.entries.read(&EntryKey::new(key)).is_below_minimum()
+    }
+
     /// Returns the Services whose load balancers have one of a gateway's `addresses`.
     pub fn load_balancers<'a>(&self, addresses: impl Iterator<Item = Address<'a>>) -> Vec<GatewayService> {
         let mut found: Vec<GatewayService> = Vec::new();

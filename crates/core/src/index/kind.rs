@@ -353,7 +353,8 @@ const DIRECTIVE: KindSpec = KindSpec {
     requirement: Requirement::Directives,
     store: Store::Directives,
     is_read: |cluster| {
-        (has_services(cluster) && cluster.directive_namespace.is_some()) || !cluster.source.is_api_server()
+        (has_services(cluster) && cluster.directive_namespace.is_some())
+            || cluster.source.manifest_directory().is_some()
     },
 };
 

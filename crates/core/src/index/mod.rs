@@ -4,6 +4,7 @@
 use std::mem;
 
 use cluster::{ClusterChanges, ClusterObjects, ClusterRef};
+use fixed::FixedClusters;
 use hosts::HostRules;
 use packed::PackedEntry;
 
@@ -20,6 +21,7 @@ use crate::settings::Config;
 
 mod backend;
 mod cluster;
+mod fixed;
 mod grace;
 mod hosts;
 mod kind;
@@ -51,6 +53,7 @@ pub struct Index {
     /// Maximum number of objects of one kind in one cluster.
     max_objects: usize,
     host_rules: HostRules,
+    fixed: FixedClusters,
 }
 
 /// Postponed mass deletion of objects of one kind in one cluster. The objects stay in the index until a later list from the
@@ -69,7 +72,13 @@ impl Index {
     /// Returns an empty index. `policies` contains one policy per cluster in the order of their ids.
     pub fn new<P: Into<ClusterPolicy>>(policies: Vec<P>) -> Index {
         let clusters = policies.into_iter().map(|policy| ClusterObjects::new(policy.into(), 0)).collect();
-        Index { seed: 0, clusters, max_objects: usize::MAX, host_rules: HostRules::default() }
+        Index {
+            seed: 0,
+            clusters,
+            max_objects: usize::MAX,
+            host_rules: HostRules::default(),
+            fixed: FixedClusters::default(),
+        }
     }
 
     /// Returns an empty index with this seed for its hashes. A random seed prevents attackers from choosing
@@ -88,6 +97,11 @@ impl Index {
     /// `config`. Call this if any cluster's policy has [`needs_hosts`](ClusterPolicy::needs_hosts).
     pub fn with_host_rules(self, config: &Config) -> Index {
         Index { host_rules: HostRules::new(config), ..self }
+    }
+
+    /// Adds the clusters with `addresses` in `config` to the names whose orders list them.
+    pub fn with_fixed_clusters(self, config: &Config) -> Index {
+        Index { fixed: FixedClusters::new(config), ..self }
     }
 
     /// Limits the objects of one kind in one cluster. Further ones are ignored.
@@ -132,7 +146,7 @@ impl Index {
         let ClusterChanges { services, readiness, limit_exceeded } = state.apply(update, now);
         let limit_exceeded = object_limit.or(limit_exceeded.map(|limit_exceeded| (cluster, limit_exceeded)));
         if !was_synced && state.is_synced() {
-            let services = AllServices::new(vec![(cluster, state)], &self.host_rules).keys();
+            let services = AllServices::new(vec![(cluster, state)], &self.host_rules, &self.fixed).keys();
             IndexChanges { services, synced: Some(cluster), limit_exceeded, ..IndexChanges::default() }
         } else {
             IndexChanges { services, readiness, synced: None, limit_exceeded }
@@ -162,14 +176,16 @@ impl Index {
     pub fn services<'k>(
         &self,
         keys: &'k [FederatedKey],
-        each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
+        mut each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
     ) {
-        services::join_keys(&self.visible(), &self.host_rules, keys, each);
+        services::join_keys(&self.visible(), &self.host_rules, keys, |key, service| {
+            each(key, self.fixed.extend(key, service).as_ref().or(service));
+        });
     }
 
     /// Returns all federated services in one pass. This is faster than looking up each of them by its key.
     pub fn all_services(&self) -> AllServices<'_> {
-        AllServices::new(self.visible(), &self.host_rules)
+        AllServices::new(self.visible(), &self.host_rules, &self.fixed)
     }
 
     /// Returns the keys of the services and host names in all synced clusters, in ascending order without duplicates.

@@ -2,6 +2,7 @@
 
 use super::backend::build_backend;
 use super::cluster::ClusterRef;
+use super::fixed::FixedClusters;
 use super::hosts::HostRules;
 use super::packed::{EntryKey, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
 use crate::memory::prefetch;
@@ -52,27 +53,35 @@ pub struct AllServices<'a> {
     clusters: Vec<ClusterRef<'a>>,
     /// Stored Services of all clusters with their EndpointSlices, ordered by key and then by cluster.
     entries: Vec<KeyedEntry<'a>>,
-    /// Keys of services that have a ServiceImport but no Service object in any cluster, in ascending order
+    /// Keys of services that have a ServiceImport or fixed addresses, but no Service object in any cluster, in ascending order
     /// without duplicates.
     imported: Vec<ServiceKey>,
     /// Host names that routes claim, in ascending order without duplicates.
     hosts: Vec<HostName>,
     host_rules: &'a HostRules,
+    fixed: &'a FixedClusters,
 }
 
 impl<'a> AllServices<'a> {
-    pub(super) fn new(clusters: Vec<ClusterRef<'a>>, host_rules: &'a HostRules) -> AllServices<'a> {
+    pub(super) fn new(
+        clusters: Vec<ClusterRef<'a>>,
+        host_rules: &'a HostRules,
+        fixed: &'a FixedClusters,
+    ) -> AllServices<'a> {
         // Reserved at once: growing copies a million entries several times and fragments the heap.
         let mut entries = Vec::with_capacity(clusters.iter().map(|(_, cluster)| cluster.counts().0).sum());
         for (index, (_, cluster)) in clusters.iter().enumerate() {
             entries.extend(cluster.entries_with_service().map(|entry| KeyedEntry::new(index, entry)));
         }
         sort_by_key(&mut entries);
-        let is_only_imported = |key: &&ServiceKey| !clusters.iter().any(|(_, cluster)| cluster.has_service(key));
-        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys()).filter(is_only_imported);
-        let imported = sorted_unique_paced(imported.cloned().collect());
-        let hosts = sorted_unique_paced(clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names()).collect());
-        AllServices { clusters, entries, imported, hosts, host_rules }
+        let has_no_service = |key: &&ServiceKey| !clusters.iter().any(|(_, cluster)| cluster.has_service(key));
+        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys()).filter(has_no_service);
+        let configured = fixed.names.iter().filter_map(FederatedKey::as_service).filter(has_no_service);
+        let imported = sorted_unique_paced(imported.chain(configured).cloned().collect());
+        let hosts = clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names());
+        let hosts =
+            sorted_unique_paced(hosts.chain(fixed.names.iter().filter_map(FederatedKey::as_host).cloned()).collect());
+        AllServices { clusters, entries, imported, hosts, host_rules, fixed }
     }
 
     /// Returns the number of services. This takes linear time.
@@ -85,6 +94,9 @@ impl<'a> AllServices<'a> {
     /// Calls `each` with every service, in the order of their keys.
     pub fn for_each(self, mut each: impl FnMut(&FederatedService)) {
         let mut joiner = ServiceJoiner::new(&self.clusters);
+        let mut complete = |key: FederatedKey, service: Option<&FederatedService>| {
+            self.fixed.extend(&key, service).as_ref().or(service).into_iter().for_each(&mut each);
+        };
         let ahead = |count| self.entries.iter().skip(count).map(|keyed| keyed.entry);
         let (mut next, mut later) = (ahead(PREFETCH_DISTANCE), ahead(2 * PREFETCH_DISTANCE));
         each_key(&self.entries, self.imported, |key, keyed| {
@@ -93,9 +105,11 @@ impl<'a> AllServices<'a> {
             later.by_ref().take(keyed.len()).for_each(|entry| prefetch(entry));
             next.by_ref().take(keyed.len()).for_each(PackedEntry::prefetch);
             let entries = keyed.iter().map(|keyed| (usize::from(keyed.cluster), keyed.entry));
-            joiner.join(&key, entries).into_iter().for_each(&mut each);
+            let service = joiner.join(&key, entries);
+            complete(key.into(), service);
         });
-        paced(&self.hosts).filter_map(|host| self.host_rules.join(host, &self.clusters)).for_each(|host| each(&host));
+        paced(&self.hosts)
+            .for_each(|host| complete(host.clone().into(), self.host_rules.join(host, &self.clusters).as_ref()));
     }
 
     /// Returns the keys in ascending order without duplicates.

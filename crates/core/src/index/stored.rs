@@ -4,7 +4,7 @@
 //! allocates nothing. New lists are encoded into an arena: a vector for each list would fragment the heap.
 
 use std::borrow::Borrow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
@@ -57,7 +57,22 @@ impl StoredEntry<'_> {
     /// event, but a wrong "not ready" would remove the cluster from answers. Conditions from two copies are
     /// not combined, because the result could be an endpoint that neither copy calls ready.
     pub fn readiness(&self, rules: ReadinessRules) -> Readiness {
-        self.readiness_with(rules, !self.is_headless())
+        Readiness { is_below_minimum: self.is_below_minimum(), ..self.readiness_with(rules, !self.is_headless()) }
+    }
+
+    /// Reports whether the slices have fewer ready pods than the annotation `min-ready` requires.
+    pub fn is_below_minimum(&self) -> bool {
+        let minimum = self.service.as_ref().and_then(|service| service.overrides.min_ready);
+        let Some(minimum) = minimum.filter(|_| !self.slices.is_empty()) else { return false };
+        // A dual-stack pod is in one slice of each family, and a pod that moves can be in two of the same.
+        let mut families = [BTreeMap::<IpAddr, bool>::new(), BTreeMap::new()];
+        for endpoint in self.slices.iter().flat_map(|slice| slice.endpoints.iter()).filter(|e| !e.terminating) {
+            for address in endpoint.addresses.iter().take(1) {
+                *families[usize::from(address.is_ipv6())].entry(*address).or_default() |=
+                    endpoint.ready && endpoint.serving;
+            }
+        }
+        !families.iter().any(|pods| minimum.is_met(pods.values().filter(|ready| **ready).count(), pods.len()))
     }
 
     /// Returns whether the Service has a ready endpoint for `port`, or for any port if that is `None`.
@@ -111,6 +126,7 @@ pub(super) struct Readiness {
     pub ready: bool,
     /// True if the Service is not ready, but [publishes its pods](crate::model::ClusterBackend::is_starting).
     pub is_starting: bool,
+    pub is_below_minimum: bool,
     /// True if the Service counts as ready although its endpoints only have ports of other names.
     pub has_foreign_ports: bool,
     /// Ports without a ready endpoint, if the Service is ready because of its other ports.

@@ -13,6 +13,7 @@ mod prefixes;
 mod proximity;
 mod range_table;
 mod regions;
+mod selectors;
 mod special;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -23,13 +24,14 @@ pub use latency::{RoundTrips, parse_latency_file, ranks_by_time};
 pub use layers::merge_layers;
 pub use mmdb::{DatabaseError, NetworkInfo, RecordSample, find_in_database, read_database, sample_records};
 pub use orderings::{
-    ClientOrderings, ClientPosition, ClusterSite, GeoLocation, OTHER_REGION, OrderingId, RegionDistances,
+    ClientOrderings, ClientPosition, ClusterSite, GeoCode, GeoLocation, OTHER_REGION, OrderingId, RegionDistances,
     UNKNOWN_LOCATION, distance_ranks,
 };
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};
 pub use proximity::{DistanceRank, Proximity};
 pub use regions::{aws_regions, cloud_region_coordinates, cloud_regions};
+pub use selectors::{SelectorMap, Selectors};
 pub use special::is_special_purpose;
 
 use crate::model::ClusterId;

@@ -31,6 +31,31 @@ pub struct GeoLocation {
     pub availability_zones: Vec<AvailabilityZone>,
     /// Coordinates that take precedence over those of the region.
     pub coordinates: Option<Coordinates>,
+    /// Country according to a database. Like `continent`, it only selects entries of `clients`.
+    pub country: Option<GeoCode>,
+    pub continent: Option<GeoCode>,
+}
+
+impl GeoLocation {
+    /// Reports whether distances can follow from the location.
+    pub fn has_position(&self) -> bool {
+        self.region.is_some() || self.coordinates.is_some()
+    }
+
+    pub fn has_codes(&self) -> bool {
+        self.country.is_some() || self.continent.is_some()
+    }
+}
+
+/// Code of a country (ISO 3166-1) or a continent: two capital letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GeoCode([u8; 2]);
+
+impl GeoCode {
+    pub fn parse(text: &str) -> Option<GeoCode> {
+        let letters: [u8; 2] = text.as_bytes().try_into().ok()?;
+        letters.iter().all(u8::is_ascii_uppercase).then_some(GeoCode(letters))
+    }
 }
 
 /// Knowledge from which the order of the clusters for a client network follows.

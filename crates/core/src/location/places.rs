@@ -78,7 +78,7 @@ pub fn parse_place_file(
             continue;
         }
         let availability_zones = zone.map(|zone| AvailabilityZone(Arc::from(zone))).into_iter().collect();
-        let location = GeoLocation { region: Some(known.clone()), availability_zones, coordinates: None };
+        let location = GeoLocation { region: Some(known.clone()), availability_zones, ..GeoLocation::default() };
         match seen.get(&cidr) {
             Some(&(_, at)) if places[at].1 == location => {}
             Some(&(first, _)) => fault(PlaceLineError::Overlap { cidr, line: first }),

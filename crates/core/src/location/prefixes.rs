@@ -146,7 +146,7 @@ pub(super) struct ValueRange<W> {
 }
 
 /// Converts prefixes to adjacent ranges, one list for IPv4 and one for IPv6. IPv4 addresses fill the upper 32 bits.
-fn address_ranges(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> [Vec<ValueRange<u128>>; 2] {
+pub(super) fn address_ranges(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> [Vec<ValueRange<u128>>; 2] {
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
     for (net, value) in prefixes {
         match super::unmapped(net) {

@@ -37,6 +37,8 @@ pub enum DirectiveAction {
     /// Shifts traffic to other clusters, evenly over `duration`. If no other cluster can serve a name, this cluster's
     /// addresses remain in answers.
     Drain { duration: Duration },
+    /// Brings the traffic of a drained cluster back, evenly over `duration`.
+    Undrain { duration: Duration },
     /// Treats the endpoints as up, whatever probes and votes say.
     ForceUp,
 }
@@ -46,6 +48,7 @@ impl DirectiveAction {
     pub fn as_str(self) -> &'static str {
         match self {
             DirectiveAction::Drain { .. } => "drain",
+            DirectiveAction::Undrain { .. } => "undrain",
             DirectiveAction::ForceUp => "force-up",
         }
     }

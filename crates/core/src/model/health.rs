@@ -131,6 +131,18 @@ pub struct Ballot {
     pub parts: Arc<[BallotPart]>,
     /// Round-trip times from the instance's cluster.
     pub latency: Arc<LatencyReport>,
+    /// Clusters that must wait before they return (`returnAfter`); `None`: the instance has no opinion.
+    pub waits: Option<Arc<[ListedWait]>>,
+}
+
+/// Cluster that has failed for a name, and must not get its traffic back yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedWait {
+    pub cluster: Label,
+    /// Service or host name; `None`: all names of the cluster, because they do not fit into the ballot.
+    pub name: Option<FederatedKey>,
+    /// Time that remains if the cluster works from now on.
+    pub seconds: u32,
 }
 
 impl Ballot {

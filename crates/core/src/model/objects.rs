@@ -107,6 +107,36 @@ pub struct Endpoint {
     pub ready: bool,
     /// `conditions.serving`; `null` means the value of `ready`.
     pub serving: bool,
+    /// `conditions.terminating`; `null` means false.
+    #[serde(default)]
+    pub terminating: bool,
+}
+
+/// Value of the annotation `signpost.dev/min-ready`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum MinReady {
+    Pods(u16),
+    /// Percentage of the pods that are not terminating, from 1 to 100.
+    Percent(u8),
+}
+
+impl MinReady {
+    /// Parses a positive number such as `3`, or a percentage such as `50%`.
+    pub fn parse(text: &str) -> Option<MinReady> {
+        match text.strip_suffix('%') {
+            Some(percent) => percent.parse().ok().filter(|percent| (1..=100).contains(percent)).map(MinReady::Percent),
+            None => text.parse().ok().filter(|pods| *pods > 0).map(MinReady::Pods),
+        }
+    }
+
+    /// Reports whether `ready` of `total` pods are enough.
+    pub fn is_met(self, ready: usize, total: usize) -> bool {
+        match self {
+            MinReady::Pods(pods) => ready >= usize::from(pods),
+            MinReady::Percent(percent) => ready > 0 && 100 * ready >= usize::from(percent) * total,
+        }
+    }
 }
 
 /// Settings for one backend in the annotations of its Service object.
@@ -125,6 +155,8 @@ pub struct AnnotationOverrides {
     /// Rank as a standby within the cluster's group, at most [`MAX_PRIORITY`](AnnotationOverrides::MAX_PRIORITY). The lowest
     /// number gets the traffic. The default is 0.
     pub priority: Option<u8>,
+    /// Ready pods below which other clusters are preferred. Only Services have it.
+    pub min_ready: Option<MinReady>,
 }
 
 impl AnnotationOverrides {
@@ -139,6 +171,7 @@ impl AnnotationOverrides {
             ttl: self.ttl.or(defaults.ttl),
             load: self.load.or(defaults.load),
             priority: self.priority.or(defaults.priority),
+            min_ready: self.min_ready.or(defaults.min_ready),
         }
     }
 

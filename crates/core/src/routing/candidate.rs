@@ -79,6 +79,7 @@ impl VisibleCandidate {
             band: Band::new(proximity.distance, false),
             ready: pods.is_some() || candidate.has(flag::READY),
             drained: candidate.weight() == 0,
+            reserve: candidate.has_routing_flag(routing_flag::RESERVE | routing_flag::LAST_RESORT),
             // Clients resolve an alias for both families.
             ipv4: addresses.v4.count > 0 || aliases.is_some(),
             ipv6: addresses.v6.count > 0 || aliases.is_some(),
@@ -104,7 +105,7 @@ impl VisibleCandidate {
             unresponsive,
             aliases,
         };
-        if !state.ready || state.drained || is_held || health != IngressHealth::default() {
+        if !state.ready || state.drained || state.reserve || is_held || health != IngressHealth::default() {
             visible.set_ranks(candidate.has_routing_flag(routing_flag::HAS_ENDPOINTS), is_held, health.port_up);
         }
         visible
@@ -113,7 +114,7 @@ impl VisibleCandidate {
     /// Places a candidate that is not simply working on the ladder.
     #[cold]
     fn set_ranks(&mut self, has_endpoints: bool, is_held: bool, port_up: PerFamily) {
-        let CandidateState { ready, drained, down, .. } = self.state;
+        let CandidateState { ready, drained, reserve, down, .. } = self.state;
         let of_family = |v4: bool| {
             // Clients resolve an alias for both families.
             let is_suspect = if self.aliases.is_some() { self.is_suspect() } else { self.is_suspect_in(v4) };
@@ -121,14 +122,14 @@ impl VisibleCandidate {
             let health = if down.has(v4) { Health::Down } else { health };
             let at = |step| Rank::new(step, drained);
             let rank = match (ready, health) {
-                (true, Health::Up) => at(if drained || is_held { Step::Reserve } else { Step::Working }),
+                (true, Health::Up) => at(if drained || reserve || is_held { Step::Reserve } else { Step::Working }),
                 _ if (ready || has_endpoints) && (health == Health::Up || port_up.has(v4)) => at(Step::Degraded),
                 (true, Health::Suspect) => at(Step::Suspect),
                 (true, Health::Down) => at(Step::Failing),
                 (false, _) => Rank::unready(health, drained),
             };
             // Suspect and held addresses may well work, so clients that try all addresses get them last.
-            let follows = ready && !drained && health != Health::Down;
+            let follows = ready && !drained && (health == Health::Suspect || health == Health::Up && !reserve);
             (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
         };
         let (v4, v6) = (of_family(self.state.ipv4), of_family(!self.state.ipv6));
@@ -188,9 +189,9 @@ impl VisibleCandidate {
     /// Reports whether this is the client's own cluster, and it is ready, not drained, not overloaded, and has no
     /// suspect address. False for pods of headless Services, whose clients need the pods of all clusters.
     pub fn is_working_own_cluster(&self) -> bool {
-        let CandidateState { band, ready, drained, down, .. } = self.state;
+        let CandidateState { band, ready, drained, reserve, down, .. } = self.state;
         let is_healthy = !down.any() && self.suspect == [0; 2];
-        band == Band::OWN_CLUSTER && ready && !drained && is_healthy && self.pods.is_none()
+        band == Band::OWN_CLUSTER && ready && !drained && !reserve && is_healthy && self.pods.is_none()
     }
 
     /// Returns the rank among equally preferred clusters; lower comes first. Healthy clusters have 0. Those whose addresses

@@ -12,7 +12,8 @@ use crate::table::entry::UNLISTED;
 pub enum Step {
     /// Ready, and the verdicts are up.
     Working = 1,
-    /// Working, but drained, or in a cluster in which most services became unready at once.
+    /// Working, but drained, below `min-ready`, waiting to return, in a last group of only `addresses`, or in a cluster in
+    /// which most services became unready at once.
     Reserve,
     /// Application and gateway have ready pods, and the TCP probe is up. Another probe or a condition fails.
     Degraded,

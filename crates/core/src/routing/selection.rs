@@ -51,6 +51,8 @@ pub struct CandidateState {
     pub ready: bool,
     /// True if the cluster's weight for this service is 0, so that it should get no traffic.
     pub drained: bool,
+    /// True if the cluster is below `min-ready`, waits to return, or is in a last group of only `addresses`.
+    pub reserve: bool,
     pub ipv4: bool,
     pub ipv6: bool,
     /// Address families (IPv4, IPv6) in which all addresses of this cluster are down.
@@ -84,6 +86,7 @@ impl CandidateState {
             _ if !self.ready => Omission::NotReady,
             _ if self.is_down(requested) => Omission::Down,
             _ if self.drained => Omission::Drained,
+            Step::Working | Step::Reserve if self.reserve => Omission::Reserve,
             Step::Working | Step::Reserve => Omission::MassUnready,
             Step::Degraded | Step::Suspect | Step::Failing => Omission::Suspect,
         }
@@ -146,6 +149,8 @@ pub enum Omission {
     Suspect,
     /// Most services of the cluster became unready at once.
     MassUnready,
+    /// The cluster is below `min-ready`, waits to return, or is in a last group of only `addresses`.
+    Reserve,
     /// Another group of the `order` is active.
     Standby,
     /// The group has shares, and this answer goes to another cluster.
@@ -256,7 +261,7 @@ impl CandidateSummary {
         if candidate.has_address() {
             self.any.ipv4 |= candidate.ipv4;
             self.any.ipv6 |= candidate.ipv6;
-            let eligible = candidate.ready & !candidate.drained;
+            let eligible = candidate.ready & !candidate.drained & !candidate.reserve;
             self.sole.ipv4 |= eligible & !candidate.ipv6 & !candidate.down.ipv4;
             self.sole.ipv6 |= eligible & !candidate.ipv4 & !candidate.down.ipv6;
             if candidate.ipv4 {
@@ -413,6 +418,7 @@ mod tests {
                 band: Band::new(DistanceRank::ELSEWHERE, false),
                 ready,
                 drained,
+                reserve: false,
                 ipv4: text.contains(['4', 'x']),
                 ipv6: text.contains(['6', 'y']),
                 down: PerFamily { ipv4: text.contains('x'), ipv6: text.contains('y') },

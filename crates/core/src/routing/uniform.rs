@@ -203,11 +203,24 @@ pub struct EqualCandidates<'a> {
 }
 
 impl<'a> EqualCandidates<'a> {
-    /// Prepares the answer for a service; `None` unless all external clients prefer all its clusters equally.
+    /// Prepares the answer for a service; `None` unless all external clients prefer all its clusters equally, or get one
+    /// cluster by its share.
     #[inline(always)]
-    pub fn new(table: &PinnedTable<'_>, entry: ServiceEntry<'a>, zone: &'a Zone) -> Option<EqualCandidates<'a>> {
-        if table.depends_on_location() || !table.is_unimpaired() || !entry.is_uniform_without_load() {
+    pub fn new(
+        table: &PinnedTable<'_>,
+        mut entry: ServiceEntry<'a>,
+        zone: &'a Zone,
+        random: &mut Random,
+    ) -> Option<EqualCandidates<'a>> {
+        if table.depends_on_location() || !table.is_unimpaired() {
             return None;
+        }
+        if !entry.is_uniform_without_load() {
+            if !entry.has_share_entries() || zone.has_hosts() {
+                return None;
+            }
+            cold_path();
+            entry = entry.draw_share_entry(random);
         }
         Some(EqualCandidates { addresses: entry.uniform_addresses(), limits: &zone.policy.external })
     }
@@ -236,7 +249,7 @@ impl<'a> EqualCandidates<'a> {
 impl<'a> ServiceEntry<'a> {
     /// Draws the entry of one cluster for an external client, if this entry [has them](ServiceEntry::has_share_entries). With
     /// the same `random`, the full path draws the same cluster.
-    #[inline(always)]
+    #[inline(never)]
     pub(crate) fn draw_share_entry(self, random: &mut Random) -> ServiceEntry<'a> {
         let shares = self.share_entries();
         let weights = shares.iter().map(|[low, high, ..]| u16::from_le_bytes([*low, *high]));

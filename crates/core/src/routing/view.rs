@@ -10,11 +10,11 @@ use super::{Band, Omission, Selection, VisibleCandidate};
 use crate::defects::defect;
 use crate::dns::wire::record::max_rrset_addresses;
 use crate::load::Shedding;
-use crate::location::{DistanceRank, Proximity};
+use crate::location::{DistanceRank, Proximity, Selectors};
 use crate::model::ClusterId;
 use crate::random::Random;
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
-use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag};
+use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag, routing_flag};
 use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
 
 /// Service as one client sees it, from outside or from inside a cluster. The clusters that the client can use are collected
@@ -23,6 +23,9 @@ pub struct ServiceView<'a> {
     pub entry: ServiceEntry<'a>,
     /// Distance and reachability of each cluster from this client, indexed by `ClusterId`.
     pub proximities: &'a [Proximity],
+    /// Selectors of the key `clients` that match this client.
+    selectors: Selectors,
+    table: &'a PinnedTable<'a>,
     /// State of each cluster, indexed by `ClusterId`.
     pub cluster_states: &'a [ClusterState],
     /// True if no cluster sheds load, is unresponsive or lost most of its services.
@@ -58,6 +61,8 @@ impl<'a> ServiceView<'a> {
         ServiceView {
             entry,
             proximities: client_context.proximities(),
+            selectors: client_context.selectors(),
+            table,
             cluster_states: table.cluster_states(),
             unimpaired: table.is_unimpaired(),
             families: policy.families,
@@ -93,7 +98,7 @@ impl<'a> ServiceView<'a> {
         let (mut has_pods, mut has_several_addresses) = (false, false);
         let (mut max_penalty, mut has_aliases) = (0, false);
         let (mut is_loaded, mut has_import) = (false, false);
-        for candidate in self.entry.candidates() {
+        for mut candidate in self.entry.candidates_for(self.selectors) {
             let cluster = candidate.cluster();
             let proximity = self.proximities[cluster.index()];
             if !candidate.is_for(self.internal) {
@@ -106,17 +111,15 @@ impl<'a> ServiceView<'a> {
                 if cluster_state.has_lost(candidate, self.entry) {
                     continue;
                 }
+                if self.table.is_assumed_failed(&cluster_state.name) {
+                    candidate = candidate.failed();
+                }
                 (shedding, unresponsive) =
                     (shedding.combine(cluster_state.shedding()), cluster_state.is_unresponsive());
                 (is_held, drain_share) = (cluster_state.is_mass_unready(), cluster_state.drain_share());
             }
             if has_import || !candidate.is_visible_from(proximity) {
-                let reason = match (candidate.has(flag::IMPORT), has_import) {
-                    (true, _) => Omission::ForeignImport,
-                    (false, true) => Omission::ReplacedByImport,
-                    (false, false) => Omission::NotExposed,
-                };
-                report(candidate, Err(reason));
+                report(candidate, Err(invisibility(candidate, has_import)));
                 continue;
             }
             report(candidate, Ok(candidates.len()));
@@ -137,21 +140,10 @@ impl<'a> ServiceView<'a> {
         }
         (scratch.has_shares, scratch.has_only_unlisted) = (false, false);
         if self.entry.has_groups() {
-            scratch.has_only_unlisted = !keep_active_group(candidates, draw);
-            (summary, has_aliases) = (CandidateSummary::default(), false);
-            (is_loaded, has_several_addresses) = (false, false);
-            for candidate in candidates.iter_mut().filter(|c| c.state.has_address()) {
-                if candidate.has_share && candidate.state.band != Band::OWN_CLUSTER {
-                    candidate.state.band = Band::new(DistanceRank::ELSEWHERE, false);
-                    // A lost API server is no reason to take the whole share away.
-                    candidate.unresponsive = false;
-                }
-                scratch.has_shares |= candidate.has_share;
-                has_aliases |= candidate.aliases.is_some();
-                is_loaded |= candidate.shedding != Shedding::default();
-                has_several_addresses |= candidate.has_several_addresses();
-                summary.add(&candidate.state);
-            }
+            scratch.has_only_unlisted = !keep_active_group(candidates, draw) || self.awaits_other_clusters();
+            scratch.has_shares = apply_shares(candidates);
+            (summary, is_loaded, has_several_addresses, has_aliases) = summarize_group(candidates);
+            has_aliases &= !scratch.has_only_unlisted;
         }
         if is_loaded {
             apply_shedding(candidates, &mut summary);
@@ -159,20 +151,29 @@ impl<'a> ServiceView<'a> {
         if max_penalty & SUSPECT_PENALTY != 0 {
             move_suspects_last(candidates, &mut summary);
         }
-        if self.internal
-            && summary.has_ipv6()
-            && let Some(own) = candidates.iter().find(|c| c.state.has_address() && c.is_working_own_cluster())
+        if self.internal && summary.has_ipv6() {
+            self.keep_client_in_own_cluster(candidates, &mut summary);
+        }
+        scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
+        (scratch.summary, scratch.max_penalty) = (summary, max_penalty);
+        (scratch.has_several_addresses, scratch.has_aliases) = (has_several_addresses, has_aliases);
+        !scratch.candidates.is_empty()
+    }
+
+    /// Reports whether only a maintenance page has the name, while the cluster that serves it may be one that is not synced.
+    fn awaits_other_clusters(&self) -> bool {
+        self.table.has_unsynced_clusters()
+            && self.entry.candidates_for(self.selectors).all(|c| c.has_routing_flag(routing_flag::LAST_RESORT))
+    }
+
+    #[inline(always)]
+    fn keep_client_in_own_cluster(&self, candidates: &[VisibleCandidate], summary: &mut CandidateSummary) {
+        if let Some(own) = candidates.iter().find(|c| c.state.has_address() && c.is_working_own_cluster())
             // The families of a gateway's load balancer say nothing about those of the pods that want to reach it.
             && (!self.is_host || own.state.ipv4 && own.state.ipv6)
         {
             summary.keep_client_in(&own.state);
         }
-        scratch.summary = summary;
-        scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
-        scratch.has_several_addresses = has_several_addresses;
-        scratch.max_penalty = max_penalty;
-        scratch.has_aliases = has_aliases;
-        !scratch.candidates.is_empty()
     }
 
     pub fn cluster_name(&self, cluster: ClusterId) -> &'a [u8] {
@@ -203,6 +204,39 @@ impl<'a> ServiceView<'a> {
         let ttl = self.ttl;
         if selection.fails_open() { ttl.min(MIN_TTL) } else { ttl }
     }
+}
+
+/// Returns the reason why a candidate does not exist for a client. `has_import` is true if the client's cluster has a
+/// ServiceImport.
+fn invisibility(candidate: CandidateEntry, has_import: bool) -> Omission {
+    match (candidate.has(flag::IMPORT), has_import) {
+        (true, _) => Omission::ForeignImport,
+        (false, true) => Omission::ReplacedByImport,
+        (false, false) => Omission::NotExposed,
+    }
+}
+
+/// Returns the summary of the active group, and whether one of its clusters sheds load, has several addresses of a family,
+/// and has aliases.
+fn summarize_group(candidates: &[VisibleCandidate]) -> (CandidateSummary, bool, bool, bool) {
+    let (mut summary, active) = (CandidateSummary::default(), || candidates.iter().filter(|c| c.state.has_address()));
+    active().for_each(|c| summary.add(&c.state));
+    let is_loaded = active().any(|c| c.shedding != Shedding::default());
+    (summary, is_loaded, active().any(VisibleCandidate::has_several_addresses), active().any(|c| c.aliases.is_some()))
+}
+
+/// Makes the clusters with shares equally near, except for the client's own. Returns false if the active group has none.
+fn apply_shares(candidates: &mut [VisibleCandidate]) -> bool {
+    let mut has_shares = false;
+    for candidate in candidates.iter_mut().filter(|c| c.state.has_address() && c.has_share) {
+        has_shares = true;
+        if candidate.state.band != Band::OWN_CLUSTER {
+            candidate.state.band = Band::new(DistanceRank::ELSEWHERE, false);
+            // A lost API server is no reason to take the whole share away.
+            candidate.unresponsive = false;
+        }
+    }
+    has_shares
 }
 
 /// Moves traffic away from loaded clusters: lowers their weights, and ranks overloaded ones last. If every cluster that has
@@ -244,7 +278,8 @@ pub struct Scratch {
     pub has_aliases: bool,
     /// True if the active group has shares, so that an answer has the addresses of only one cluster.
     pub(super) has_shares: bool,
-    /// True if only clusters that the name's `order` does not list have addresses.
+    /// True if only clusters that the name's `order` does not list have addresses, or only a maintenance page while
+    /// clusters are not synced. The answer is then SERVFAIL.
     pub has_only_unlisted: bool,
     /// True if the answer will be signed. Each different set of records needs a signature, so an answer that cannot have
     /// all records is then one of few fixed subsets.

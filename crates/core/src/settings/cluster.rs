@@ -63,11 +63,18 @@ impl ClusterConfig {
         let is_voter = at.key("voter").flag().unwrap_or(has_api);
         at.key("voter").report_if(
             is_voter && !has_api,
-            "a cluster that is read from manifests cannot vote: voters write to their cluster's API server",
+            "a cluster without an API server cannot vote: voters write to their cluster's API server",
         );
         let region = at.key("region").parse(topology).map(Region);
         let zones = at.key("availabilityZones").values(MAX_AVAILABILITY_ZONES, "availability zones", topology);
-        let export = ExportRule::read(&at.key("export"));
+        let (mut export, mut ingress) = (ExportRule::read(&at.key("export")), IngressRanges::read(at));
+        if let ClusterSource::Addresses { ips, .. } = &source {
+            for name in ["export", "namespaces"] {
+                at.key(name).report_if(at.key(name).is_set(), "a cluster with `addresses` has no Services to select");
+            }
+            export = ExportRule::Nothing;
+            ips.iter().for_each(|ip| ingress.permit(*ip));
+        }
         let read_client = |item: Key<'a>| {
             let advice = "; if all clients of a listener are inside one cluster, use `view: {internal: ...}`";
             let cidr = item.parse(|text| partial_cidr(text, advice))?;
@@ -87,7 +94,7 @@ impl ClusterConfig {
                 .into_iter()
                 .filter_map(read_client)
                 .collect(),
-            ingress: IngressRanges::read(at),
+            ingress,
             export,
             namespaces: Namespaces::read(
                 &at.key("namespaces"),
@@ -109,6 +116,11 @@ impl ClusterConfig {
         self.source.is_api_server() && (self.export != ExportRule::Nothing || self.vote_namespace.is_some())
     }
 
+    /// Reports whether answers can contain the cluster: it exports Services, or has `addresses`.
+    pub fn has_backends(&self) -> bool {
+        self.export != ExportRule::Nothing || self.source.has_addresses()
+    }
+
     /// Reports whether ServiceExports of this cluster have an effect.
     pub fn uses_service_exports(&self) -> bool {
         self.mcs || self.export == ExportRule::ServiceExport
@@ -126,7 +138,7 @@ pub enum ExportRule {
     /// Services with a ServiceExport of the same name (MCS API).
     ServiceExport,
     All,
-    /// Empty selection: the cluster only votes or is a hub, and its Services are not read.
+    /// Empty selection: the cluster only votes, is a hub or has fixed addresses, and its Services are not read.
     Nothing,
 }
 
@@ -180,6 +192,8 @@ pub(super) fn read_weight(at: &Key<'_>) -> u16 {
 pub(super) struct ClusterNames<'a> {
     /// Names of the configured clusters as they are written, even if they are invalid.
     pub configured: Vec<&'a str>,
+    /// Names of the clusters with `addresses`.
+    pub with_addresses: Vec<&'a str>,
     /// True if Secrets can register clusters with any other name.
     pub has_secrets: bool,
     /// True if any cluster has `clientCidrs`.
@@ -190,8 +204,10 @@ impl<'a> ClusterNames<'a> {
     /// Collects the names in the entries of `clusters`.
     pub fn new(entries: &[Key<'a>], has_secrets: bool) -> ClusterNames<'a> {
         let has_cidrs = |at: &Key<'_>| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list());
+        let name = |at: &Key<'a>| at.key("name").text().unwrap_or_default();
         ClusterNames {
-            configured: entries.iter().map(|at| at.key("name").text().unwrap_or_default()).collect(),
+            configured: entries.iter().map(name).collect(),
+            with_addresses: entries.iter().filter(|at| at.key("addresses").is_set()).map(name).collect(),
             has_secrets,
             has_client_cidrs: entries.iter().any(has_cidrs),
         }
@@ -201,7 +217,7 @@ impl<'a> ClusterNames<'a> {
     pub fn read_api(&self, at: &Key<'_>, clusters: &[ClusterConfig]) -> ClusterSource {
         let source = at.parse(|name| match &clusters[self.find(name)?.index()].source {
             source if source.is_api_server() => Ok(source.clone()),
-            _ => Err(format!("{} is read from manifests, but an API server is needed", quoted(name))),
+            _ => Err(format!("{} has no API server, but one is needed", quoted(name))),
         });
         source.unwrap_or(ClusterSource::InCluster)
     }
@@ -237,7 +253,9 @@ impl DistinctClusters {
     /// `source`, or `InCluster` as a placeholder for `None`.
     pub fn check_source(&mut self, source: Option<ClusterSource>, at: &Key<'_>) -> ClusterSource {
         let Some(source) = source else { return ClusterSource::InCluster };
-        if let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
+        // An empty list already has an error.
+        let is_empty = source == ClusterSource::Addresses { ips: Vec::new(), hostnames: Vec::new() };
+        if !is_empty && let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
             at.report(format!("{first} already has the same source; list each cluster only once"));
         }
         source

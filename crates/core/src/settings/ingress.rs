@@ -63,6 +63,13 @@ impl IngressRanges {
         }
     }
 
+    /// Publishes a special-purpose `address` to all clients, unless a range already decides about it.
+    pub(super) fn permit(&mut self, address: IpAddr) {
+        if is_special_purpose(address) && self.visibility(address) == Visibility::Nowhere {
+            self.everywhere.push(address.into());
+        }
+    }
+
     /// Returns the clients to which `address` is published if its load balancer `is_internal` or not. Only `everywhere`
     /// can publish an address of an internal load balancer to external clients, as companies do in their own networks.
     pub fn visibility_of(&self, address: IpAddr, is_internal: bool) -> Visibility {
@@ -128,7 +135,7 @@ fn global_cidr(text: &str) -> Result<IpNet, String> {
     }
 }
 
-/// Parses an address that the operator configured for a service.
+/// Parses an address that the operator configured for a service or a cluster.
 pub(super) fn published_address(text: &str) -> Result<IpAddr, String> {
     let address: IpAddr = text.parse().map_err(|_| is_not(text, "an IP address"))?;
     match UNPUBLISHABLE.iter().find(|(range, _)| range.contains(&address)) {

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
 use super::{ClusterConfig, Config, Key, PathKind};
-use crate::location::{self, ClusterSite, Coordinates, GeoLocation, RegionDistances};
+use crate::location::{self, ClusterSite, Coordinates, GeoCode, GeoLocation, RegionDistances};
 use crate::model::{AvailabilityZone, ClusterId, Region};
 
 const CONTINENTS: [&str; 7] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA"];
@@ -66,7 +66,7 @@ impl ClusterConfig {
         GeoLocation {
             region: self.region.clone(),
             availability_zones: self.availability_zones.clone(),
-            coordinates: None,
+            ..GeoLocation::default()
         }
     }
 }
@@ -232,17 +232,14 @@ pub struct Database {
 
 impl Database {
     fn read(at: &Key<'_>, known: &[&str]) -> Database {
-        let code = |text: &str, is_valid: bool| {
-            let syntax = "countries have two capital letters (ISO 3166-1), continents are AF, AN, AS, EU, NA, OC, SA";
-            is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, &format!("a code: {syntax}")))
-        };
-        let country = |text: &str| code(text, text.len() == 2 && text.bytes().all(|b| b.is_ascii_uppercase()));
         let system = |text: &str| text.parse().map_err(|_| is_not(text, "the number of an autonomous system"));
         Database {
             file: at.required("file").checked_path(PathKind::ReadableFile, "the database").unwrap_or_default(),
             autonomous_systems: read_region_map(&at.key("autonomousSystems"), known, system),
-            countries: read_region_map(&at.key("countries"), known, country),
-            continents: read_region_map(&at.key("continents"), known, |text| code(text, CONTINENTS.contains(&text))),
+            countries: read_region_map(&at.key("countries"), known, |text| country_code(text).map(|_| text.to_owned())),
+            continents: read_region_map(&at.key("continents"), known, |text| {
+                continent_code(text).map(|_| text.to_owned())
+            }),
         }
     }
 
@@ -250,6 +247,18 @@ impl Database {
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.autonomous_systems.values().chain(self.countries.values()).chain(self.continents.values())
     }
+}
+
+pub(super) fn country_code(text: &str) -> Result<GeoCode, String> {
+    GeoCode::parse(text).ok_or_else(|| not_a_code(text))
+}
+
+pub(super) fn continent_code(text: &str) -> Result<GeoCode, String> {
+    GeoCode::parse(text).filter(|_| CONTINENTS.contains(&text)).ok_or_else(|| not_a_code(text))
+}
+
+fn not_a_code(text: &str) -> String {
+    is_not(text, "a code: countries have two capital letters (ISO 3166-1), continents are AF, AN, AS, EU, NA, OC, SA")
 }
 
 /// Reads a mapping from codes (country, continent or AS number, checked by `parse`) to region names.

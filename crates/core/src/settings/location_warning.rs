@@ -67,7 +67,7 @@ impl Config {
     }
 
     /// Returns the regions to which the configuration assigns clients. Files that `location.places` names are not read.
-    fn client_regions(&self) -> BTreeSet<&Region> {
+    pub(super) fn client_regions(&self) -> BTreeSet<&Region> {
         let places = self.location.places.iter().filter_map(|place| match place {
             PlaceList::Inline { region, .. } => Some(region),
             PlaceList::File(_) => None,

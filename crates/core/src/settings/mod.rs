@@ -3,6 +3,7 @@
 
 mod acme;
 mod claims;
+mod clients;
 mod cluster;
 pub mod document;
 #[cfg(any(test, feature = "test-support"))]
@@ -15,6 +16,7 @@ mod location;
 mod location_warning;
 mod name_servers;
 mod order;
+mod order_warning;
 mod publish;
 mod registered;
 mod scope;
@@ -32,6 +34,7 @@ use ipnet::IpNet;
 
 pub use self::acme::{AcmeConfig, AcmeKey, AcmeStorage, MAX_ACME_KEYS, TsigSecret};
 pub use self::claims::{ClaimRule, Claimant, check_claim};
+pub use self::clients::{ClientRule, ClientSelector};
 use self::cluster::ClusterNames;
 pub use self::cluster::{ClusterConfig, DistinctClusters, ExportRule, Namespaces};
 use self::document::{Key, PathKind};
@@ -51,7 +54,7 @@ pub use self::tls::{Protocol, TlsSettings};
 use self::values::{cidr, default_label, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::dns::names::Name;
-use crate::model::{ClusterId, CookieSecret, CookieSecrets, HostName, Label, View, ViewRule};
+use crate::model::{ClusterId, CookieSecret, CookieSecrets, FederatedKey, HostName, Label, View, ViewRule};
 
 /// Maximum number of clusters, configured and registered ones together. A [`ClusterId`] has 16 bits, and each
 /// cluster needs its own connections.
@@ -274,12 +277,8 @@ impl Config {
         );
         let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
-        let publish = at.key("publish").if_set().map(|at| PublishConfig::read(&at, &clusters, &names, &namespace));
-        at.key("publish").report_if(
-            publish.as_ref().is_some_and(|publish| publish.routing != ProviderRouting::Route53Weighted)
-                && zones.iter().flat_map(ZoneConfig::orders).any(TrafficOrder::has_shares),
-            "an `order` has shares, which a provider only applies with `routing: route53-weighted`",
-        );
+        let publish = at.key("publish").if_set();
+        let publish = publish.map(|at| PublishConfig::read(&at, &clusters, &names, &namespace, &zones));
         let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own));
         zones
             .iter_mut()
@@ -334,6 +333,27 @@ impl Config {
         };
         at.key("listeners").check_count(config.views().len(), MAX_VIEWS, "views in use");
         config
+    }
+
+    /// Returns the different selectors of all `clients`. The position of each is its bit in
+    /// [`Selectors`](crate::location::Selectors).
+    pub fn client_selectors(&self) -> Vec<&ClientSelector> {
+        zone::distinct_selectors(&self.zones)
+    }
+
+    /// Returns the `returnAfter` of a service or host name. If its zones differ, the longest applies.
+    pub fn return_after(&self, key: &FederatedKey) -> Duration {
+        self.zones_with(key).map(|zone| zone.return_after_of(key)).max().unwrap_or_default()
+    }
+
+    /// Returns the zones that can have a service or host name. A host name is only in the closest enclosing zone.
+    pub fn zones_with<'a>(&'a self, key: &'a FederatedKey) -> impl Iterator<Item = &'a ZoneConfig> {
+        let of_host = key.as_host().and_then(|host| self.zone_of(host));
+        self.zones.iter().filter(move |zone| match zone.schema {
+            Schema::Federation | Schema::Mcs => key.as_service().is_some(),
+            Schema::Hosts => of_host.is_some_and(|own| own.name == zone.name),
+            Schema::Static => false,
+        })
     }
 
     /// Returns the views for which answers are precomputed. The external view is first. Then follows the internal view of

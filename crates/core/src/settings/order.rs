@@ -28,6 +28,16 @@ impl TrafficOrder {
         self.0.get(cluster).copied()
     }
 
+    /// Returns the listed clusters in the order of their names.
+    pub fn clusters(&self) -> impl Iterator<Item = &Label> {
+        self.0.keys()
+    }
+
+    /// Reports whether `group` is the last of several groups.
+    pub fn ends_with(&self, group: u16) -> bool {
+        group > 0 && self.0.values().all(|entry| entry.group <= group)
+    }
+
     pub fn has_shares(&self) -> bool {
         self.0.values().any(|entry| entry.share.is_some())
     }

@@ -1,6 +1,6 @@
 //! Settings of `signpost publish`, which writes the names as DNSEndpoint objects for ExternalDNS.
 
-use super::{BalancerNameMode, ClusterConfig, ClusterNames, ClusterSource, Config, Key};
+use super::{BalancerNameMode, ClusterConfig, ClusterNames, ClusterSource, Config, Key, TrafficOrder, ZoneConfig};
 use crate::model::Label;
 
 /// Destination and form of the DNSEndpoint objects.
@@ -30,13 +30,23 @@ impl PublishConfig {
         clusters: &[ClusterConfig],
         names: &ClusterNames<'_>,
         namespace: &Label,
+        zones: &[ZoneConfig],
     ) -> PublishConfig {
         use ProviderRouting::{Plain, Route53Latency, Route53Weighted};
         let modes = [("plain", Plain), ("route53-weighted", Route53Weighted), ("route53-latency", Route53Latency)];
+        let routing = at.key("routing").word(&modes).unwrap_or_default();
+        at.report_if(
+            routing != Route53Weighted && zones.iter().flat_map(ZoneConfig::orders).any(TrafficOrder::has_shares),
+            "an `order` has shares, which a provider only applies with `routing: route53-weighted`",
+        );
+        at.report_if(
+            zones.iter().any(|zone| zone.client_rules().next().is_some()),
+            "a zone has `clients`, but the records at a provider are the same for all clients",
+        );
         PublishConfig {
             source: names.read_api(&at.required("cluster"), clusters),
             namespace: namespace.clone(),
-            routing: at.key("routing").word(&modes).unwrap_or_default(),
+            routing,
         }
     }
 }

@@ -2,9 +2,17 @@
 //!
 //! Only this file, `source::dispatch` and `source::access` list all kinds of sources. Other code asks for a property.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use super::ingress::published_address;
+use super::values::is_not;
 use super::{Credentials, Key, PathKind};
+use crate::model::is_host_name;
+
+/// Maximum number of entries in the `addresses` of a cluster.
+const MAX_ADDRESSES: usize = 16;
 
 /// Origin of a cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -21,27 +29,54 @@ pub enum ClusterSource {
     InCluster,
     /// API server whose credentials come from a Secret that registers the cluster. `None`: the Secret is not read yet.
     Registered(Option<Credentials>),
+    /// Fixed addresses outside of Kubernetes, such as those of a virtual machine or a CDN. There are no objects to read.
+    Addresses {
+        ips: Vec<IpAddr>,
+        /// Names in lower case, without the final dot.
+        hostnames: Vec<Arc<str>>,
+    },
 }
 
 impl ClusterSource {
-    /// Reads the source of a cluster from one of the keys `manifests`, `kubeconfig` and `inCluster`.
+    /// Reads the source of a cluster from one of the keys `manifests`, `addresses`, `kubeconfig` and `inCluster`.
     pub(super) fn read(at: &Key<'_>) -> Option<ClusterSource> {
         let directory = at.key("manifests").checked_path(PathKind::ReadableDirectory, "the manifest directory");
         let manifests = directory.map(|directory| ("manifests", ClusterSource::Manifests { directory }));
-        ClusterSource::read_one(at, manifests, "`manifests`, `kubeconfig` and `inCluster: true`")
+        let addresses = at.key("addresses").if_set().map(|at| ("addresses", ClusterSource::read_addresses(&at)));
+        let others = manifests.into_iter().chain(addresses).collect();
+        ClusterSource::read_one(at, others, "`manifests`, `addresses`, `kubeconfig` and `inCluster: true`")
+    }
+
+    fn read_addresses(at: &Key<'_>) -> ClusterSource {
+        at.report_if(at.is_empty_list(), "at least one IP address or host name is needed");
+        let (mut ips, mut hostnames) = (Vec::new(), Vec::new());
+        for item in at.distinct(MAX_ADDRESSES, "addresses") {
+            item.parse(|text| {
+                let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+                // A top-level domain has a letter, so `192.0.2.300` is a wrong address and no name.
+                let has_domain = name.rsplit_once('.').is_some_and(|(_, top)| top.contains(char::is_alphabetic));
+                match text.parse::<IpAddr>() {
+                    Ok(_) => ips.push(published_address(text)?),
+                    Err(_) if has_domain && is_host_name(&name) => hostnames.push(name.into()),
+                    Err(_) => return Err(is_not(text, "an IP address or a host name with a domain")),
+                }
+                Ok(())
+            });
+        }
+        ClusterSource::Addresses { ips, hostnames }
     }
 
     /// Reads how to connect to an API server from the configuration at `at`: the key `kubeconfig` or `inCluster`.
     pub fn read_api(at: &Key<'_>) -> Option<ClusterSource> {
-        ClusterSource::read_one(at, None, "`kubeconfig` and `inCluster: true`")
+        ClusterSource::read_one(at, Vec::new(), "`kubeconfig` and `inCluster: true`")
     }
 
     /// Reads a cluster's source from the configuration section `at`, and reports an error unless exactly one is set.
-    /// `other` is a source that the caller has already read, with its key. `expected` names the keys in the error.
-    fn read_one(at: &Key<'_>, other: Option<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
+    /// `others` are the sources that the caller has already read, with their keys. `expected` names the keys in the error.
+    fn read_one(at: &Key<'_>, others: Vec<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
         let kubeconfig = at.key("kubeconfig").if_set().map(|at| ("kubeconfig", ClusterSource::read_kubeconfig(&at)));
         let in_cluster = (at.key("inCluster").flag() == Some(true)).then_some(("inCluster", ClusterSource::InCluster));
-        let (names, mut sources): (Vec<_>, Vec<_>) = [other, kubeconfig, in_cluster].into_iter().flatten().unzip();
+        let (names, mut sources): (Vec<_>, Vec<_>) = others.into_iter().chain(kubeconfig).chain(in_cluster).unzip();
         match names.len() {
             1 => return sources.pop(),
             0 => at.report(format!("exactly one of {expected} is needed, found none")),
@@ -66,16 +101,24 @@ impl ClusterSource {
     /// hold votes, and has a controller that creates EndpointSlices.
     pub fn is_api_server(&self) -> bool {
         match self {
-            ClusterSource::Manifests { .. } => false,
+            ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } => false,
             ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => true,
         }
+    }
+
+    /// Reports whether the cluster consists of fixed addresses.
+    pub fn has_addresses(&self) -> bool {
+        matches!(self, ClusterSource::Addresses { .. })
     }
 
     /// Returns the directory whose manifests the source reads. Commands write directives into it.
     pub fn manifest_directory(&self) -> Option<&Path> {
         match self {
             ClusterSource::Manifests { directory } => Some(directory),
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
+            ClusterSource::Kubeconfig { .. }
+            | ClusterSource::InCluster
+            | ClusterSource::Registered(_)
+            | ClusterSource::Addresses { .. } => None,
         }
     }
 }

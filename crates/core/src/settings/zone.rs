@@ -1,14 +1,15 @@
 //! Settings of zones, and of the services that have their own settings.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::ingress::published_address;
 use super::values::{earlier_use, is_not, is_topology, quoted, zone_name};
-use super::{ClaimRule, ClusterNames, Key, PathKind, TrafficOrder};
+use super::{ClaimRule, ClientRule, ClientSelector, ClusterNames, Key, PathKind, TrafficOrder};
 use crate::dns::dnssec::ZoneKeys;
 use crate::dns::names::{Name, NameError};
 use crate::model::probe_spec::ProbeSpec;
@@ -17,6 +18,8 @@ use crate::model::{FederatedKey, HostName, HostNameError, Label, ServiceKey};
 const MAX_ZONES: usize = 256;
 /// Range of the TTLs of services in seconds.
 const TTLS: RangeInclusive<u64> = 5..=86_400;
+/// Range of `returnAfter` in seconds.
+const RETURN_TIMES: RangeInclusive<u64> = 0..=86_400;
 /// Longest fixed label below the apex of a Multi-Cluster Services zone. The zone's name must leave room for it.
 const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
 
@@ -44,6 +47,10 @@ pub struct ZoneConfig {
     pub hostnames: BalancerNameMode,
     /// Groups of clusters to which traffic goes; `None`: all clusters are one group.
     pub order: Option<TrafficOrder>,
+    /// Other orders for some clients. The first entry that matches applies.
+    pub clients: Vec<ClientRule>,
+    /// Time for which a cluster must work after a failure before it gets its traffic back.
+    pub return_after: Duration,
     /// Services or host names that have their own settings.
     pub services: HashMap<FederatedKey, ServiceConfig>,
     /// Rules that permit Ingresses and routes to use host names in this zone; empty unless the zone serves such names.
@@ -92,6 +99,9 @@ pub struct ServiceConfig {
     pub hostnames: BalancerNameMode,
     /// Order that replaces that of the zone.
     pub order: Option<TrafficOrder>,
+    /// Entries that replace those of the zone.
+    pub clients: Option<Vec<ClientRule>>,
+    pub return_after: Duration,
     /// Addresses of a load balancer in front of all clusters. They replace the external addresses of each
     /// cluster.
     pub addresses: Vec<IpAddr>,
@@ -158,9 +168,35 @@ impl ZoneConfig {
         self.services.get(key).and_then(|service| service.order.as_ref()).or(self.order.as_ref())
     }
 
-    /// Returns the orders of the zone and of its services.
+    /// Returns the entries of `clients` that apply to a service or host name.
+    pub fn clients_of(&self, key: &FederatedKey) -> &[ClientRule] {
+        self.services.get(key).and_then(|service| service.clients.as_deref()).unwrap_or(&self.clients)
+    }
+
+    /// Reports whether an order of a service or host name lists `cluster` for any client.
+    pub fn lists(&self, key: &FederatedKey, cluster: &Label) -> bool {
+        let mut orders = self.order_of(key).into_iter().chain(self.clients_of(key).iter().map(|rule| &rule.order));
+        orders.any(|order| order.entry(cluster).is_some())
+    }
+
+    pub fn return_after_of(&self, key: &FederatedKey) -> Duration {
+        self.services.get(key).map_or(self.return_after, |service| service.return_after)
+    }
+
+    /// Reports whether the zone or one of its services has a `returnAfter` above 0.
+    pub fn has_return_after(&self) -> bool {
+        !self.return_after.is_zero() || self.services.values().any(|service| !service.return_after.is_zero())
+    }
+
+    /// Returns the entries of `clients` of the zone and of its services.
+    pub(super) fn client_rules(&self) -> impl Iterator<Item = &ClientRule> {
+        self.clients.iter().chain(self.services.values().flat_map(|service| service.clients.iter().flatten()))
+    }
+
+    /// Returns all orders of the zone and of its services.
     pub(super) fn orders(&self) -> impl Iterator<Item = &TrafficOrder> {
-        self.order.iter().chain(self.services.values().filter_map(|service| service.order.as_ref()))
+        let of_services = self.services.values().filter_map(|service| service.order.as_ref());
+        self.order.iter().chain(of_services).chain(self.client_rules().map(|rule| &rule.order))
     }
 
     /// Reads the section `zones`.
@@ -178,6 +214,8 @@ impl ZoneConfig {
         // The schema `mcs` takes two places in the table of zones.
         let count = zones.len() + zones.iter().filter(|zone| zone.schema == Schema::Mcs).count();
         at.check_count(count, MAX_ZONES, "zones (each with the schema `mcs` counts as two)");
+        let selectors = distinct_selectors(&zones).len();
+        at.check_count(selectors, ClientSelector::MAX_DISTINCT, "different selections of clients in `clients`");
         zones
     }
 
@@ -209,6 +247,8 @@ impl ZoneConfig {
                 .unwrap_or(families),
             hostnames: BalancerNameMode::read(&at.key("hostnames"), schema).unwrap_or(BalancerNameMode::Addresses),
             order: TrafficOrder::read(&at.key("order"), clusters),
+            clients: ClientRule::read_all(&at.key("clients"), clusters).unwrap_or_default(),
+            return_after: read_return_after(at).unwrap_or_default(),
             services: HashMap::new(),
             claims: ClaimRule::read_all(&at.key("claims"), &name, schema == Hosts, clusters),
             ingress_classes: read_classes(&at.key("ingressClasses")),
@@ -244,7 +284,13 @@ impl ZoneConfig {
             let is_misplaced = self.schema != Schema::Hosts && at.key(name).is_set();
             at.key(name).report_if(is_misplaced, format_args!("`{name}` needs the schema `hosts`"));
         }
-        for (name, reason) in [("services", ""), ("order", ""), ("httpsRecords", ", which has no generated records")] {
+        let mut listed = self.orders().flat_map(TrafficOrder::clusters).filter(|_| self.schema == Schema::Mcs);
+        if let Some(name) = listed.find(|name| clusters.with_addresses.contains(&name.as_str())) {
+            at.key("schema")
+                .report(format!("{name} has `addresses`, but `mcs` only serves clusters with ServiceExports"));
+        }
+        let for_services = ["services", "order", "clients", "returnAfter"].map(|name| (name, ""));
+        for (name, reason) in for_services.into_iter().chain([("httpsRecords", ", which has no generated records")]) {
             if self.schema == Schema::Static && at.key(name).is_set() {
                 at.key(name).report(format!("`{name}` is not allowed in a zone with the schema `static`{reason}"));
             }
@@ -269,6 +315,8 @@ impl ZoneConfig {
                 internal_mode: modes.internal,
                 hostnames: BalancerNameMode::read(&at.key("hostnames"), self.schema).unwrap_or(self.hostnames),
                 order: TrafficOrder::read(&at.key("order"), clusters),
+                clients: ClientRule::read_all(&at.key("clients"), clusters),
+                return_after: read_return_after(at).unwrap_or(self.return_after),
                 addresses: at.key("addresses").values(100, "addresses", published_address),
             };
             let Some(key) = key else { continue };
@@ -345,6 +393,16 @@ impl BalancerNameMode {
         );
         Some(mode)
     }
+}
+
+/// Returns the different selectors of all `clients` in `zones`, in ascending order.
+pub(super) fn distinct_selectors(zones: &[ZoneConfig]) -> Vec<&ClientSelector> {
+    let all = zones.iter().flat_map(ZoneConfig::client_rules).map(|rule| &rule.clients);
+    BTreeSet::from_iter(all).into_iter().collect()
+}
+
+fn read_return_after(at: &Key<'_>) -> Option<Duration> {
+    at.key("returnAfter").seconds(RETURN_TIMES).map(|seconds| Duration::from_secs(seconds.into()))
 }
 
 /// Reads a list of IngressClasses or GatewayClasses. Returns `None` for the word `all`, which is the default.

@@ -9,7 +9,9 @@ use super::SERVICE_PORT;
 use crate::answer::{Client, Responder, ResponseAction, Transport};
 use crate::health::Probe;
 use crate::index::Object;
-use crate::model::{ClusterAddress, Exposure, Port, Protocol, Region, Service, View, ViewRule};
+use crate::model::{
+    ClusterAddress, Endpoint, EndpointSlice, Exposure, Port, Protocol, Region, Service, ServiceKey, View, ViewRule,
+};
 use crate::settings::{AnswerMode, Config, PlaceList, ZoneConfig};
 use crate::table::TableReader;
 
@@ -39,24 +41,35 @@ pub fn add_regions(config: &mut Config) {
     config.zones.extend(OTHER_ZONES.map(zone));
 }
 
-/// Returns the Services of a cluster with these targets. `web` has all targets with [`SERVICE_PORT`], and every
-/// other target has its own Service.
-pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>) -> Vec<Object> {
+/// Returns the Services of a cluster with these targets, and their EndpointSlices. `web` has all targets with
+/// [`SERVICE_PORT`], and every other target has its own Service.
+pub fn services<'a>(targets: impl Iterator<Item = &'a Probe>) -> (Vec<Object>, Vec<Object>) {
     let (web, others): (Vec<_>, Vec<_>) = targets.partition(|probe| probe.port == SERVICE_PORT);
     let others = others.into_iter().enumerate().map(|(n, probe)| service(&format!("other-{n}"), &[probe]));
-    others.chain([service("web", &web)]).collect()
+    others.chain([service("web", &web)]).unzip()
 }
 
-/// Returns a Service without a selector, which is always ready.
-fn service(name: &str, targets: &[&Probe]) -> Object {
-    Object::Service(Service {
+/// Returns a Service and its EndpointSlice, which has a ready endpoint.
+fn service(name: &str, targets: &[&Probe]) -> (Object, Object) {
+    let key: ServiceKey = format!("n/{name}").parse().expect("the name is valid");
+    let ports = vec![Port { name: None, protocol: Protocol::Tcp, number: targets[0].port }];
+    let addresses = vec![IpAddr::from([10, 0, 0, 1])];
+    let slice = EndpointSlice {
+        namespace: key.namespace.clone(),
+        name: format!("{name}-1").into(),
+        service: key.name.clone(),
+        endpoints: vec![Endpoint { addresses, hostname: None, ready: true, serving: true, terminating: false }],
+        ports: ports.clone(),
+        has_all_ports: false,
+    };
+    let service = Service {
         exposure: Exposure::LoadBalancer,
         cluster_address: ClusterAddress::Virtual(vec![]),
         ingress: targets.iter().map(|probe| probe.address).collect(),
-        ports: vec![Port { name: None, protocol: Protocol::Tcp, number: targets[0].port }],
-        has_selector: false,
-        ..Service::example(format!("n/{name}").parse().expect("the name is valid"))
-    })
+        ports,
+        ..Service::example(key)
+    };
+    (Object::Service(service), Object::Slice(slice))
 }
 
 /// Client outside the clusters, with the responder that answers it from the table of one instance.

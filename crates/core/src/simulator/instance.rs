@@ -129,8 +129,8 @@ impl Simulation {
         }
         for cluster in 0..self.names.len() {
             let targets = self.targets.iter().filter(|(owner, ..)| *owner == cluster);
-            let services = dns::services(targets.map(|(.., probe)| probe));
-            for (kind, objects) in [(ObjectKind::EndpointSlice, Vec::new()), (ObjectKind::Service, services)] {
+            let (services, slices) = dns::services(targets.map(|(.., probe)| probe));
+            for (kind, objects) in [(ObjectKind::EndpointSlice, slices), (ObjectKind::Service, services)] {
                 let list = Update::Reset { kind, objects, keep: Vec::new() };
                 self.drive(instance, Event::ClusterUpdate(ClusterId(cluster as u16), list));
             }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::entry::{
-    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily,
+    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily, Place,
     ServiceSettings, UNLISTED, flag, routing_flag,
 };
 use super::name_checker::NameChecker;
@@ -19,7 +19,7 @@ use crate::model::{
     AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note,
     Port, Reason, sorted_unique,
 };
-use crate::settings::{self, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
+use crate::settings::{self, ClientRule, ClientSelector, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
 
 /// Load shedding and health of a service: the inputs for its answers that do not come from Kubernetes objects.
 pub struct RuntimeOverrides<'a> {
@@ -29,6 +29,8 @@ pub struct RuntimeOverrides<'a> {
     pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> Health,
     /// True for a failing address whose TCP probe is up, so that only the service's own probe fails.
     pub is_port_up: &'a dyn Fn(&ClusterBackend, IpAddr) -> bool,
+    /// True for a cluster that waits to return after a failure (`returnAfter`).
+    pub is_waiting: &'a dyn Fn(ClusterId) -> bool,
 }
 
 impl RuntimeOverrides<'_> {
@@ -37,6 +39,7 @@ impl RuntimeOverrides<'_> {
         shedding: &|_| Shedding { fraction: 0, overloaded: false },
         health: &|_, _| Health::Up,
         is_port_up: &|_, _| false,
+        is_waiting: &|_| false,
     };
 }
 
@@ -51,6 +54,8 @@ pub(super) struct CompiledService<'a> {
 /// compilations.
 #[derive(Default)]
 pub(super) struct Compiler {
+    /// Result of [`Config::client_selectors`].
+    selectors: Vec<ClientSelector>,
     encoder: Encoder,
     ingress: IngressAddresses,
     cluster_ips: Vec<IpAddr>,
@@ -67,6 +72,7 @@ struct BackendRules<'a> {
     /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
     replacement: &'a [IpAddr],
     order: Option<&'a TrafficOrder>,
+    client_rules: &'a [ClientRule],
     overrides: &'a RuntimeOverrides<'a>,
     /// Backends of the service before those of one cluster are merged. Probes belong to these.
     backends: &'a [ClusterBackend],
@@ -104,21 +110,33 @@ impl BackendRules<'_> {
         backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address)).unwrap_or(backend)
     }
 
-    /// Returns the group, the weight and the routing flags of a backend. Its priority splits the group of the order.
-    fn place(&self, backend: &ClusterBackend) -> (u16, u16, u8) {
+    /// Returns the place of a backend in `order`. Its priority splits the group of the order.
+    fn place(&self, backend: &ClusterBackend, order: Option<&TrafficOrder>) -> Place {
         const PRIORITIES: u16 = AnnotationOverrides::MAX_PRIORITY as u16 + 1;
         /// Weight of the share 1. Annotations and load reduce it, so it is as high as 16 bits allow.
         const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
         let cluster = &self.clusters[backend.cluster.index()];
-        let entry = self.order.map_or(Some(OrderEntry::default()), |order| order.entry(&cluster.name));
+        let is_fixed = cluster.source.has_addresses();
+        let entry = order.map_or((!is_fixed).then(OrderEntry::default), |order| order.entry(&cluster.name));
         let priority = backend.overrides.priority.unwrap_or(0).min(AnnotationOverrides::MAX_PRIORITY);
-        let group = entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority));
-        let (weight, flags) = match entry.and_then(|entry| entry.share) {
-            Some(share) => (if cluster.weight == 0 { 0 } else { share * SHARE_UNIT }, routing_flag::SHARE),
-            None => (cluster.weight, 0),
+        let share = entry.and_then(|entry| entry.share);
+        let weight = share.filter(|_| cluster.weight > 0).map_or(cluster.weight, |share| share * SHARE_UNIT);
+        let is_last_resort = |(order, own): (&TrafficOrder, OrderEntry)| {
+            let is_member = |other: &&ClusterConfig| order.entry(&other.name).is_some_and(|e| e.group == own.group);
+            order.ends_with(own.group) && self.clusters.iter().filter(is_member).all(|c| c.source.has_addresses())
         };
-        let has_endpoints = if backend.grade() == Grade::Doubtful { routing_flag::HAS_ENDPOINTS } else { 0 };
-        (group, backend.overrides.backend_weight(weight), flags | has_endpoints)
+        let mut flags = 0;
+        let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
+        set(routing_flag::SHARE, share.is_some());
+        set(routing_flag::HAS_ENDPOINTS, backend.grade() == Grade::Doubtful);
+        set(routing_flag::RESERVE, backend.is_below_minimum || (self.overrides.is_waiting)(backend.cluster));
+        set(routing_flag::FIXED, is_fixed);
+        set(routing_flag::LAST_RESORT, is_fixed && order.zip(entry).is_some_and(is_last_resort));
+        Place {
+            weight: backend.overrides.backend_weight(weight),
+            group: entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority)),
+            flags,
+        }
     }
 
     /// Appends the candidates of a backend. `parts` describe it for internal clients; others get the addresses `external`.
@@ -175,6 +193,10 @@ impl BackendRules<'_> {
 }
 
 impl Compiler {
+    pub fn new(config: &Config) -> Compiler {
+        Compiler { selectors: config.client_selectors().into_iter().cloned().collect(), ..Compiler::default() }
+    }
+
     /// Encodes a service as an entry of the answer table for one zone. `owner` is `SERVICE.NAMESPACE.ZONE` or the host
     /// name, in wire form. Returns an error if a delegation or DNAME in the zone file occludes this name.
     pub fn compile(
@@ -218,7 +240,8 @@ impl Compiler {
         };
         let settings = settings(service, &names.zone.policy, service_config, hostnames);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
-        let rules = BackendRules { clusters, hostnames, replacement, order, overrides, backends: &service.backends };
+        let (client_rules, backends) = (zone.clients_of(&service.key), &service.backends);
+        let rules = BackendRules { clusters, hostnames, replacement, order, client_rules, overrides, backends };
         let selected = rules.select_by_view();
         let unchanged = if selected.is_some() { &[] } else { &service.backends[..] };
         let backends = || {
@@ -227,20 +250,22 @@ impl Compiler {
         };
         let is_split = |(clients, backend): &(ClientGroup, &_)| *clients == ClientGroup::All && rules.is_split(backend);
         let candidates = backends().count() + backends().filter(is_split).count() + service.imports.len();
-        self.encoder.begin(names.zone.key(names.owner), candidates, settings);
+        let bit =
+            |rule: &ClientRule| self.selectors.binary_search(&rule.clients).expect("all selectors are listed") as u8;
+        self.encoder.begin(names.zone.key(names.owner), candidates, settings, client_rules.iter().map(bit));
         self.visible_addresses.clear();
         self.local_addresses.clear();
         let mut totals = RecordTotals::default();
         // Imports come first: a view that sees one ignores all other candidates.
         for (cluster, import) in &service.imports {
             self.local_addresses.extend(&import.addresses);
+            let place = Place { weight: clusters[cluster.index()].weight, group: 0, flags: 0 };
             self.encoder.push(&CandidateParts {
                 cluster: *cluster,
                 clients: ClientGroup::All,
-                weight: clusters[cluster.index()].weight,
-                group: 0,
+                place,
+                other_places: &vec![place; client_rules.len()],
                 drain_share: 0,
-                routing_flags: 0,
                 flags: flag::READY | flag::IMPORT,
                 shedding: Shedding::default(),
                 health: IngressHealth::default(),
@@ -288,8 +313,10 @@ impl Compiler {
         names: &mut NameChecker<'_>,
         totals: &mut RecordTotals,
     ) {
-        let BackendRules { clusters, hostnames, replacement, overrides, .. } = *rules;
+        let BackendRules { clusters, hostnames, overrides, .. } = *rules;
         let cluster = &clusters[backend.cluster.index()];
+        // A maintenance page is not behind the global load balancer.
+        let replacement = if cluster.source.has_addresses() { &[] } else { rules.replacement };
         self.ingress.set(backend, cluster);
         names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
         let needs_address = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
@@ -321,21 +348,21 @@ impl Compiler {
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
         let (ingress, health) = rules.apply_health(backend, internal, &aliases);
-        let (group, weight, routing_flags) = rules.place(backend);
+        let other_places: Vec<Place> =
+            rules.client_rules.iter().map(|rule| rules.place(backend, Some(&rule.order))).collect();
         let parts = CandidateParts {
             cluster: backend.cluster,
             clients,
-            weight,
-            group,
+            place: rules.place(backend, rules.order),
+            other_places: &other_places,
             drain_share: backend.drain_share,
-            routing_flags,
             flags,
             shedding: (overrides.shedding)(backend.cluster),
             health,
             aliases: &aliases,
             ingress: &ingress,
             cluster_ips: &self.cluster_ips,
-            is_behind_gateway: backend.is_behind_gateway(),
+            is_behind_gateway: backend.is_behind_gateway() || cluster.source.has_addresses(),
             ports: if names.zone.has_hosts() { &[] } else { ports },
             is_starting: backend.is_starting && !headless && !names.zone.has_hosts(),
             // The ports of pods can differ from those of their Service.

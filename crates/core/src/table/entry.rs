@@ -15,6 +15,9 @@
 //! settings     only with WITH_SETTINGS: TTL (4), limits of external and internal answers (3 each), sticky (1)
 //! candidates   25 octets each: imports first, then ordered by cluster
 //! data         for each candidate: new port lists, aliases, addresses, pods
+//! client rules only with CLIENT_RULES, for each entry of `clients`: bit of its selector (1), and a place for each
+//!              candidate; then their number (1)
+//! place        weight (2), group (2), routing flags (1)
 //!
 //! candidate     0  cluster (2)
 //!               2  weight (2)
@@ -77,7 +80,7 @@ use std::num::NonZero;
 
 pub(crate) use bindings::BindingEntry;
 pub(super) use candidate::RuntimeState;
-pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, UNLISTED, flag, routing_flag};
+pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, Place, UNLISTED, flag, routing_flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
 pub(crate) use gateways::GatewaySpans;
 pub(crate) use pods::{Host, PodList};
@@ -86,7 +89,7 @@ pub(crate) use ports::{PortEntry, PortList};
 use super::AnswerLimits;
 use super::map::{entry_name, name_end};
 use crate::dns::names::{names_equal, octets_at, split_first_name};
-use crate::location::Proximity;
+use crate::location::{Proximity, Selectors};
 use crate::model::{ClusterId, Protocol};
 use crate::settings::AnswerMode;
 
@@ -169,6 +172,32 @@ impl<'a> ServiceEntry<'a> {
     #[inline]
     pub(crate) fn has_groups(self) -> bool {
         self.0[1] & WITH_GROUPS != 0
+    }
+
+    /// Reports whether the key `clients` gives some clients another order.
+    #[inline]
+    pub(crate) fn has_client_rules(self) -> bool {
+        self.has_groups() && !self.is_compact() && self.candidate(0).has_routing_flag(routing_flag::CLIENT_RULES)
+    }
+
+    /// Returns the position of the first entry of `clients` that has one of `selectors`, and the
+    /// [place](CandidateEntry::with_place) of each candidate in its order. Returns `None` if the default order applies.
+    #[inline]
+    pub(crate) fn client_rule(self, selectors: Selectors) -> Option<(usize, &'a [[u8; Place::OCTETS]])> {
+        if selectors == 0 || !self.has_client_rules() {
+            return None;
+        }
+        let (count, rest) = self.0.split_last().expect("an entry has a head");
+        let size = 1 + Place::OCTETS * self.len();
+        let mut rules = rest[rest.len() - size * usize::from(*count)..].chunks(size).enumerate();
+        rules.find(|(_, rule)| selectors >> rule[0] & 1 != 0).map(|(n, rule)| (n, rule[1..].as_chunks().0))
+    }
+
+    /// Returns the candidates with their places for a client that `selectors` match.
+    #[inline(always)]
+    pub(crate) fn candidates_for(self, selectors: Selectors) -> impl Iterator<Item = CandidateEntry> + use<'a> {
+        let mut places = self.client_rule(selectors).unwrap_or_default().1.iter();
+        self.candidates().map(move |candidate| places.next().map_or(candidate, |place| candidate.with_place(*place)))
     }
 
     /// Reports whether the active group has shares, and each of its ready clusters has a compact entry for the fast path.

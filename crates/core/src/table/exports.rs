@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use crate::model::{ClusterAddress, ClusterBackend, FederatedService, Label, MAX_PORTS, Note, Port, Protocol, Reason};
-use crate::settings::{Config, ExportRule, Schema};
+use crate::settings::{Config, ExportRule, Schema, ZoneConfig};
 
 /// Reports whether a service in one cluster (`backend`) is published in zones with the naming scheme `schema`.
 pub fn is_exported_to(backend: &ClusterBackend, schema: Schema) -> bool {
@@ -53,6 +53,24 @@ impl<'a> Exports<'a> {
         let (service, config) = (self.service, self.config);
         self.mcs.get_or_insert_with(|| merged_exports(service?, config, notes)).as_ref()
     }
+}
+
+/// Returns the service without the clusters with `addresses` that only other zones list for it. Returns `None` if it then
+/// does not exist in `zone`.
+pub(super) fn in_zone<'a>(
+    service: &'a FederatedService,
+    zone: &ZoneConfig,
+    config: &Config,
+) -> Option<Cow<'a, FederatedService>> {
+    let is_fixed = |backend: &ClusterBackend| config.cluster(backend.cluster).source.has_addresses();
+    if !service.backends.iter().any(is_fixed) {
+        return Some(Cow::Borrowed(service));
+    }
+    let mut service = service.clone();
+    let FederatedService { key, backends, .. } = &mut service;
+    backends.retain(|backend| !is_fixed(backend) || zone.lists(key, &config.cluster(backend.cluster).name));
+    let exists = !backends.iter().all(is_fixed) || !backends.is_empty() && zone.services.contains_key(key);
+    exists.then_some(Cow::Owned(service))
 }
 
 fn exported_service(service: &FederatedService) -> Option<Cow<'_, FederatedService>> {

@@ -6,15 +6,15 @@ use std::sync::{Arc, Weak};
 
 use ipnet::IpNet;
 
-use super::{AnswerTable, Retired};
+use super::{AnswerTable, EXTERNAL, Retired, ViewIndex};
 use crate::latency::ClusterTimes;
 use crate::location::{
     ClientOrderings, ClientPosition, DistanceRank, GeoLocation, LookupProgress, OrderingId, Proximity, RoundTrips,
-    UNKNOWN_LOCATION, merge_layers, ranks_by_time,
+    SelectorMap, Selectors, UNKNOWN_LOCATION, merge_layers, ranks_by_time,
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
-use crate::settings::{ClusterConfig, Config, PlaceList};
+use crate::settings::{ClientSelector, ClusterConfig, Config, PlaceList};
 
 /// IP prefixes with their geographic locations, from one source such as a GeoIP database.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
@@ -31,6 +31,45 @@ pub struct GeoMap {
     pub(super) views: Box<[Box<[Proximity]>]>,
     /// Order of the own cluster, for resolvers at an unknown location; `None` without `latency.resolvers`.
     own_order: Option<Box<[u8]>>,
+    /// Selectors of `clients` that match; `None` if the configuration has none.
+    selectors: Option<Arc<ClientSelectors>>,
+}
+
+/// Selectors of the key `clients` that match each client.
+struct ClientSelectors {
+    external: SelectorMap,
+    /// Selectors of the clients inside clusters, indexed by view.
+    by_view: Box<[Selectors]>,
+}
+
+impl ClientSelectors {
+    /// Returns `None` if `config` has no `clients`. `configured` has the layers that take precedence over `databases`.
+    fn new(config: &Config, configured: &[GeoLayer], databases: &[GeoLayer]) -> Option<ClientSelectors> {
+        let selectors = Some(config.client_selectors()).filter(|all| !all.is_empty())?;
+        let matching = |location: &GeoLocation| {
+            let bit = |(n, selector): (u32, &&ClientSelector)| Selectors::from(selector.contains(location)) << n;
+            (0..).zip(&selectors).map(bit).sum::<Selectors>()
+        };
+        // A client's region and its country can come from different sources.
+        let of_region = |at: &GeoLocation| {
+            at.has_position().then(|| matching(&GeoLocation { region: at.region.clone(), ..GeoLocation::default() }))
+        };
+        let of_codes = |at: &GeoLocation| at.has_codes().then(|| matching(&GeoLocation { region: None, ..at.clone() }));
+        let merged = |value: &dyn Fn(&GeoLocation) -> Option<Selectors>| {
+            let values = |layer: &GeoLayer| layer.iter().filter_map(|(net, at)| Some((*net, value(at)?))).collect();
+            merge_layers(configured.iter().chain(databases).map(values))
+        };
+        let cidrs =
+            (0..).zip(&selectors).map(|(n, selector)| selector.cidrs.iter().map(|net| (*net, 1 << n)).collect());
+        let of_view = |view| match view {
+            View::External => 0,
+            View::Internal(id) => matching(&config.cluster(id).location()),
+        };
+        Some(ClientSelectors {
+            external: SelectorMap::new(cidrs.chain([merged(&of_region), merged(&of_codes)])),
+            by_view: config.views().into_iter().map(of_view).collect(),
+        })
+    }
 }
 
 impl GeoMap {
@@ -52,17 +91,22 @@ impl GeoMap {
     ) -> GeoMap {
         let ranks = |times: RoundTrips| ranks_by_time(&times, config.clusters.len());
         let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(ranks(times)))).collect();
-        let located = |layer: GeoLayer| layer.into_iter().map(|(net, at)| (net, ClientPosition::Located(at))).collect();
+        let located = |layer: GeoLayer| {
+            let positions = layer.into_iter().filter(|(_, at)| at.has_position() || !at.has_codes());
+            positions.map(|(net, at)| (net, ClientPosition::Located(at))).collect()
+        };
         let mut operator = places;
         operator.extend(inline_places(config));
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
-        let layers = [measured].into_iter().chain([operator, clusters].into_iter().chain(databases).map(located));
+        let configured = [operator, clusters];
+        let selectors = ClientSelectors::new(config, &configured, &databases).map(Arc::new);
+        let layers = [measured].into_iter().chain(configured.into_iter().chain(databases).map(located));
         let (positions, distances) = (merge_layers(layers), config.location.region_distances());
         let times = ClusterTimes::default();
         let (views, own_order) = (view_proximities(config, &times), own_order(config, &times));
         let orderings = ClientOrderings::build(&config.cluster_sites(), &distances, positions, own_order.as_deref());
         let cluster_count = config.clusters.len();
-        GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order }
+        GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order, selectors }
     }
 
     /// Returns a copy with other values for the parts that follow the times between the clusters.
@@ -90,6 +134,16 @@ impl GeoMap {
     pub(super) fn look_up(&self, address: ClientAddress<'_>) -> (&[Proximity], u8) {
         let (ordering, scope) = self.orderings.look_up(address.address, address.is_subnet, address.progress);
         (self.proximities(ordering), scope)
+    }
+
+    /// Returns the selectors of `clients` that match a client in the view with this index, and the scope of the result.
+    #[inline]
+    pub(super) fn selectors(&self, view: ViewIndex, address: ClientAddress<'_>) -> (Selectors, u8) {
+        match &self.selectors {
+            None => (0, 0),
+            Some(selectors) if view == EXTERNAL => selectors.external.look_up(*address.address, address.is_subnet),
+            Some(selectors) => (selectors.by_view[view.0], 0),
+        }
     }
 
     /// Starts to look up the location of `address`. The lookup has three steps, each prefetching the memory for the next.
@@ -155,7 +209,7 @@ pub fn inline_places(config: &Config) -> impl Iterator<Item = (IpNet, GeoLocatio
         let location = GeoLocation {
             region: Some(region.clone()),
             availability_zones: availability_zone.iter().cloned().collect(),
-            coordinates: None,
+            ..GeoLocation::default()
         };
         cidrs.iter().map(move |cidr| (*cidr, location.clone()))
     })

@@ -11,7 +11,7 @@ use super::cluster_state::{
 };
 use super::compile::Compiler;
 use super::entry::RuntimeState;
-use super::exports::Exports;
+use super::exports::{Exports, in_zone};
 use super::namespaces::NameWriter;
 use super::static_names::{NameSource, name_sources};
 use super::{
@@ -78,7 +78,7 @@ impl Publisher {
     ) -> Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
         let names = NameWriter { map: names, namespaces };
-        let (compiler, name, entry_buffer) = (Compiler::default(), Vec::new(), Vec::new());
+        let (compiler, name, entry_buffer) = (Compiler::new(&config), Vec::new(), Vec::new());
         let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
     }
@@ -142,6 +142,8 @@ impl Publisher {
                 true => exports.in_mcs(&mut notes),
                 false => exports.in_federation(),
             };
+            let service = service.and_then(|service| in_zone(service, &config.zones[zone.config_index], config));
+            let service = service.as_deref();
             if write_owner(name, key, zone).is_err() {
                 // Names that are too long were never added.
                 notes.extend(
@@ -368,6 +370,19 @@ impl Publisher {
         let name = Name::parse(name).ok()?;
         let zone = self.table.zones.iter().find(|zone| name.is_at_or_below(&zone.apex))?;
         (!zone.is_occluded(&name)).then(|| name_sources(&name, zone, &self.config))
+    }
+
+    /// Returns the names of a service or host name in all zones that can have it.
+    pub fn names_of(&self, key: &FederatedKey) -> Vec<Name> {
+        let name_in = |zone| {
+            let mut wire = Vec::new();
+            write_owner(&mut wire, key, zone).ok().and_then(|()| Name::from_wire(&wire).ok())
+        };
+        self.table.zones_of(key).filter_map(name_in).collect()
+    }
+
+    pub fn reader(&self) -> &TableReader {
+        &self.reader
     }
 
     pub fn config(&self) -> &Arc<Config> {

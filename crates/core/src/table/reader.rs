@@ -15,7 +15,7 @@ use super::{
 use crate::dns::dnssec::Signatures;
 use crate::dns::names::names_equal;
 use crate::dns::wire::Question;
-use crate::location::{LookupProgress, Proximity};
+use crate::location::{LookupProgress, Proximity, Selectors};
 use crate::model::{ClusterId, CookieSecrets, Label, View, ViewRule, is_label};
 
 /// Reader of the answer table. Each worker thread has its own reader.
@@ -29,14 +29,21 @@ impl TableReader {
     /// Calls `read` with the published table, usually for a batch of queries. Replaced entries stay in memory
     /// until `read` returns, so it must not wait.
     pub fn with<T>(&self, read: impl FnOnce(&PinnedTable<'_>) -> T) -> T {
+        self.with_failed(&[], read)
+    }
+
+    /// Calls `read` like [`with`](TableReader::with), but the clusters named in `failed` appear to have no ready endpoint
+    /// and no working address.
+    #[inline(always)]
+    pub fn with_failed<T>(&self, failed: &[Label], read: impl FnOnce(&PinnedTable<'_>) -> T) -> T {
         let table = self.published.load();
         let geo_map = table.geo_map.load();
         let common_proximities = geo_map.common_proximities();
         // Read before any name is looked up: a name that is missing later may belong to a cluster that was
         // unsynced here.
         let all_synced = table.unsynced.load(Ordering::Acquire) == 0;
-        let needs_full_path = table.full_path_reasons.load(Ordering::Relaxed) != 0;
-        let unimpaired = table.impaired_clusters.load(Ordering::Relaxed) == 0;
+        let needs_full_path = table.full_path_reasons.load(Ordering::Relaxed) != 0 || !failed.is_empty();
+        let unimpaired = table.impaired_clusters.load(Ordering::Relaxed) == 0 && failed.is_empty();
         let names = table.names.pin();
         read(&PinnedTable {
             names,
@@ -47,6 +54,7 @@ impl TableReader {
             all_synced,
             needs_full_path,
             unimpaired,
+            failed,
         })
     }
 }
@@ -64,6 +72,7 @@ pub struct PinnedTable<'a> {
     needs_full_path: bool,
     /// True if no cluster sheds load, is unresponsive or lost most of its services.
     unimpaired: bool,
+    failed: &'a [Label],
     names: map::PinnedMap<'a>,
 }
 
@@ -82,6 +91,10 @@ pub struct ClientContext<'a> {
     /// Proximity of each cluster, indexed by `ClusterId`.
     proximities: &'a [Proximity],
     scope: u8,
+    /// Selectors of `clients` that match. Only [`PinnedTable::full_client_context`] sets them.
+    selectors: Selectors,
+    /// Length of a prefix whose clients all have these selectors.
+    selectors_scope: u8,
 }
 
 impl<'a> ClientContext<'a> {
@@ -102,6 +115,22 @@ impl<'a> ClientContext<'a> {
     #[inline]
     pub fn scope(&self) -> u8 {
         self.scope
+    }
+
+    /// Returns the scope prefix length for an answer from `entry`, whose order can depend on the client.
+    #[inline]
+    pub fn scope_for(&self, entry: ServiceEntry<'_>) -> u8 {
+        if entry.has_client_rules() { self.scope.max(self.selectors_scope) } else { self.scope }
+    }
+
+    #[inline]
+    pub fn selectors(&self) -> Selectors {
+        self.selectors
+    }
+
+    /// Returns the context of a client that these selectors match instead.
+    pub fn matched_by(self, selectors: Selectors) -> ClientContext<'a> {
+        ClientContext { selectors, ..self }
     }
 }
 
@@ -308,7 +337,21 @@ impl PinnedTable<'_> {
                 (view, &*self.geo_map.views[view.0], 0)
             }
         };
-        ClientContext { view, proximities, scope }
+        ClientContext { view, proximities, scope, selectors: 0, selectors_scope: 0 }
+    }
+
+    /// Returns the [client's context](PinnedTable::client_context) with the selectors of `clients` that match it. Only the
+    /// fast path may omit them, because it answers for no name with `clients`.
+    #[inline(always)]
+    pub fn full_client_context(&self, view: View, address: ClientAddress<'_>) -> ClientContext<'_> {
+        let context = self.client_context(view, || address);
+        let (selectors, selectors_scope) = self.geo_map.selectors(context.view, address);
+        ClientContext { selectors, selectors_scope, ..context }
+    }
+
+    /// Reports whether a cluster [is assumed to have failed](TableReader::with_failed).
+    pub(crate) fn is_assumed_failed(&self, cluster: &Label) -> bool {
+        self.failed.contains(cluster)
     }
 
     /// Returns the cache of signatures and the permitted rate of new ones. Call it only for a signed zone.

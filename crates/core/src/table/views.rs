@@ -29,6 +29,7 @@ pub fn backends_in_view(
         prefer(&mut chosen, |backend| is_in_view(backend, cluster, internal));
         let grade = chosen.iter().map(|backend| backend.grade()).max();
         chosen.retain(|backend| Some(backend.grade()) == grade);
+        prefer(&mut chosen, |backend| !backend.is_below_minimum);
         // A name can move from a Service to a gateway without a gap.
         prefer(&mut chosen, |backend| backend.is_behind_gateway());
         if !chosen[0].is_behind_gateway() {

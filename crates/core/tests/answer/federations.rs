@@ -130,6 +130,8 @@ fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
                 internal_mode,
                 hostnames: BalancerNameMode::Addresses,
                 order: None,
+                clients: None,
+                return_after: std::time::Duration::ZERO,
                 addresses,
             }
         },

@@ -192,12 +192,12 @@ proptest! {
                 Some((_, at, az)) => GeoLocation {
                     region: Some(region(*at)),
                     availability_zones: vec![AvailabilityZone(format!("az-{az}").into())],
-                    coordinates: None,
+                    ..GeoLocation::default()
                 },
                 None if scenario.client_cidr.contains(&client) => GeoLocation {
                     region: clusters[0].region.clone(),
                     availability_zones: clusters[0].availability_zones.clone(),
-                    coordinates: None,
+                    ..GeoLocation::default()
                 },
                 None => GeoLocation::default(),
             };
@@ -235,6 +235,7 @@ proptest! {
             region: has_region.then(|| region(at)),
             availability_zones: vec![AvailabilityZone("az-1".into())],
             coordinates: (!has_region).then(|| Coordinates::new(latitude, longitude).unwrap()),
+..GeoLocation::default()
         };
         let all = distance_ranks(&location, &sites, &region_distances);
         let removed = removed.index(sites.len());

@@ -9,10 +9,10 @@ use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
 use signpost_core::load::Shedding;
 use signpost_core::model::{
-    Alpn, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName, HostOrigin,
+    Alpn, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName, HostOrigin, Region,
     ServiceBinding, View,
 };
-use signpost_core::settings::{AnswerMode, FamilyRule, OrderEntry, Schema};
+use signpost_core::settings::{AnswerMode, ClientRule, ClientSelector, FamilyRule, OrderEntry, Schema};
 use signpost_core::table::RuntimeOverrides;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
@@ -29,6 +29,9 @@ enum Fault {
     /// The HTTP probe is down, and the TCP probe is up.
     HttpDown,
     MassUnready,
+    BelowMinimum,
+    /// The cluster works again, but `returnAfter` has not passed.
+    Waiting,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,11 +55,28 @@ fn service_key(is_host: bool) -> FederatedKey {
 
 /// Publishes one name. The last octet of each address is the number of its cluster.
 fn start(clusters: &[Cluster], is_host: bool, sticky: bool) -> TestServer {
+    start_with(clusters, is_host, sticky, false)
+}
+
+/// With `is_fenced`, the order is in the second entry of `clients`, which matches all clients of the tests.
+fn start_with(clusters: &[Cluster], is_host: bool, sticky: bool, is_fenced: bool) -> TestServer {
     let mut config = config((0..clusters.len()).map(|n| cluster(&format!("c{n}"), &format!("r{}", n % 2))).collect());
     let entries = config.clusters.iter().zip(clusters).filter_map(|(own, c)| Some((own.name.clone(), c.entry?)));
     let zone = &mut config.zones[0];
     (zone.order, zone.families, zone.external_mode) = (Some(entries.collect()), FamilyRule::Any, AnswerMode::Ordered);
     zone.schema = if is_host { Schema::Hosts } else { Schema::Federation };
+    if is_fenced {
+        let other = || [(label("c0"), OrderEntry::default())].into_iter().collect();
+        let cidrs = |cidr: &str| ClientSelector { cidrs: vec![cidr.parse().unwrap()], ..ClientSelector::default() };
+        let all =
+            ClientSelector { regions: ["r0", "r1"].map(|name| Region(name.into())).into(), ..cidrs("127.0.0.0/8") };
+        let rules = [
+            (cidrs("192.0.2.0/24"), other()),
+            (all, zone.order.replace(other()).unwrap()),
+            (cidrs("127.0.0.1/32"), other()),
+        ];
+        zone.clients = rules.map(|(clients, order)| ClientRule { clients, order }).into();
+    }
     let mut server = TestServer::new(config, ZONE_FILE).synced();
     let backend = |(n, c): (u16, &Cluster)| {
         let mut backend = load_balancer(n, &format!("10.0.0.{n}"), &[&format!("104.0.0.{n}")]);
@@ -64,6 +84,7 @@ fn start(clusters: &[Cluster], is_host: bool, sticky: bool) -> TestServer {
         backend.ingress.extend(c.ipv6.then(|| IpAddr::from([0x2600, 0, 0, 0, 0, 0, 0, n])));
         (backend.ready, backend.sticky, backend.drain_share) = (c.fault != Fault::Unready, sticky, c.drain_share);
         (backend.overrides.priority, backend.overrides.weight) = (Some(c.priority), c.drained.then_some(0));
+        backend.is_below_minimum = c.fault == Fault::BelowMinimum;
         backend.bindings = vec![ServiceBinding::https(HTTPS_PORT, Alpn::HTTP1)];
         if is_host {
             backend.cluster_address = signpost_core::model::ClusterAddress::Virtual(Vec::new());
@@ -75,10 +96,16 @@ fn start(clusters: &[Cluster], is_host: bool, sticky: bool) -> TestServer {
     let health = |backend: &ClusterBackend, _| match fault(backend) {
         Fault::Suspect => Health::Suspect,
         Fault::Down | Fault::HttpDown => Health::Down,
-        Fault::None | Fault::Unready | Fault::MassUnready => Health::Up,
+        Fault::None | Fault::Unready | Fault::MassUnready | Fault::BelowMinimum | Fault::Waiting => Health::Up,
     };
     let is_port_up = |backend: &ClusterBackend, _| fault(backend) == Fault::HttpDown;
-    let overrides = RuntimeOverrides { health: &health, is_port_up: &is_port_up, ..RuntimeOverrides::NONE };
+    let is_waiting = |id: ClusterId| clusters[id.index()].fault == Fault::Waiting;
+    let overrides = RuntimeOverrides {
+        health: &health,
+        is_port_up: &is_port_up,
+        is_waiting: &is_waiting,
+        ..RuntimeOverrides::NONE
+    };
     let service = FederatedService::new(service_key(is_host), (0..).zip(clusters).map(backend).collect());
     server.publisher.publish_with(&service.key, Some(&service), &overrides);
     for (n, c) in (0..).zip(clusters) {
@@ -113,7 +140,7 @@ fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet
         let drained = drained || entry?.share == Some(0);
         let step = match fault {
             Fault::Unready => 5,
-            Fault::MassUnready => 2,
+            Fault::MassUnready | Fault::BelowMinimum | Fault::Waiting => 2,
             Fault::HttpDown if own != Some(n) => 3,
             Fault::Suspect if own != Some(n) => 4,
             Fault::Down if own != Some(n) => 5,
@@ -135,8 +162,8 @@ fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet
 }
 
 fn random_clusters() -> impl Strategy<Value = Vec<Cluster>> {
-    use Fault::{Down, HttpDown, MassUnready, Suspect, Unready};
-    let fault = prop_oneof![3 => Just(Fault::None), 1 => Just(Unready), 2 => prop::sample::select(vec![Suspect, Down, HttpDown, MassUnready])];
+    use Fault::{BelowMinimum, Down, HttpDown, MassUnready, Suspect, Unready, Waiting};
+    let fault = prop_oneof![3 => Just(Fault::None), 1 => Just(Unready), 3 => prop::sample::select(vec![Suspect, Down, HttpDown, MassUnready, BelowMinimum, Waiting])];
     let rarely = || prop::bool::weighted(0.15);
     let cluster = (prop::option::weighted(0.85, 0_u16..3), 0_u16..4, rarely(), rarely(), fault, rarely());
     (prop::collection::vec(cluster, 1..6), any::<[bool; 3]>()).prop_map(|(clusters, has_shares)| {
@@ -192,8 +219,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, max_shrink_time: 10_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn answers_have_only_the_active_group(mut clusters in random_clusters(), is_host: bool) {
-        let mut server = start(&clusters, is_host, false);
+    fn answers_have_only_the_active_group(mut clusters in random_clusters(), is_host: bool, is_fenced: bool) {
+        let mut server = start_with(&clusters, is_host, false, is_fenced);
         check_answers(&mut server, &clusters, is_host)?;
         // Readiness changes an entry without a compilation.
         if let Fault::None | Fault::Unready = clusters[0].fault {

@@ -72,7 +72,13 @@ impl LargeFederation {
         let mut random = Random::new(random.draw() ^ u64::from(generation));
         let endpoint = |_| {
             let [a, b, c, _] = (random.draw() as u32).to_be_bytes();
-            Endpoint { addresses: vec![IpAddr::from([10, a | 128, b, c])], hostname: None, ready, serving: ready }
+            Endpoint {
+                addresses: vec![IpAddr::from([10, a | 128, b, c])],
+                hostname: None,
+                ready,
+                serving: ready,
+                terminating: false,
+            }
         };
         let key = self.key(number);
         EndpointSlice {

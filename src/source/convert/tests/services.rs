@@ -157,7 +157,10 @@ fn invalid_annotations_are_ignored_one_by_one() {
          signpost.dev/address: '203.0.113.5, 2001:db8::5,203.0.113.5', signpost.dev/export: 'true', other.dev/weight: x",
     );
     let load = Some(Load::new(0.835).unwrap());
-    assert_eq!(service.overrides, AnnotationOverrides { weight: Some(0), ttl: Some(86_400), load, priority: None });
+    assert_eq!(
+        service.overrides,
+        AnnotationOverrides { weight: Some(0), ttl: Some(86_400), load, ..Default::default() }
+    );
     assert_eq!(service.ingress, addresses(&["203.0.113.5", "2001:db8::5"]));
     assert_eq!(omitted, []);
     let (service, omitted) = annotated("signpost.dev/probe: 'http path=/healthz port=http interval=10s'");

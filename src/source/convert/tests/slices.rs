@@ -18,6 +18,7 @@ fn a_slice_is_converted_completely() {
                 hostname: Some(Label::parse("web-0").unwrap()),
                 ready: true,
                 serving: true,
+                terminating: false,
             }],
             ports: vec![port("http", Protocol::Tcp, 8080)],
             has_all_ports: false,

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use super::owners::ClusterRules;
-use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port};
+use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port, is_below_minimum};
 use crate::index::cluster::ClusterObjects;
 use crate::model::probe_spec::{ProbeMethod, ProbeSpec, RequestKind};
 use crate::model::{
@@ -148,6 +148,7 @@ impl<'a> BackendBuilder<'a> {
             is_internal: first.is_internal,
             ports: numbers.into_iter().map(|number| Port { name: None, protocol: Protocol::Tcp, number }).collect(),
             ready: unready.is_none(),
+            is_below_minimum: is_below_minimum(&used, self.objects),
             overrides: annotations
                 .map(|annotations| annotations.overrides)
                 .fold(Default::default(), AnnotationOverrides::or),

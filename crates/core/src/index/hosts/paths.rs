@@ -272,6 +272,18 @@ pub(super) fn rule_for<'a>(route: &'a Route, host: &HostName) -> &'a RouteRule {
     own.or(route.rules.first()).expect("a route that claims a host name has a rule")
 }
 
+/// Reports whether all working backends of the `paths` have fewer ready pods than their `min-ready` requires.
+pub(super) fn is_below_minimum(paths: &[&Path<'_>], objects: &ClusterObjects) -> bool {
+    let backends = || paths.iter().flat_map(|path| &path.rule.backends);
+    let has_enough = |RouteBackend { service, port }: &RouteBackend| {
+        !objects.is_below_minimum(service)
+            && matches!(objects.port_state(service, port.as_ref()), PortState::Ready | PortState::Unknown)
+    };
+    backends().any(|backend| objects.is_below_minimum(&backend.service))
+        && !backends().any(has_enough)
+        && paths.iter().all(|path| !path.rule.has_unknown_backend)
+}
+
 /// Returns the evidence against the backends of a rule, with the grade that it leaves. One working backend is enough.
 pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterObjects) -> Option<(Grade, Reason)> {
     if rule.is_switched_off {

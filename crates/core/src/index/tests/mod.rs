@@ -110,6 +110,7 @@ pub(super) fn slice(text: &str) -> EndpointSlice {
             hostname: hostname.map(label),
             ready: not.is_none_or(|not| not == "serving"),
             serving: not.is_none_or(|not| not == "ready"),
+            terminating: not == Some("terminating"),
         });
     }
     slice

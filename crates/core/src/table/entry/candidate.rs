@@ -66,6 +66,33 @@ pub(crate) mod routing_flag {
     pub const HAS_ENDPOINTS: u8 = 1 << 1;
     /// Flag of the first candidate if the zone file answers some queries for the name, so that the fast path must not.
     pub const OVERRIDDEN: u8 = 1 << 2;
+    /// Flag of a candidate that is at the second step of the ladder at best: below `min-ready`, or waiting to return.
+    pub const RESERVE: u8 = 1 << 3;
+    /// Flag of a cluster with `addresses`.
+    pub const FIXED: u8 = 1 << 4;
+    /// Flag of a cluster in a last group of only `addresses`. It is at the second step of the ladder at best.
+    pub const LAST_RESORT: u8 = 1 << 5;
+    /// Flag of the first candidate if the entry ends with client rules.
+    pub const CLIENT_RULES: u8 = 1 << 6;
+}
+
+/// Fields of a candidate that follow from an order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Place {
+    pub weight: u16,
+    /// Number of the cluster's group, or [`UNLISTED`].
+    pub group: u16,
+    /// Bits of [`routing_flag`].
+    pub flags: u8,
+}
+
+impl Place {
+    pub const OCTETS: usize = 5;
+
+    pub(super) fn to_octets(self) -> [u8; Place::OCTETS] {
+        let ([a, b], [c, d]) = (self.weight.to_le_bytes(), self.group.to_le_bytes());
+        [a, b, c, d, self.flags]
+    }
 }
 
 /// Readiness and load shedding of a service in one cluster. They change while the Service object stays the same.
@@ -197,6 +224,26 @@ impl CandidateEntry {
     #[inline]
     pub fn group(self) -> u16 {
         u16_at(&self.fields, GROUP_AT)
+    }
+
+    /// Returns the candidate with an encoded [`Place`] instead of its own.
+    #[inline]
+    pub fn with_place(mut self, [a, b, c, d, flags]: [u8; Place::OCTETS]) -> CandidateEntry {
+        let fields = &mut self.fields;
+        (fields[2], fields[3], fields[GROUP_AT], fields[GROUP_AT + 1], fields[GROUP_AT + 3]) = (a, b, c, d, flags);
+        self
+    }
+
+    /// Returns the candidate as it would be without a ready endpoint and without a working address.
+    #[cold]
+    pub fn failed(mut self) -> CandidateEntry {
+        let down = PerFamily { ipv4: self.counts()[0] > 0, ipv6: self.counts()[2] > 0 }.to_bits();
+        let fields = &mut self.fields;
+        fields[4] &= !(flag::READY | flag::PODS);
+        fields[HEALTH_AT] = fields[HEALTH_AT] & !(0b11 << ingress_flag::PORT_UP_SHIFT) | down;
+        (fields[HEALTH_AT + 1], fields[HEALTH_AT + 2]) = (0, 0);
+        fields[GROUP_AT + 3] &= !routing_flag::HAS_ENDPOINTS;
+        self
     }
 
     /// Returns the share of answers that a gradual drain of the service has moved away, in 255ths.

@@ -70,12 +70,17 @@ impl ServiceEntry<'_> {
     /// Returns the group that is active for all clients, if it is [uniform](ServiceEntry::is_uniform) apart from readiness,
     /// or has [uniform gateways](ServiceEntry::has_uniform_gateways).
     fn compact_group(self) -> Option<u16> {
-        let needs_full_path = |c: CandidateEntry| c.has(flag::IMPORT) || c.has_routing_flag(routing_flag::OVERRIDDEN);
+        let needs_full_path = |c: CandidateEntry| {
+            c.has(flag::IMPORT) || c.has_routing_flag(routing_flag::OVERRIDDEN | routing_flag::CLIENT_RULES)
+        };
         if self.0[1] & !WITH_GROUPS != SERVICE || self.candidates().any(needs_full_path) {
             return None;
         }
         // If this group is uniform, no verdict counts against it. It is then at the top of the ladder in every view.
-        let may_work = |c: &CandidateEntry| !self.has_groups() || c.has(flag::READY | flag::PODS) && c.weight() > 0;
+        let may_work = |c: &CandidateEntry| {
+            !self.has_groups()
+                || c.has(flag::READY | flag::PODS) && c.weight() > 0 && !c.has_routing_flag(routing_flag::RESERVE)
+        };
         let group = self.candidates().filter(may_work).map(CandidateEntry::group).min().filter(|g| *g != UNLISTED)?;
         let members = || self.candidates().filter(move |c| c.group() == group);
         let weight = |c: CandidateEntry| if c.has_routing_flag(routing_flag::SHARE) { None } else { Some(c.weight()) };
@@ -89,8 +94,9 @@ impl ServiceEntry<'_> {
                 }
                 _ => false,
             };
-            let has_simple_routing =
-                !c.has_routing_flag(routing_flag::HAS_ENDPOINTS) && (c.drain_share() == 0 || !self.has_groups());
+            let has_simple_routing = !c
+                .has_routing_flag(routing_flag::HAS_ENDPOINTS | routing_flag::RESERVE | routing_flag::FIXED)
+                && (c.drain_share() == 0 || !self.has_groups());
             let has_simple_flags = c.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED;
             has_simple_addresses && has_simple_routing && has_simple_flags && common(c) == first
         });

@@ -8,7 +8,7 @@ use super::candidate::ingress_flag;
 use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
-    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GROUP_AT, HEALTH_AT, IngressHealth, PORTS_AT, SERVICE,
+    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GROUP_AT, HEALTH_AT, IngressHealth, PORTS_AT, Place, SERVICE,
     SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED, WITH_GROUPS, WITH_SETTINGS, encode_limits,
     flag, routing_flag,
 };
@@ -21,12 +21,12 @@ use crate::table::map::{NameKey, append_head};
 pub(in crate::table) struct CandidateParts<'a> {
     pub cluster: ClusterId,
     pub clients: ClientGroup,
-    pub weight: u16,
-    /// Number of the cluster's group, or [`UNLISTED`].
-    pub group: u16,
+    /// Place in the order of the name.
+    pub place: Place,
+    /// Place in the order of each entry of `clients`.
+    pub other_places: &'a [Place],
     /// Share of answers that a gradual drain of the service has moved away, in 255ths.
     pub drain_share: u8,
-    pub routing_flags: u8,
     /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
     pub flags: u8,
     pub shedding: Shedding,
@@ -79,13 +79,23 @@ pub(in crate::table) struct Encoder {
     /// Offset and length of the port lists encoded so far for this service, up to a limit. An equal list reuses them.
     port_lists: Vec<(usize, usize)>,
     port_comparison: PortComparison,
+    /// Encoded client rules so far, one for each entry of `clients`.
+    client_rules: Vec<Vec<u8>>,
     /// Buffer for the entry after its conversion to the shorter, compact layout.
     compact: Vec<u8>,
 }
 
 impl Encoder {
     /// Starts encoding a service that has `candidates` clusters. If `settings` is `None`, the zone's settings apply.
-    pub fn begin(&mut self, key: NameKey<'_>, candidates: usize, settings: Option<ServiceSettings>) {
+    /// `selectors` has the bit of the selector of each entry of `clients`.
+    pub fn begin(
+        &mut self,
+        key: NameKey<'_>,
+        candidates: usize,
+        settings: Option<ServiceSettings>,
+        selectors: impl Iterator<Item = u8>,
+    ) {
+        self.client_rules = selectors.map(|bit| vec![bit]).collect();
         let count = u16::try_from(candidates).expect("validation limits clusters to 1,024");
         self.octets.clear();
         let kind = SERVICE | if settings.is_some() { WITH_SETTINGS } else { 0 };
@@ -134,7 +144,7 @@ impl Encoder {
         let start = ServiceEntry(&self.octets).candidates_at() + self.next * CANDIDATE_OCTETS;
         let fields = &mut self.octets[start..start + CANDIDATE_OCTETS];
         fields[..2].copy_from_slice(&parts.cluster.0.to_le_bytes());
-        fields[2..4].copy_from_slice(&parts.weight.to_le_bytes());
+        fields[2..4].copy_from_slice(&parts.place.weight.to_le_bytes());
         let Shedding { fraction, overloaded } = parts.shedding;
         flags |= if overloaded { flag::OVERLOADED } else { 0 };
         fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, i4, i6, c4, c6]);
@@ -148,13 +158,16 @@ impl Encoder {
         };
         let aliases = if parts.aliases.is_empty() { 0 } else { ingress_flag::ALIASES };
         let gateway = if parts.is_behind_gateway { ingress_flag::GATEWAY } else { 0 };
-        let [low, high] = parts.group.to_le_bytes();
-        fields[GROUP_AT..].copy_from_slice(&[low, high, parts.drain_share, parts.routing_flags]);
+        let [low, high] = parts.place.group.to_le_bytes();
+        fields[GROUP_AT..].copy_from_slice(&[low, high, parts.drain_share, parts.place.flags]);
         fields[HEALTH_AT..GROUP_AT].copy_from_slice(&[
             down.to_bits() | clients | aliases | gateway | port_up.to_bits() << ingress_flag::PORT_UP_SHIFT,
             suspect4.min(i4),
             suspect6.min(i6),
         ]);
+        for (rule, place) in self.client_rules.iter_mut().zip(parts.other_places) {
+            rule.extend_from_slice(&place.to_octets());
+        }
         self.next += 1;
     }
 
@@ -233,11 +246,19 @@ impl Encoder {
         debug_assert_eq!(self.next, self.candidates);
         let entry = ServiceEntry(&self.octets);
         let first_group = entry.candidates().next().map(CandidateEntry::group).filter(|group| *group != UNLISTED);
-        let has_groups =
-            entry.candidates().any(|c| Some(c.group()) != first_group || c.has_routing_flag(routing_flag::SHARE));
+        let has_client_rules = !self.client_rules.is_empty() && self.candidates > 0;
+        let has_groups = has_client_rules
+            || entry.candidates().any(|c| {
+                Some(c.group()) != first_group || c.has_routing_flag(routing_flag::SHARE | routing_flag::LAST_RESORT)
+            });
         let routing_flags_at = entry.candidates_at() + GROUP_AT + 3;
         if is_overridden && self.candidates > 0 {
             self.octets[routing_flags_at] |= routing_flag::OVERRIDDEN;
+        }
+        if has_client_rules {
+            self.octets[routing_flags_at] |= routing_flag::CLIENT_RULES;
+            self.octets.extend(self.client_rules.iter().flatten());
+            self.octets.push(self.client_rules.len() as u8);
         }
         self.octets[1] |= if has_groups { WITH_GROUPS } else { 0 };
         self.octets[1] |= if shares_addresses { SERVICE_WITH_SHARED_ADDRESSES } else { 0 };

@@ -1,0 +1,63 @@
+//! Backends of the clusters with `addresses`. They come from the configuration instead of Kubernetes objects.
+
+use crate::model::{
+    ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, HTTPS_PORT, Port, Protocol,
+    sorted_unique,
+};
+use crate::settings::{ClusterSource, Config};
+
+/// Clusters with `addresses`, and the names that they serve.
+#[derive(Default)]
+pub(super) struct FixedClusters {
+    /// Configuration; `None` if it has no such cluster.
+    config: Option<Config>,
+    /// Names that exist without any object, in ascending order: those in `services` whose order lists such a cluster.
+    pub names: Vec<FederatedKey>,
+}
+
+impl FixedClusters {
+    pub fn new(config: &Config) -> FixedClusters {
+        let fixed = || config.clusters.iter().filter(|cluster| cluster.source.has_addresses());
+        let services = config.zones.iter().flat_map(|zone| zone.services.keys().map(move |key| (zone, key)));
+        let served = services.filter(|(zone, key)| fixed().any(|cluster| zone.lists(key, &cluster.name)));
+        FixedClusters {
+            names: sorted_unique(served.map(|(_, key)| key.clone())),
+            config: fixed().next().map(|_| config.clone()),
+        }
+    }
+
+    /// Returns `service` with a backend for each cluster with `addresses` that an order of `key` lists. Returns `None` if
+    /// there is nothing to add.
+    pub fn extend(&self, key: &FederatedKey, service: Option<&FederatedService>) -> Option<FederatedService> {
+        let config = self.config.as_ref()?;
+        let other = service.and_then(|service| service.backends.iter().find(|backend| backend.exported));
+        if other.is_none() && self.names.binary_search(key).is_err() {
+            return None;
+        }
+        let listed = config.clusters_with_ids().filter(|(_, cluster)| {
+            cluster.source.has_addresses() && config.zones_with(key).any(|zone| zone.lists(key, &cluster.name))
+        });
+        let mut added = listed.filter_map(|(id, cluster)| backend(id, &cluster.source, other)).peekable();
+        added.peek()?;
+        let mut service = service.cloned().unwrap_or_else(|| FederatedService::new(key.clone(), Vec::new()));
+        service.backends.extend(added);
+        service.backends.sort_by_key(|backend| backend.cluster);
+        Some(service)
+    }
+}
+
+/// Returns the backend of a cluster with `addresses`. It has the ports of the `other` backend, or else 443.
+fn backend(id: ClusterId, source: &ClusterSource, other: Option<&ClusterBackend>) -> Option<ClusterBackend> {
+    let ClusterSource::Addresses { ips, hostnames } = source else { return None };
+    let https = || vec![Port { name: None, protocol: Protocol::Tcp, number: HTTPS_PORT }];
+    Some(ClusterBackend {
+        exposure: Exposure::LoadBalancer,
+        cluster_address: ClusterAddress::Virtual(Vec::new()),
+        ingress: ips.clone(),
+        hostnames: hostnames.clone(),
+        ports: other.map(|other| other.ports.clone()).filter(|ports| !ports.is_empty()).unwrap_or_else(https),
+        ready: true,
+        sticky: other.is_some_and(|other| other.sticky),
+        ..ClusterBackend::empty(id)
+    })
+}
