@@ -123,7 +123,8 @@ impl Acme {
 
     /// Writes an update with a valid signature to the cluster, and then publishes its challenges.
     async fn store(&self, request: &ClientMessage, octets: &[u8]) -> Result<(), Rejection> {
-        let update = LoggedUpdate::new(request, octets, Timestamp::now().as_millisecond(), &self.config.load())?;
+        let received_at = self.log().time_of_receipt(Timestamp::now().as_millisecond());
+        let update = LoggedUpdate::new(request, octets, received_at, &self.config.load())?;
         let _permit =
             self.queue.try_acquire().map_err(|_| UpdateResult::Failed.because("too many updates are waiting"))?;
         let write = async {

@@ -74,11 +74,20 @@ pub struct UpdateLog {
     /// Configuration with which the updates were verified.
     active: Arc<ActiveConfig>,
     publisher: ChallengePublisher,
+    /// Last result of [`UpdateLog::time_of_receipt`].
+    last_receipt: i64,
 }
 
 impl UpdateLog {
     pub fn new(active: Arc<ActiveConfig>, publisher: ChallengePublisher) -> UpdateLog {
-        UpdateLog { updates: BTreeMap::new(), active, publisher }
+        UpdateLog { updates: BTreeMap::new(), active, publisher, last_receipt: 0 }
+    }
+
+    /// Returns the time of an update that arrives at `now`, in Unix milliseconds. Updates of one millisecond get different
+    /// times, so that they keep their order.
+    pub fn time_of_receipt(&mut self, now: i64) -> i64 {
+        self.last_receipt = if (now..now + 1_000).contains(&self.last_receipt) { self.last_receipt + 1 } else { now };
+        self.last_receipt
     }
 
     /// Checks that an update of a client is new, and stays within the limits.
@@ -166,11 +175,23 @@ mod tests {
         assert!(exists([logged(1, 1_002, ChallengeChange::Add), logged(1, 1_001, ChallengeChange::Delete)]));
     }
 
-    #[test]
-    fn updates_expire() {
+    fn empty_log() -> UpdateLog {
         let config = Arc::new(Config::with_clusters(Vec::new()));
         let active = Arc::new(ActiveConfig { config: config.clone(), zones: Arc::default() });
-        let mut log = UpdateLog::new(active.clone(), Publisher::new(config, &[], 0).0.challenge_publisher());
+        UpdateLog::new(active, Publisher::new(config, &[], 0).0.challenge_publisher())
+    }
+
+    #[test]
+    fn updates_of_one_millisecond_keep_their_order() {
+        let mut log = empty_log();
+        let times = [5_000, 5_000, 5_001, 6_000, 2_000].map(|now| log.time_of_receipt(now));
+        assert_eq!(times, [5_000, 5_001, 5_002, 6_000, 2_000]);
+    }
+
+    #[test]
+    fn updates_expire() {
+        let mut log = empty_log();
+        let active = log.active.clone();
         let now = Timestamp::now().as_second().unsigned_abs();
         log.update(
             active.clone(),
