@@ -152,7 +152,17 @@ fn a_snapshot_survives_writing_and_reading() {
 fn snapshots_of_earlier_versions_are_readable() {
     let text = include_bytes!("format-1.snapshot");
     let directory = tempfile::tempdir().unwrap();
-    assert_eq!(read_from(&text[..], &label("c")).expect("format 1 is readable"), write(directory.path()));
+    let mut expected = write(directory.path());
+    // The file is older than these fields, so they have their defaults.
+    expected.waits.clear();
+    for object in &mut expected.objects {
+        match object {
+            Object::Service(service) => (service.overrides.priority, service.overrides.min_ready) = (None, None),
+            Object::Slice(slice) => slice.endpoints.iter_mut().for_each(|endpoint| endpoint.terminating = false),
+            _ => {}
+        }
+    }
+    assert_eq!(read_from(&text[..], &label("c")).expect("format 1 is readable"), expected);
 }
 
 #[test]
