@@ -80,6 +80,7 @@ start_jobs() {
 # job NAME COMMAND...: waits for a free slot, and starts the command in the background.
 job() {
     while (($(jobs -pr | wc -l) >= slots)); do sleep 1; done
+    touch "$logs/.$1.open"
     # Job control gives the job its own process group, which `clean_up` kills if this script is interrupted.
     set -m
     (
@@ -87,15 +88,13 @@ job() {
         TIMEFORMAT="started at $SECONDS s, took %0R s, CPU %0U s + %0S s"
         times=$({ time "${@:2}" </dev/null >"$logs/$1" 2>&1; } 2>&1) || result=FAILED
         echo "job $1: $result, $times" | tee -a "$logs/$1"
-        [[ $result == passed ]]
+        [[ $result == passed ]] && rm "$logs/.$1.open"
     ) &
-    pids+=($!)
     set +m
 }
 
 logs=$(mktemp -d)
 touch "$logs/.start"
-pids=()
 clean_up() {
     for pid in $(jobs -pr); do kill -- "-$pid" 2>/dev/null; done
     # Some tests build or install into these directories, which belong to the user who has called sudo.
@@ -107,10 +106,7 @@ clean_up() {
 trap clean_up EXIT
 
 start_jobs
-status=0
-for pid in "${pids[@]}"; do
-    wait "$pid" || status=$?
-done
+wait
 cat "$logs"/*
 
 printf '\nsummary:\n'
@@ -129,4 +125,6 @@ awk '
     inside && !trace && !/^note: / { lines[count++] = substr($0, 1, 400) }
     END { if (inside) print_lines() }
 ' "$logs"/*
-exit "$status"
+# A job removes its file when it has passed. `wait PID` cannot tell the result: process numbers repeat during a run, and
+# bash forgets the status of a job when a later command gets its number.
+[[ -z $(find "$logs" -name '*.open') ]]
