@@ -262,9 +262,11 @@ impl<'a> ServiceEntry<'a> {
 /// Returns the addresses of the ready clusters in unchanged order, or all addresses if no cluster is ready.
 fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &'i mut [RankedAddress] {
     let mut count = 0;
-    for (n, _) in entry.compact_readiness().enumerate().filter(|(_, ready)| *ready) {
-        ranked[count] = ranked[n];
-        count += 1;
+    for (n, (serves_all, serves_own)) in entry.compact_readiness().enumerate() {
+        if serves_all || serves_own && ranked[n].is_own_cluster() {
+            ranked[count] = ranked[n];
+            count += 1;
+        }
     }
     if count == 0 { ranked } else { &mut ranked[..count] }
 }

@@ -53,7 +53,7 @@
 //! weight       weight of every candidate (2)
 //! clusters     cluster of each candidate (2)
 //! addresses    ingress IPv4 (4) and clusterIP IPv4 (4) of each candidate
-//! states       only with WITH_STATES, for each candidate: bits of its `Shedding` and UNREADY (2)
+//! states       only with WITH_STATES, for each candidate: bits of its `Shedding`, UNREADY and INGRESS_DOWN (2)
 //! port list    ports of every candidate
 //! ```
 //!
@@ -61,7 +61,8 @@
 //! [`GatewaySpans`] take the places of both the ingress address and the clusterIP.
 //!
 //! With WITH_GROUPS, the compact layout has only the active group, so that the fast path need not know about orders. The
-//! [complete entry](ServiceEntry::complete) follows in the general layout, and then its offset (4).
+//! [complete entry](ServiceEntry::complete) follows in the general layout, and then its offset (4). The same form is used
+//! while some clusters fail and others work. The compact part then marks the failing ones as unready, whatever the cause.
 //!
 //! With WITH_SHARE_ENTRIES, an entry of the general layout is followed by a compact entry for each cluster that can be drawn
 //! by its share. Then follow the weight (2) and the offset (2) of each, and their number (1).
@@ -121,6 +122,8 @@ const WITH_STATES: u8 = 1 << 5;
 const WITH_UNREADY: u8 = 1 << 6;
 /// Bit that marks a cluster as not ready in its 16-bit state in the compact layout. The other bits hold its [`Shedding`].
 const UNREADY: u16 = 1 << 15;
+/// Bit in the same state: the load balancer is down, so only the cluster's own clients get the cluster.
+const INGRESS_DOWN: u16 = 1 << 14;
 /// Flag in an entry's `kind` octet: the service has settings, such as a TTL, that differ from those of its zone.
 const WITH_SETTINGS: u8 = 1 << 4;
 /// Flag in an entry's `kind` octet: the clusters are not all in one group, or they have shares.
@@ -258,7 +261,7 @@ impl<'a> ServiceEntry<'a> {
     ///
     /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] clusters with equal weights and ports. In each, it is
     /// reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
-    /// addresses are different, and none is suspect or down.
+    /// addresses are different, and none is suspect. Clusters may be down or drained while another one works.
     #[inline]
     pub fn is_uniform(self) -> bool {
         self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GROUPS) == UNIFORM_SERVICE
@@ -283,10 +286,11 @@ impl<'a> ServiceEntry<'a> {
         self.0[1] & WITH_UNREADY != 0
     }
 
-    /// Returns the readiness of each cluster in a compact entry. Yields nothing if all are ready and none sheds load.
+    /// Returns for each cluster in a compact entry whether it can serve all clients, and whether it can serve its own. Yields
+    /// nothing if all are ready and none sheds load.
     #[inline(always)]
-    pub(crate) fn compact_readiness(self) -> impl Iterator<Item = bool> {
-        self.compact_states().map(|bits| bits & UNREADY == 0)
+    pub(crate) fn compact_readiness(self) -> impl Iterator<Item = (bool, bool)> {
+        self.compact_states().map(|bits| (bits < INGRESS_DOWN, bits < UNREADY))
     }
 
     /// Reports whether the service is uniform (ready clusters with equal weights and ports) and no cluster sheds its load.
@@ -312,7 +316,7 @@ impl<'a> ServiceEntry<'a> {
     /// clusters are ready and none sheds load.
     #[inline(always)]
     pub(crate) fn compact_loads(self) -> impl Iterator<Item = u16> + use<'a> {
-        self.compact_states().map(|bits| bits & !UNREADY)
+        self.compact_states().map(|bits| bits & !(UNREADY | INGRESS_DOWN))
     }
 
     /// Returns the readiness and load shedding bits of each cluster in a compact entry. Yields nothing if all are 0.

@@ -70,6 +70,10 @@ enum Oddity {
     NoBinding,
     ClusterIp,
     Health(Health),
+    /// All addresses are down.
+    Dead,
+    Drained,
+    BelowMinimum,
 }
 
 #[derive(Debug, Clone)]
@@ -107,7 +111,8 @@ fn scenarios() -> impl Strategy<Value = Scenario> {
     let listeners = prop::collection::vec((prop::sample::select(vec![443, 443, 8443]), 1_u8..8), 0..3);
     let mut oddities = vec![Oddity::Weight, Oddity::OnlyIpv4, Oddity::NoAddress, Oddity::NoBinding, Oddity::ClusterIp];
     oddities.extend([Health::Suspect, Health::Down].map(Oddity::Health));
-    let oddity = prop::option::weighted(0.25, prop::sample::select(oddities));
+    oddities.extend([Oddity::Dead, Oddity::Dead, Oddity::Drained, Oddity::BelowMinimum]);
+    let oddity = prop::option::weighted(0.5, prop::sample::select(oddities));
     let nearest = (0_u8..3).prop_map(|spare| AnswerMode::Nearest { spare });
     let limits =
         (prop_oneof![Just(AnswerMode::Ordered), nearest, Just(AnswerMode::Single)], prop_oneof![1_u8..9, Just(255)]);
@@ -149,6 +154,8 @@ impl Scenario {
         backend.ingress = ipv4.chain(ipv6).filter(|_| !is_odd(Oddity::NoAddress)).collect();
         backend.ready = ready;
         backend.overrides.weight = Some(if is_odd(Oddity::Weight) { 7 } else { self.weight });
+        backend.overrides.weight = is_odd(Oddity::Drained).then_some(0).or(backend.overrides.weight);
+        backend.is_below_minimum = is_odd(Oddity::BelowMinimum);
         let binding = |&(port, alpn): &(u16, u8)| ServiceBinding::https(port.try_into().unwrap(), Alpn(alpn));
         backend.bindings = self.listeners.iter().filter(|_| !is_odd(Oddity::NoBinding)).map(binding).collect();
         ServiceBinding::normalize(&mut backend.bindings);
@@ -186,6 +193,7 @@ impl Scenario {
         server.publish(key("ns", "cart"), vec![load_balancer(0, "10.0.0.2", &["104.2.0.1"])]);
         let health = |backend: &ClusterBackend, address| match self.oddity {
             Some(Oddity::Health(health)) if backend.cluster.0 == 0 && address == backend.ingress[0] => health,
+            Some(Oddity::Dead) if backend.cluster.0 == 0 => Health::Down,
             _ => Health::Up,
         };
         let shedding = |cluster: ClusterId| self.clusters[cluster.index()].shedding;
@@ -239,7 +247,11 @@ proptest! {
     #[test]
     fn host_names_have_the_same_answers_on_both_paths_and_in_both_layouts(scenario in scenarios(), seed: u64) {
         let mut servers = [30, 60].map(|zone_ttl| scenario.server(zone_ttl));
-        let is_uniform = scenario.has_gateways && scenario.oddity.is_none() && scenario.clusters.len() < CLUSTERS;
+        let has_failed_over = matches!(scenario.oddity, Some(Oddity::Dead | Oddity::Drained | Oddity::BelowMinimum))
+            && scenario.weight > 0
+            && scenario.clusters[1..].iter().any(|cluster| cluster.ready);
+        let is_usual = scenario.oddity.is_none() || has_failed_over;
+        let is_uniform = scenario.has_gateways && is_usual && scenario.clusters.len() < CLUSTERS;
         for host in FREE_HOSTS {
             prop_assert!(has_uniform_gateways(&servers[0], host) || !is_uniform, "{host}");
             prop_assert!(!has_uniform_gateways(&servers[1], host), "{host}");

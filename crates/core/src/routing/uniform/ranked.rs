@@ -28,6 +28,12 @@ impl RankedAddress {
         self.0 >> 49
     }
 
+    /// Reports whether the client is inside this cluster.
+    #[inline(always)]
+    pub(super) fn is_own_cluster(self) -> bool {
+        self.band() as u8 % DistanceRank::COUNT == DistanceRank::OWN_CLUSTER.number()
+    }
+
     /// Returns the sort key; lower is better. It orders clusters by overload, then distance, then API server
     /// responsiveness.
     #[inline(always)]

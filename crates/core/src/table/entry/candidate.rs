@@ -53,6 +53,8 @@ pub(super) mod ingress_flag {
     pub const GATEWAY: u8 = 1 << 5;
     /// Position of two bits for [`IngressHealth::port_up`](super::IngressHealth::port_up).
     pub const PORT_UP_SHIFT: u8 = 6;
+    /// Bits that follow from verdicts.
+    pub const VERDICTS: u8 = 0b11 | 0b11 << PORT_UP_SHIFT;
 }
 
 /// Group of a cluster that the `order` of the service does not list.
@@ -218,6 +220,21 @@ impl CandidateEntry {
         let [flags, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
         let port_up = PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT);
         IngressHealth { down: PerFamily::from_bits(flags), suspect: [ipv4, ipv6], port_up }
+    }
+
+    /// Reports whether the candidate has ingress addresses, and all of them are down.
+    pub(super) fn is_down(self) -> bool {
+        let down = PerFamily::from_bits(self.fields[HEALTH_AT]);
+        down.any() && down == PerFamily { ipv4: self.counts()[0] > 0, ipv6: self.counts()[2] > 0 }
+    }
+
+    /// Reports whether the candidate is below the first step of the ladder for all clients, and no answer lists it behind a
+    /// working cluster.
+    pub(super) fn is_out_of_service(self) -> bool {
+        !self.has(flag::READY | flag::PODS)
+            || self.weight() == 0
+            || self.has_routing_flag(routing_flag::RESERVE)
+            || self.is_behind_gateway() && self.is_down()
     }
 
     /// Returns the number of the candidate's group, or [`UNLISTED`]. Lower numbers get the traffic first.
