@@ -60,7 +60,7 @@ use crate::model::{
 };
 use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
-use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
+use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher, Standing};
 
 /// Maximum number of different warnings about clusters or services that exceed a size limit.
 const MAX_LIMIT_WARNINGS: usize = 100;
@@ -491,14 +491,11 @@ impl Control {
 
     /// Applies changed operator directives, such as drains, to the table, and schedules rebuilds of affected services.
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
-        let DirectiveChanges { changed_subjects, shifted_clusters, exceeded_limit: _ } = changes;
+        let DirectiveChanges { changed_subjects, shifted_clusters, has_forced_cluster, exceeded_limit: _ } = changes;
         for cluster in shifted_clusters {
             self.overrides.publish_cluster(&mut self.publisher, cluster);
         }
-        if changed_subjects.is_empty() {
-            return;
-        }
-        let (mut changed_clusters, mut changed_services) = (BTreeSet::new(), BTreeSet::new());
+        let mut changed_services = BTreeSet::new();
         for subject in changed_subjects {
             // A gradual drain has many steps, which are not logged.
             if self.overrides.directives.effect(&subject).shifted_share == 0 {
@@ -510,30 +507,31 @@ impl Control {
                     changed_services.extend(hosts.map(FederatedKey::Host));
                     changed_services.insert(key);
                 }
-                LoadSubject::Cluster(cluster) => drop(changed_clusters.insert(cluster)),
+                LoadSubject::Cluster(cluster) => self.apply_cluster_directive(cluster),
             }
         }
-        let (mut services, mut failing_open) = (Vec::new(), Vec::new());
-        let mut check = |service: &FederatedService| {
-            let key = &service.key;
-            let mut backends = service.backends.iter();
-            if changed_services.contains(key) || backends.any(|backend| changed_clusters.contains(&backend.cluster)) {
-                if self.overrides.directives.drains_all_backends(service) {
-                    failing_open.push(key.clone());
-                }
-                services.push(key.clone());
-            }
-        };
-        if changed_clusters.is_empty() {
-            let keys: Vec<FederatedKey> = changed_services.iter().cloned().collect();
-            self.index.services(&keys, |_, service| service.into_iter().for_each(&mut check));
-        } else {
-            self.index.all_services().for_each(check);
-        }
+        let (services, mut failing_open) = (Vec::from_iter(changed_services), Vec::new());
+        self.index.services(&services, |key, service| {
+            failing_open.extend(service.filter(|own| self.overrides.directives.drains_all_backends(own)).map(|_| key));
+        });
         if let Some(first) = failing_open.first() {
             warn!(service = %first, services = failing_open.len(), "all clusters drained, failing open");
         }
-        self.queue_services(services, None);
+        self.queue_services(if has_forced_cluster { self.index.keys() } else { services }, None);
+    }
+
+    /// Writes the drain of a whole cluster to the table, and warns if this leaves names with only drained clusters.
+    fn apply_cluster_directive(&mut self, cluster: ClusterId) {
+        self.overrides.publish_cluster(&mut self.publisher, cluster);
+        let is_drained = |cluster| self.overrides.directives.effect(&LoadSubject::Cluster(cluster)).drained;
+        let fails_open = |(standings, _): &(&[Standing], usize)| {
+            let ready = || standings.iter().filter(|own| own.is_ready);
+            ready().any(|own| own.cluster == cluster) && ready().all(|own| own.is_drained || is_drained(own.cluster))
+        };
+        let services: usize = self.publisher.census().counts().filter(fails_open).map(|(_, names)| names).sum();
+        if services > 0 && is_drained(cluster) {
+            warn!(cluster = %self.cluster_name(cluster), services, "all clusters drained, failing open");
+        }
     }
 
     fn log_directive_effect(&mut self, subject: &LoadSubject) {

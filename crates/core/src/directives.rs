@@ -107,7 +107,7 @@ pub struct DirectiveTracker {
     lead_time: Duration,
     scheduled: HashMap<ClusterId, BTreeMap<ObjectKey, ScheduledDirective>>,
     effects: HashMap<LoadSubject, DirectiveEffect>,
-    /// True if at least one cluster or backend is drained.
+    /// True if a single name is drained in at least one cluster.
     has_drains: bool,
     /// Next time at which any directive changes its phase, or a gradual drain takes its next step.
     next: Option<ProcessSeconds>,
@@ -116,11 +116,13 @@ pub struct DirectiveTracker {
 /// Changes in the effects of directives (such as drains), after an update or after time has passed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DirectiveChanges {
-    /// Clusters and backends on which the effect of directives has changed, so that their table entries must be rebuilt.
+    /// Clusters and backends on which the effect of directives has changed by more than a cluster's shifted share.
     pub changed_subjects: Vec<LoadSubject>,
     /// Clusters whose gradual drain has advanced, so that a different share of answers lists other clusters first. The
     /// record table stores this share once per cluster, so no service's entry has to be rebuilt.
     pub shifted_clusters: Vec<ClusterId>,
+    /// True if `force-up` has begun or ended for a whole cluster, which changes the table entries of all its names.
+    pub has_forced_cluster: bool,
     /// True if directives were ignored, because the updated cluster has more than `MAX_DIRECTIVES_PER_CLUSTER`.
     pub exceeded_limit: bool,
 }
@@ -279,10 +281,18 @@ impl DirectiveTracker {
     /// Returns the effect of operators' instructions, such as a drain, on one cluster's part of a service or host name. If
     /// the routes of a host name lead to exactly one Service, the instructions for this Service apply too.
     pub fn backend_effect(&self, key: &FederatedKey, backend: &ClusterBackend) -> DirectiveEffect {
-        let own = self.service_effect(backend.cluster, key);
+        self.name_effect(key, backend).combined_with(self.service_effect(backend.cluster, key))
+    }
+
+    /// Returns the [effect on a backend](DirectiveTracker::backend_effect) without the directives for its whole cluster.
+    pub fn name_effect(&self, key: &FederatedKey, backend: &ClusterBackend) -> DirectiveEffect {
+        if self.effects.is_empty() {
+            return DirectiveEffect::default();
+        }
+        let of = |key: FederatedKey| self.effect(&LoadSubject::Service(backend.cluster, key));
         match backend.routed_services() {
-            [only] => own.combined_with(self.service_effect(backend.cluster, &only.clone().into())),
-            _ => own,
+            [only] => of(key.clone()).combined_with(of(only.clone().into())),
+            _ => of(key.clone()),
         }
     }
 
@@ -291,18 +301,20 @@ impl DirectiveTracker {
         self.effects.get(subject).copied().unwrap_or_default()
     }
 
-    /// Returns the service with weights and TTLs changed by directives, or `None` if they change nothing.
+    /// Returns the service with weights and TTLs changed by directives, or `None` if they change nothing. Routing applies
+    /// the drains of whole clusters.
     pub fn overridden(&self, service: &FederatedService) -> Option<FederatedService> {
         if self.effects.is_empty() {
             return None;
         }
         let backends = service.backends.iter();
-        let all: Vec<DirectiveEffect> = backends.map(|backend| self.backend_effect(&service.key, backend)).collect();
+        let all: Vec<DirectiveEffect> = backends.map(|backend| self.name_effect(&service.key, backend)).collect();
         if all.iter().all(|effect| *effect == DirectiveEffect::default()) {
             return None;
         }
         // Fail open: without another backend, drained ones are returned, but only for a short TTL.
-        let fails_open = self.drains_all_backends(service);
+        let ready = || service.backends.iter().zip(&all).filter(|(backend, _)| backend.ready);
+        let fails_open = ready().next().is_some() && ready().all(|(_, effect)| effect.drained);
         let mut service = service.clone();
         for (backend, effect) in service.backends.iter_mut().zip(all) {
             backend.drain_share = effect.shifted_share;
@@ -316,7 +328,7 @@ impl DirectiveTracker {
         Some(service)
     }
 
-    /// Reports whether a directive drains any cluster or backend. Callers need this when readiness changes: if only drained
+    /// Reports whether a directive drains a single name. Callers need this when readiness changes: if only drained
     /// backends of a service remain ready, its answers must contain them again.
     pub fn has_drains(&self) -> bool {
         self.has_drains
@@ -366,13 +378,15 @@ impl DirectiveTracker {
                 }
             }
         }
-        self.has_drains = effects.values().any(|effect| effect.drained);
+        self.has_drains =
+            effects.iter().any(|(subject, effect)| effect.drained && matches!(subject, LoadSubject::Service(..)));
         let before = std::mem::replace(&mut self.effects, effects);
         let subjects: BTreeSet<&LoadSubject> = before.keys().chain(self.effects.keys()).collect();
         for subject in subjects {
             let [before, after] = [&before, &self.effects].map(|all| all.get(subject).copied().unwrap_or_default());
             match subject {
                 LoadSubject::Cluster(cluster) => {
+                    changes.has_forced_cluster |= before.forced_up != after.forced_up;
                     if before.shifted_share != after.shifted_share {
                         changes.shifted_clusters.push(*cluster);
                     }

@@ -56,7 +56,7 @@ pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> boo
 /// Reports whether a compact entry certainly has the active group. The states of whole clusters can make another one active.
 #[inline(always)]
 fn has_active_group(table: &PinnedTable<'_>, entry: ServiceEntry<'_>) -> bool {
-    table.is_unimpaired() || !entry.has_groups()
+    table.is_unimpaired() || entry.is_sufficient_with(table.cluster_states())
 }
 
 /// Query that the fast path answers, with its zone and the position of the service's name.
@@ -153,7 +153,7 @@ impl FastAnswer<'_> {
             }
         };
         let client_context = client_context();
-        let view = ServiceView::new(table, entry, zone, client_context);
+        let view = ServiceView::of_compact(table, entry, zone, client_context);
         let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
         let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
         let (length, counts) = match port {

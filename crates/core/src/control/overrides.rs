@@ -223,10 +223,11 @@ impl Overrides {
         self.health.as_ref().is_some_and(|monitor| monitor.is_port_up(key, backend, address, &hostname_of))
     }
 
-    /// Writes the shares of answers that load and a gradual drain steer away from a whole cluster to the table.
+    /// Writes the load and the drain of a whole cluster to the table.
     pub fn publish_cluster(&self, publisher: &mut Publisher, cluster: ClusterId) {
         let subject = LoadSubject::Cluster(cluster);
         let effect = self.directives.effect(&subject);
+        publisher.set_drained(cluster, effect.drained, effect.short_ttl);
         publisher.set_cluster_drain_share(cluster, effect.shifted_share);
         publisher.set_cluster_shedding(cluster, self.loads.shedding(&subject).combine(effect.shedding()));
     }

@@ -78,6 +78,7 @@ impl ServiceView<'_> {
         }
         let depends_on_load = self.apply_load(ranked, loads);
         let ranked = if self.entry.has_unready() { keep_ready(self.entry, ranked) } else { ranked };
+        let ranked = if self.unimpaired { ranked } else { keep_undrained(self.entry, self.cluster_states, ranked) };
         sort(ranked);
         let first_band = band_length(ranked, 0);
         let first_band = if depends_on_load && first_band < ranked.len() {
@@ -247,6 +248,18 @@ impl<'a> EqualCandidates<'a> {
 }
 
 impl<'a> ServiceEntry<'a> {
+    /// Reports whether a compact entry gives the right answers despite the states of whole clusters. These can leave it
+    /// without a working cluster, and only the full path knows the further steps of the ladder.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn is_sufficient_with(self, cluster_states: &[ClusterState]) -> bool {
+        let states = || self.uniform_candidates().map(|(cluster, _)| &cluster_states[cluster.index()]);
+        let readiness = self.compact_readiness().map(|(serves_all, _)| serves_all).chain(std::iter::repeat(true));
+        let works = |state: &ClusterState| !state.is_drained() && !state.is_mass_unready() && state.drain_share() == 0;
+        !self.has_groups() && !states().any(ClusterState::is_drained)
+            || !self.is_uniformly_drained() && states().zip(readiness).any(|(state, ready)| ready && works(state))
+    }
+
     /// Draws the entry of one cluster for an external client, if this entry [has them](ServiceEntry::has_share_entries). With
     /// the same `random`, the full path draws the same cluster.
     #[inline(never)]
@@ -264,6 +277,25 @@ fn keep_ready<'i>(entry: ServiceEntry<'_>, ranked: &'i mut [RankedAddress]) -> &
     let mut count = 0;
     for (n, (serves_all, serves_own)) in entry.compact_readiness().enumerate() {
         if serves_all || serves_own && ranked[n].is_own_cluster() {
+            ranked[count] = ranked[n];
+            count += 1;
+        }
+    }
+    if count == 0 { ranked } else { &mut ranked[..count] }
+}
+
+/// Returns the addresses of the clusters that are not drained in unchanged order, or all addresses if there are none.
+#[cold]
+#[inline(never)]
+fn keep_undrained<'i>(
+    entry: ServiceEntry<'_>,
+    cluster_states: &[ClusterState],
+    ranked: &'i mut [RankedAddress],
+) -> &'i mut [RankedAddress] {
+    let mut count = 0;
+    for n in 0..ranked.len() {
+        let cluster = u16::from_le_bytes(entry.uniform_clusters()[ranked[n].index()]);
+        if !cluster_states[usize::from(cluster)].is_drained() {
             ranked[count] = ranked[n];
             count += 1;
         }

@@ -28,7 +28,7 @@ pub struct ServiceView<'a> {
     table: &'a PinnedTable<'a>,
     /// State of each cluster, indexed by `ClusterId`.
     pub cluster_states: &'a [ClusterState],
-    /// True if no cluster sheds load, is unresponsive or lost most of its services.
+    /// True if no cluster sheds load, is drained or unresponsive, or lost most of its services.
     pub unimpaired: bool,
     pub families: FamilyRule,
     /// TTL of the service's records in seconds.
@@ -52,12 +52,26 @@ impl<'a> ServiceView<'a> {
         zone: &Zone,
         client_context: ClientContext<'a>,
     ) -> ServiceView<'a> {
+        let mut view = ServiceView::of_compact(table, entry, zone, client_context);
+        if let Some(ServiceSettings { ttl, external, internal, .. }) = entry.settings() {
+            (view.ttl, view.limits) = (ttl, if view.internal { internal } else { external });
+        }
+        if !view.unimpaired && drain_shortens_ttl(entry, view.cluster_states) {
+            view.ttl = view.ttl.min(MIN_TTL);
+        }
+        view
+    }
+
+    /// Returns the view of a compact entry for the fast path, whose answers have the TTL and the limits of their zone.
+    #[inline(always)]
+    pub fn of_compact(
+        table: &'a PinnedTable<'_>,
+        entry: ServiceEntry<'a>,
+        zone: &Zone,
+        client_context: ClientContext<'a>,
+    ) -> ServiceView<'a> {
         let policy = &zone.policy;
-        let for_view = |external, internal| if client_context.is_internal() { internal } else { external };
-        let (ttl, limits) = match entry.settings() {
-            None => (policy.ttl, for_view(policy.external, policy.internal)),
-            Some(ServiceSettings { ttl, external, internal, .. }) => (ttl, for_view(external, internal)),
-        };
+        let (ttl, limits) = (policy.ttl, if client_context.is_internal() { policy.internal } else { policy.external });
         ServiceView {
             entry,
             proximities: client_context.proximities(),
@@ -110,6 +124,9 @@ impl<'a> ServiceView<'a> {
                 let cluster_state = &self.cluster_states[cluster.index()];
                 if cluster_state.has_lost(candidate, self.entry) {
                     continue;
+                }
+                if cluster_state.is_drained() && !candidate.has(flag::IMPORT) {
+                    candidate = candidate.drained();
                 }
                 if self.table.is_assumed_failed(&cluster_state.name) {
                     candidate = candidate.failed();
@@ -204,6 +221,22 @@ impl<'a> ServiceView<'a> {
         let ttl = self.ttl;
         if selection.fails_open() { ttl.min(MIN_TTL) } else { ttl }
     }
+}
+
+/// Reports whether the drain of a whole cluster gives a name the shortest TTL: the drain is near or gradual, or it leaves
+/// only drained clusters that are ready.
+#[cold]
+fn drain_shortens_ttl(entry: ServiceEntry<'_>, cluster_states: &[ClusterState]) -> bool {
+    let (mut has_drained, mut has_other) = (false, false);
+    for candidate in entry.candidates().filter(|c| !c.has(flag::IMPORT)) {
+        let state = &cluster_states[candidate.cluster().index()];
+        if state.has_short_ttl() {
+            return true;
+        }
+        has_drained |= candidate.has(flag::READY) && state.is_drained();
+        has_other |= candidate.has(flag::READY) && !state.is_drained() && candidate.weight() > 0;
+    }
+    has_drained && !has_other
 }
 
 /// Returns the reason why a candidate does not exist for a client. `has_import` is true if the client's cluster has a

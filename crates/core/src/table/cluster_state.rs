@@ -19,8 +19,8 @@ pub(crate) struct ClusterState {
     pub(super) synced: AtomicBool,
     pub(super) from_snapshot: AtomicBool,
     pub(super) namespaces: Namespaces,
-    /// Conditions that affect all services of the cluster: the bits of its [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`]
-    /// and [`MASS_LOSS`]. 0 in normal operation.
+    /// Conditions that affect all services of the cluster: the bits of its [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`],
+    /// [`MASS_LOSS`], [`DRAINED`] and [`SHORT_TTL`]. 0 in normal operation.
     pub(super) impairments: AtomicU16,
     /// Part of the shedding that a gradual drain of the whole cluster causes, in 255ths.
     pub(super) drain_share: AtomicU8,
@@ -35,6 +35,10 @@ pub(super) const MASS_LOSS: u16 = 1 << 10;
 /// Bit of [`ClusterState::impairments`]: most services of the cluster became unready at once. Like an overloaded
 /// cluster, it is listed behind all others.
 pub(super) const MASS_UNREADY: u16 = 1 << 11;
+/// Bit of [`ClusterState::impairments`]: a directive drains the cluster, so its weight counts as 0.
+pub(super) const DRAINED: u16 = 1 << 12;
+/// Bit of [`ClusterState::impairments`]: a drain will start soon or is gradual, so the cluster's names have the shortest TTL.
+pub(super) const SHORT_TTL: u16 = 1 << 13;
 /// Mask of the bits in [`ClusterState::impairments`] that hold the cluster's load shedding ([`Shedding::to_bits`]).
 pub(super) const SHEDDING: u16 = UNRESPONSIVE - 1;
 
@@ -61,6 +65,14 @@ impl ClusterState {
 
     pub fn drain_share(&self) -> u8 {
         self.drain_share.load(Ordering::Relaxed)
+    }
+
+    pub fn is_drained(&self) -> bool {
+        self.impairments.load(Ordering::Relaxed) & DRAINED != 0
+    }
+
+    pub fn has_short_ttl(&self) -> bool {
+        self.impairments.load(Ordering::Relaxed) & SHORT_TTL != 0
     }
 
     pub fn is_mass_unready(&self) -> bool {

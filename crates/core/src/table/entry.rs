@@ -312,6 +312,11 @@ impl<'a> ServiceEntry<'a> {
         u32::from(u16_at(self.0, name_end(self.0)).max(1))
     }
 
+    /// Reports whether the clusters in a compact entry have the weight 0.
+    pub(crate) fn is_uniformly_drained(self) -> bool {
+        u16_at(self.0, name_end(self.0)) == 0
+    }
+
     /// Returns the [load shedding bits](Shedding::to_bits) of each cluster in a compact entry. Yields nothing if all
     /// clusters are ready and none sheds load.
     #[inline(always)]

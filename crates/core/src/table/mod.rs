@@ -15,6 +15,7 @@
 //! A host name is stored like a service. Its key has the labels before the apex, of which there can be any number.
 
 mod arena;
+mod census;
 mod challenges;
 mod cluster_state;
 mod compile;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
+pub use census::{Census, Standing};
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
@@ -99,10 +101,10 @@ pub struct AnswerTable {
     pending_registrations: Option<Namespaces>,
     /// True while the Secrets that register clusters are unread; [`Publisher::ignore_pending_registrations`] ends the wait.
     awaits_registrations: AtomicBool,
-    /// Number of clusters that shed load, are unresponsive, or in which most services are lost or unready.
+    /// Number of clusters that shed load, are drained or unresponsive, or in which most services are lost or unready.
     impaired_clusters: AtomicUsize,
-    /// Number of conditions that disable the fast path for answers: one for each cluster whose data is from a snapshot, and
-    /// one for each that lost most of its services.
+    /// Number of conditions that disable the fast path for answers: one for each cluster whose data is from a snapshot,
+    /// that lost most of its services, or whose drain shortens the TTL.
     full_path_reasons: AtomicUsize,
     version: Option<Box<[u8]>>,
     server: Option<Box<[u8]>>,

@@ -9,12 +9,13 @@ use foldhash::fast::FixedState;
 
 use super::entry::{NAMESPACE, flag};
 use super::map::NameKey;
-use super::{AnswerTable, ServiceEntry, hash_key, map};
+use super::{AnswerTable, Census, ServiceEntry, hash_key, map};
 use crate::dns::names::NameLabels;
 
 /// Writer of the hash map from DNS names to services and namespaces. It also counts the services of each namespace.
 pub(super) struct NameWriter {
     pub(super) map: map::MapWriter,
+    pub(super) census: Census,
     /// For each zone and namespace, the number of services that are visible in each view.
     pub(super) namespaces: Vec<HashMap<Box<[u8]>, Vec<u32>, FixedState>>,
 }
@@ -24,12 +25,13 @@ impl NameWriter {
     /// visible.
     pub(super) fn insert(&mut self, table: &AnswerTable, hash: u64, new_entry: &[u8], after: &ViewSet) {
         let key = map::entry_key(new_entry);
-        let before = match self.map.get(hash, key) {
-            // A repeated list mostly returns unchanged objects.
-            Some(entry) if entry == new_entry => return,
-            Some(entry) => table.visible_in(entry),
-            None => ViewSet::default(),
-        };
+        let old = self.map.get(hash, key);
+        // A repeated list mostly returns unchanged objects.
+        if old == Some(new_entry) {
+            return;
+        }
+        let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
+        self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(new_entry), 1);
         // The namespace must exist before its first service and until its last one is removed.
         self.update_parents(table, key, after, &before, 1);
         self.map.insert(hash, new_entry);
@@ -39,6 +41,7 @@ impl NameWriter {
     pub(super) fn remove(&mut self, table: &AnswerTable, hash: u64, key: NameKey<'_>) {
         let Some(entry) = self.map.get(hash, key).filter(|entry| ServiceEntry::new(entry).is_some()) else { return };
         let before = table.visible_in(entry);
+        self.census.record(ServiceEntry::new(entry), None, 1);
         self.map.remove(hash, key);
         self.update_parents(table, key, &before, &ViewSet::default(), -1);
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use arc_swap::ArcSwap;
 
 use super::cluster_state::{
-    MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SurvivingServices, UNRESPONSIVE,
+    DRAINED, MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SHORT_TTL, SurvivingServices, UNRESPONSIVE,
 };
 use super::compile::Compiler;
 use super::entry::RuntimeState;
@@ -15,8 +15,8 @@ use super::exports::{Exports, in_zone};
 use super::namespaces::NameWriter;
 use super::static_names::{NameSource, name_sources};
 use super::{
-    AnswerTable, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader, Zone,
-    hash_key, map,
+    AnswerTable, Census, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader,
+    Zone, hash_key, map,
 };
 use crate::dns::dnssec::Signatures;
 use crate::dns::names::{Name, NameError, write_service_name};
@@ -77,7 +77,7 @@ impl Publisher {
         reader: TableReader,
     ) -> Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
-        let names = NameWriter { map: names, namespaces };
+        let names = NameWriter { map: names, census: Census::default(), namespaces };
         let (compiler, name, entry_buffer) = (Compiler::new(&config), Vec::new(), Vec::new());
         let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
@@ -211,6 +211,7 @@ impl Publisher {
             let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
             entry.write_with_states(entry_buffer, &change);
             if *entry_buffer != *entry.octets() {
+                names.census.record(Some(entry), ServiceEntry::new(entry_buffer), 1);
                 names.map.insert(hash, entry_buffer);
             }
         }
@@ -259,6 +260,14 @@ impl Publisher {
     /// the [shedding](Publisher::set_cluster_shedding), which must include it, this share can go to the next group.
     pub fn set_cluster_drain_share(&mut self, cluster: ClusterId, share: u8) {
         self.table.cluster_states[cluster.index()].drain_share.store(share, Ordering::Relaxed);
+    }
+
+    /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. This is a
+    /// single write, whatever the number of services.
+    pub fn set_drained(&mut self, cluster: ClusterId, drained: bool, short_ttl: bool) {
+        self.count_full_path_reason(self.table.cluster_states[cluster.index()].has_short_ttl(), short_ttl);
+        let bits = (u16::from(drained) * DRAINED) | (u16::from(short_ttl) * SHORT_TTL);
+        self.set_impairments(cluster, DRAINED | SHORT_TTL, bits);
     }
 
     /// Sets whether a cluster's API server is unresponsive. Its data may be outdated, so answers list it last among equally
@@ -379,6 +388,10 @@ impl Publisher {
             write_owner(&mut wire, key, zone).ok().and_then(|()| Name::from_wire(&wire).ok())
         };
         self.table.zones_of(key).filter_map(name_in).collect()
+    }
+
+    pub fn census(&self) -> &Census {
+        &self.names.census
     }
 
     pub fn reader(&self) -> &TableReader {

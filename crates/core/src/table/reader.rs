@@ -70,7 +70,7 @@ pub struct PinnedTable<'a> {
     /// True if the objects of every cluster were loaded when the current batch of queries began.
     all_synced: bool,
     needs_full_path: bool,
-    /// True if no cluster sheds load, is unresponsive or lost most of its services.
+    /// True if no cluster sheds load, is drained or unresponsive, or lost most of its services.
     unimpaired: bool,
     failed: &'a [Label],
     names: map::PinnedMap<'a>,
@@ -214,7 +214,7 @@ impl PinnedTable<'_> {
         &self.table.cluster_states
     }
 
-    /// Reports whether no cluster sheds load, is unresponsive or lost most of its services.
+    /// Reports whether no cluster sheds load, is drained or unresponsive, or lost most of its services.
     #[inline(always)]
     pub(crate) fn is_unimpaired(&self) -> bool {
         self.unimpaired
@@ -249,7 +249,7 @@ impl PinnedTable<'_> {
     }
 
     /// Reports whether all queries must bypass the fast path for answers. This is the case while a cluster's data [is from
-    /// a snapshot](super::Publisher::set_from_snapshot) on disk, or while [most of a cluster's services are
+    /// a snapshot](super::Publisher::set_from_snapshot) on disk, a drain shortens the TTL, or [most of a cluster's services are
     /// hidden](super::Publisher::set_surviving_services).
     #[inline]
     pub fn needs_full_path(&self) -> bool {

@@ -59,6 +59,8 @@ struct TestCluster {
     shedding: Shedding,
     cluster_shedding: Shedding,
     unresponsive: bool,
+    drained: bool,
+    mass_unready: bool,
 }
 
 /// Difference between the first cluster and the others.
@@ -101,10 +103,10 @@ fn scenarios() -> impl Strategy<Value = Scenario> {
         prop::option::weighted(share, loaded).prop_map(Option::unwrap_or_default)
     };
     let more = || prop_oneof![12 => Just(0_u8), 4 => 1_u8..3, 1 => 7_u8..12];
-    let state = (prop::bool::weighted(0.8), shedding(0.2), shedding(0.05), prop::bool::weighted(0.1));
+    let state = (prop::bool::weighted(0.8), shedding(0.2), shedding(0.05), [0.1, 0.15, 0.05].map(prop::bool::weighted));
     let cluster = (0..REGIONS.len(), [more(), more()], state).prop_map(|(region, more_addresses, state)| {
-        let (ready, shedding, cluster_shedding, unresponsive) = state;
-        TestCluster { region, more_addresses, ready, shedding, cluster_shedding, unresponsive }
+        let (ready, shedding, cluster_shedding, [unresponsive, drained, mass_unready]) = state;
+        TestCluster { region, more_addresses, ready, shedding, cluster_shedding, unresponsive, drained, mass_unready }
     });
     let clusters = prop_oneof![1..=3_usize, 1..=CLUSTERS].prop_flat_map(move |n| vec![cluster.clone(); n]);
     let families = prop::sample::select(vec![[true, true], [true, true], [true, false], [false, true]]);
@@ -210,6 +212,8 @@ impl Scenario {
         for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters) {
             server.publisher.set_cluster_shedding(id, cluster.cluster_shedding);
             server.publisher.set_unresponsive(id, cluster.unresponsive);
+            server.publisher.set_drained(id, cluster.drained, false);
+            server.publisher.set_mass_unready(id, cluster.mass_unready);
         }
         server
     }

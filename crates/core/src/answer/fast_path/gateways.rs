@@ -53,7 +53,7 @@ impl FastAnswer<'_> {
             return Some((length, RcodeClass::NoData));
         };
         let client_context = client_context();
-        let view = ServiceView::new(table, entry, zone, client_context);
+        let view = ServiceView::of_compact(table, entry, zone, client_context);
         // The space is checked before any random number is drawn, because the full path must draw the same ones.
         let max_addresses = usize::from(view.limits.max_addresses);
         let max_length = match records {

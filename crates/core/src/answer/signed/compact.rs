@@ -45,7 +45,7 @@ impl Responder {
         let view = table.view(client.policy.view, &client.address, plain.subnet().is_some());
         let client_context = table.client_context(view, || slot.client_address());
         let (limits, is_host) =
-            (ServiceView::new(table, entry, zone, client_context).limits, entry.has_uniform_gateways());
+            (ServiceView::of_compact(table, entry, zone, client_context).limits, entry.has_uniform_gateways());
         let addresses = if is_host { entry.gateway_address_counts().into_iter().max()? } else { entry.len() };
         // Only the full path has fixed subsets, and knows all types of a service.
         let is_cut =

@@ -251,6 +251,12 @@ impl CandidateEntry {
         self
     }
 
+    /// Returns the candidate with the weight 0.
+    pub fn drained(mut self) -> CandidateEntry {
+        self.fields[2..4].fill(0);
+        self
+    }
+
     /// Returns the candidate as it would be without a ready endpoint and without a working address.
     #[cold]
     pub fn failed(mut self) -> CandidateEntry {
