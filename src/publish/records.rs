@@ -75,8 +75,11 @@ pub fn desired(
     let Some(service) = look_up(reader, name).filter(|service| is_own(service) && !service.is_static) else {
         return Desired::Absent;
     };
-    let unresolved =
-        state.control.hostnames().without_addresses(&service.key).min_by_key(|(_, has_failed)| *has_failed);
+    let unresolved = state
+        .control
+        .hostnames()
+        .without_addresses(state.control.shared_key(&service.key))
+        .min_by_key(|(_, has_failed)| *has_failed);
     let (failing, unconfirmed) = failing_addresses(state, &service.key, &stored.failing);
     // The primary may be dead, which only the stored object knows. Until a probe decides, the standby stays.
     let is_unconfirmed = |candidate: &CandidateExplanation| {
@@ -131,8 +134,7 @@ fn failing_addresses(
     stored: &BTreeSet<String>,
 ) -> (BTreeSet<String>, Vec<IpAddr>) {
     let (control, mut failing, mut unconfirmed) = (state.control, BTreeSet::new(), Vec::new());
-    let Some(health) = control.health() else { return (failing, unconfirmed) };
-    for (address, probed) in health.addresses_of(key) {
+    for (address, probed) in control.probed_addresses(key) {
         let (text, is_up) = (address.to_string(), probed.health() == Health::Up);
         let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
         let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;

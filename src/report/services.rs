@@ -351,7 +351,7 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
 /// Returns the numbers of a backend's probed addresses that are up, suspect and down.
 fn count_verdicts(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> [usize; 3] {
     let cluster = &state.control.config().cluster(backend.cluster).name;
-    let probed = state.control.health().into_iter().flat_map(|health| health.addresses_of(key));
+    let probed = state.control.probed_addresses(key).into_iter();
     let probed = Vec::from_iter(probed.filter(|(address, _)| address.cluster == *cluster));
     let mut counts = [0; 3];
     for probes in probed.chunk_by(|(one, _), (other, _)| (&one.host, one.port) == (&other.host, other.port)) {

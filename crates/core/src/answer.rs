@@ -223,7 +223,7 @@ impl Responder {
             let cookie = slot.cookie(buffer);
             let Client { address, policy, .. } = &slot.client;
             let zone = table.zone_at(slot.zone);
-            entry = table.service(slot.hash, zone, slot.plain.part(slot.service));
+            entry = table.service_or_reference(slot.hash, zone, slot.plain.part(slot.service));
             if let Some(entry) = entry
                 && policy.view == ViewRule::Fixed(View::External)
                 && let Some(length) =
@@ -243,7 +243,7 @@ impl Responder {
         }
         cold_path();
         if let Some(entry) = entry
-            && entry.has_uniform_gateways()
+            && entry.is_behind_gateways()
             && let Some(action) = self.answer_host_name(index, table, entry, buffer)
         {
             return action;
@@ -292,8 +292,8 @@ impl Responder {
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
 
-    /// Answers the query in slot `index` on the fast path for a host name with uniform gateways. Returns `None` if the full
-    /// path has to answer.
+    /// Answers the query in slot `index` on the fast path for a host name. `entry` has uniform gateways or is a reference.
+    /// Returns `None` if the full path has to answer.
     // Kept out of line, so that it leaves the registers to the fast path for services.
     #[inline(never)]
     fn answer_host_name(
@@ -304,11 +304,16 @@ impl Responder {
         buffer: &mut [u8],
     ) -> Option<ResponseAction> {
         let slot = &self.slots[index];
+        let zone = table.zone_at(slot.zone);
+        let entry = table.follow(entry, zone)?;
+        if !entry.has_uniform_gateways() {
+            return if entry.has_share_entries() { self.answer_share(index, table, entry, buffer) } else { None };
+        }
         let cookie = slot.cookie(buffer);
         let Client { address, policy, .. } = &slot.client;
         let view = table.view(policy.view, address, slot.plain.subnet().is_some());
         let client_context = || table.client_context(view, || slot.client_address());
-        let (answer, random) = (slot.fast_answer(table.zone_at(slot.zone)), &mut self.random);
+        let (answer, random) = (slot.fast_answer(zone), &mut self.random);
         let (length, rcode) = answer.answer_gateways(table, client_context, entry, buffer, random)?;
         let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))

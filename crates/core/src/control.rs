@@ -47,18 +47,18 @@ use self::overrides::{Overrides, service_shedding};
 use self::unsynced::UnsyncedSources;
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
 use crate::dns::zonefile::ZoneData;
-use crate::health::{HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
+use crate::health::{AddressState, HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
     SlicePolicy, Store, Update,
 };
 use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
-use crate::model::health::Ballot;
+use crate::model::health::{Ballot, ProbedAddress};
 use crate::model::{
     Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
 };
-use crate::pacing::{dedup_paced, sort_paced, yield_if_due};
+use crate::pacing::{dedup_paced, paced, sort_paced, sorted_unique_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
 use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher, Standing};
 
@@ -298,6 +298,9 @@ impl Control {
     }
 
     fn queue_changes(&mut self, changes: IndexChanges) {
+        if changes.gateways {
+            self.queue_all_sets();
+        }
         self.queue_services(self.overrides.target_users.of(&changes), None);
         self.queue_services(changes.services, changes.synced);
         if let Some((cluster, exceeded)) = changes.limit_exceeded {
@@ -523,6 +526,7 @@ impl Control {
     /// Writes the drain of a whole cluster to the table, and warns if this leaves names with only drained clusters.
     fn apply_cluster_directive(&mut self, cluster: ClusterId) {
         self.overrides.publish_cluster(&mut self.publisher, cluster);
+        self.queue_all_sets();
         let is_drained = |cluster| self.overrides.directives.effect(&LoadSubject::Cluster(cluster)).drained;
         let fails_open = |(standings, _): &(&[Standing], usize)| {
             let ready = || standings.iter().filter(|own| own.is_ready);
@@ -704,7 +708,8 @@ impl Control {
     }
 
     /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
-    fn queue_services(&mut self, services: Vec<FederatedKey>, synced: Option<ClusterId>) {
+    fn queue_services(&mut self, mut services: Vec<FederatedKey>, synced: Option<ClusterId>) {
+        self.compilation.sets.extend(services.extract_if(.., |key| key.set_number().is_some()));
         if services.len() > SERVICES_PER_TURN {
             self.publisher.reserve(services.len());
             self.compilation.backlog.add(services, synced);
@@ -712,6 +717,10 @@ impl Control {
             self.compilation.batch.extend(services);
             self.compilation.synced_by_batch.extend(synced);
         }
+    }
+
+    fn queue_all_sets(&mut self) {
+        self.compilation.sets.extend(self.publisher.sets().map(|set| set.key.clone()));
     }
 
     fn compile_all(&mut self) {
@@ -728,7 +737,11 @@ impl Control {
         batch.dedup();
         let services = batch.split_off(batch.len().saturating_sub(SERVICES_PER_TURN));
         self.compile(&services);
-        if !self.compilation.batch.is_empty() {
+        for _ in 0..SERVICES_PER_TURN {
+            let Some(set) = self.compilation.sets.pop_first() else { break };
+            self.compile_set(&set);
+        }
+        if !self.compilation.batch.is_empty() || !self.compilation.sets.is_empty() {
             return;
         }
         let services = self.compilation.backlog.next_services(SERVICES_PER_TURN).to_vec();
@@ -747,6 +760,19 @@ impl Control {
             if std::mem::take(&mut self.compilation.trim_memory) {
                 self.actions.push(Action::TrimMemory);
             }
+        }
+    }
+
+    /// Updates the answers for all names of a candidate set by compiling one of them. The others follow only if their own
+    /// state needs it.
+    fn compile_set(&mut self, set: &FederatedKey) {
+        let Some(member) = self.publisher.members(set).next() else { return };
+        self.compile(std::slice::from_ref(&member));
+        let has_left = self.publisher.set_of(&member).is_none_or(|own| own.key != *set);
+        // `signpost publish` writes one object for each name.
+        if self.overrides.outdated_sets.remove(set) || has_left || self.config().is_publishing {
+            let others = paced(self.publisher.members(set)).filter(|other| *other != member);
+            self.queue_services(sorted_unique_paced(others.collect()), None);
         }
     }
 
@@ -793,7 +819,8 @@ impl Control {
         if !self.clusters.iter().all(|cluster| cluster.is_synced) {
             return;
         }
-        let services: Vec<FederatedKey> = self.overrides.hostnames.services().cloned().collect();
+        let services: Vec<FederatedKey> =
+            self.overrides.hostnames.services().filter(|key| self.publisher.set(key).is_none()).cloned().collect();
         let mut gone = Vec::new();
         self.index.services(&services, |key, service| gone.extend(service.is_none().then_some(key)));
         gone.into_iter().for_each(|key| self.overrides.hostnames.set_hostnames(key, &[], Moment::default()));
@@ -970,6 +997,21 @@ impl Control {
     /// Returns the health monitor, or `None` if health checks are off.
     pub fn health(&self) -> Option<&HealthMonitor> {
         self.overrides.health.as_ref()
+    }
+
+    /// Returns the key under which the load balancers of a name are probed and resolved: that of its candidate set, if any.
+    pub fn shared_key<'a>(&'a self, name: &'a FederatedKey) -> &'a FederatedKey {
+        self.publisher.set_of(name).map_or(name, |set| &set.key)
+    }
+
+    /// Returns the probed addresses of a name in ascending order. One with an HTTP or gRPC probe appears twice: first for the
+    /// shared TCP probe.
+    pub fn probed_addresses(&self, name: &FederatedKey) -> Vec<(&ProbedAddress, &AddressState)> {
+        let Some(health) = self.health() else { return Vec::new() };
+        let keys = self.publisher.set_of(name).map(|set| &set.key).into_iter().chain([name]);
+        let mut addresses: Vec<_> = keys.flat_map(|key| health.addresses_of(key)).collect();
+        addresses.sort_by_key(|(address, _)| *address);
+        addresses
     }
 
     /// Reports whether the cluster has not synced within its time limit, so that answers no longer wait for it.

@@ -302,13 +302,14 @@ impl DirectiveTracker {
     }
 
     /// Returns the service with weights and TTLs changed by directives, or `None` if they change nothing. Routing applies
-    /// the drains of whole clusters.
+    /// the drains of whole clusters. Candidate sets include them too, so that a standby answers on the fast path.
     pub fn overridden(&self, service: &FederatedService) -> Option<FederatedService> {
         if self.effects.is_empty() {
             return None;
         }
-        let backends = service.backends.iter();
-        let all: Vec<DirectiveEffect> = backends.map(|backend| self.name_effect(&service.key, backend)).collect();
+        let effect = if service.profile.is_some() { Self::backend_effect } else { Self::name_effect };
+        let all: Vec<DirectiveEffect> =
+            service.backends.iter().map(|backend| effect(self, &service.key, backend)).collect();
         if all.iter().all(|effect| *effect == DirectiveEffect::default()) {
             return None;
         }

@@ -342,17 +342,33 @@ pub struct FederatedService {
     pub imports: Vec<(ClusterId, Arc<ServiceImport>)>,
     /// Sorted explanations why routes for this host name are ignored. A host name can have notes and no backends.
     pub notes: Vec<Note>,
+    /// Profile from the name's routes; `None` unless this is a host name behind a gateway.
+    pub profile: Option<NameProfile>,
 }
 
 impl FederatedService {
     /// Returns a service that has only these backends, without ServiceImports and diagnostic notes.
     pub fn new(key: impl Into<FederatedKey>, backends: Vec<ClusterBackend>) -> FederatedService {
-        FederatedService { key: key.into(), backends, imports: Vec::new(), notes: Vec::new() }
+        FederatedService { key: key.into(), backends, imports: Vec::new(), notes: Vec::new(), profile: None }
     }
 
     /// Reports whether a cluster exports or imports the service.
     pub fn is_exported(&self) -> bool {
         !self.imports.is_empty() || self.backends.iter().any(ClusterBackend::is_exported_anywhere)
+    }
+}
+
+/// Everything of a host name's own that affects its answers, in an opaque encoding.
+///
+/// It omits the state that names share: the addresses, pods and TCP verdicts of gateways, and the drains of clusters. Names
+/// with equal profiles have equal answers, whatever that state is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct NameProfile(Vec<u8>);
+
+impl NameProfile {
+    /// Appends a property. Lists of properties must begin with their length.
+    pub(crate) fn add(&mut self, property: impl Serialize) {
+        self.0 = postcard::to_extend(&property, std::mem::take(&mut self.0)).expect("all properties can be encoded");
     }
 }
 

@@ -5,7 +5,7 @@ use signpost_core::directives::TrackedDirective;
 use signpost_core::health::{AddressState, HealthMonitor};
 use signpost_core::load::{LoadSource, LoadSubject};
 use signpost_core::model::health::{ProbedAddress, Vote};
-use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Moment};
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey};
 
 use crate::report::directives::DirectiveStatus;
 use crate::report::status::KeptReason;
@@ -119,7 +119,7 @@ impl ServiceDetails {
             unready_ports: strings(unready_ports(id).flat_map(|port| &port.name)),
         });
         ServiceDetails {
-            health: control.health().map(|health| address_health(health, service, now)).unwrap_or_default(),
+            health: control.health().map(|health| address_health(health, service, state)).unwrap_or_default(),
             directives: directives.map(|tracked| DirectiveStatus::new(state, &tracked)).collect(),
             loads: clusters().flat_map(|(id, _)| published_loads(state, id, service, backend_in(id))).collect(),
             contacts: contacts.collect(),
@@ -159,8 +159,8 @@ fn published_loads(
 }
 
 /// Returns the addresses of a service with their verdicts and votes, as `signpost explain` shows them.
-fn address_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) -> Vec<AddressHealth> {
-    let voters = health.voters();
+fn address_health(health: &HealthMonitor, service: &FederatedKey, state: &Inspector<'_>) -> Vec<AddressHealth> {
+    let (voters, now) = (health.voters(), state.now);
     let vote_status = |(n, vote): (usize, Vote)| VoteStatus {
         cluster: voters.get(n).map(|voter| voter.cluster.to_string()),
         vote: vote.label().to_owned(),
@@ -174,5 +174,5 @@ fn address_health(health: &HealthMonitor, service: &FederatedKey, now: Moment) -
         effect: KeptReason::of(state, health).map(KeptReason::describe),
         votes: health.votes(address).into_iter().enumerate().map(vote_status).collect(),
     };
-    health.addresses_of(service).map(describe).collect()
+    state.control.probed_addresses(service).into_iter().map(describe).collect()
 }

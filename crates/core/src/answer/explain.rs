@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::search::hosts::HostTree;
 use super::service::{ServiceLookup, look_up_service};
-use crate::dns::names::{Name, NameLabels};
+use crate::dns::names::Name;
 use crate::dns::wire::{Question, rtype};
 use crate::load::Shedding;
 use crate::location::DistanceRank;
-use crate::model::{ClusterId, FederatedKey, HostName, Label, ServiceKey};
+use crate::model::{ClusterId, FederatedKey};
 use crate::random::Random;
 use crate::routing::{
     Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, Step, TieBreaker, VisibleCandidate,
@@ -123,8 +123,7 @@ pub fn explain_service(
     zone: &Zone,
     client_context: ClientContext<'_>,
 ) -> Option<ServiceExplanation> {
-    let (entry, is_replaced) = find_entry(table, query, zone, client_context)?;
-    let key = service_key(entry, zone)?;
+    let (key, entry, is_replaced) = find_entry(table, query, zone, client_context)?;
     let service_view = ServiceView::new(table, entry, zone, client_context);
     let (mut scratch, mut candidates) = (Scratch::new(), Vec::new());
     service_view.gather_with(&mut scratch, || u8::MAX, |candidate, index| candidates.push((candidate, index)));
@@ -182,17 +181,18 @@ pub fn explain_service(
     })
 }
 
-/// Returns the table entry of the service or host name that matches the query. The flag is true if the entry is a wildcard
-/// host name, and the zone file overrides it with a wildcard of its own.
+/// Returns the key and the table entry of the service or host name that matches the query. The flag is true if it is a
+/// wildcard, and the zone file overrides it with a wildcard of its own.
 fn find_entry<'a>(
     table: &'a PinnedTable<'_>,
     query: &Question,
     zone: &'a Zone,
     client_context: ClientContext<'a>,
-) -> Option<(ServiceEntry<'a>, bool)> {
+) -> Option<(FederatedKey, ServiceEntry<'a>, bool)> {
     let entry_at = |labels| {
         let name = query.part(labels, zone.label_count());
-        Some((table.service(table.hash_name(zone, name), zone, name)?.complete(), false))
+        let entry = table.service(table.hash_name(zone, name), zone, name)?.complete();
+        Some((zone.service_key(name)?, entry, false))
     };
     if !zone.has_hosts() {
         let labels = zone.label_count() + 2;
@@ -201,18 +201,13 @@ fn find_entry<'a>(
     }
     let tree = HostTree { table, zone, client_context, query };
     let found = tree.find(tree.host_labels());
-    let visible = found.and_then(|node| Some((node.entry?, node.static_node.is_some_and(ZoneNode::replaces_service))));
+    let visible = found.and_then(|node| {
+        let (entry, prefix) = (node.entry?, if node.is_wildcard { &b"\x01*"[..] } else { &[] });
+        let key = zone.service_key(&[prefix, query.part(node.labels, zone.label_count())].concat())?;
+        Some((key, entry, node.static_node.is_some_and(ZoneNode::replaces_service)))
+    });
     // An entry that only other views have explains why the name does not exist.
     visible.or_else(|| entry_at(tree.host_labels()))
-}
-
-fn service_key(entry: ServiceEntry<'_>, zone: &Zone) -> Option<FederatedKey> {
-    if zone.has_hosts() {
-        let name = Name::from_wire(&[entry.name(), zone.apex().as_wire()].concat()).ok()?;
-        return HostName::parse(&name.to_string()).ok().map(FederatedKey::Host);
-    }
-    let mut labels = NameLabels::new(entry.name()).map(Label::from_valid);
-    Some(ServiceKey { name: labels.next()?, namespace: labels.next()? }.into())
 }
 
 /// Returns the host names of a candidate's load balancers, as text with a final dot.

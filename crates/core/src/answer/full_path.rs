@@ -88,7 +88,7 @@ impl Responder {
             hash,
             // The check for clusters whose objects are not all loaded yet must precede the lookup. An earlier
             // lookup is therefore reused only if there are no such clusters.
-            entry: entry.filter(|_| !table.has_unsynced_clusters()),
+            entry: entry.filter(|entry| !table.has_unsynced_clusters() && !entry.is_behind_gateways()),
             is_tcp,
             cookie_standing,
             fails_open: false,

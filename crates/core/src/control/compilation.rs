@@ -26,6 +26,8 @@ pub enum PendingWork {
 pub(super) struct Compilation {
     /// Services changed by small updates. Their table entries are rebuilt before those of the services in `backlog`.
     pub batch: Vec<FederatedKey>,
+    /// Candidate sets whose gateways or clusters have changed. They never wait in `backlog`, because each stands for many names.
+    pub sets: BTreeSet<FederatedKey>,
     /// Clusters that count as synced as soon as the table entries of all services in `batch` are rebuilt.
     pub synced_by_batch: Vec<ClusterId>,
     pub backlog: Backlog,
@@ -43,8 +45,8 @@ pub(super) struct Compilation {
 impl Compilation {
     /// Returns how urgently entries of the record table have to be rebuilt; `None` if the table contains all changes.
     pub fn pending_work(&self) -> Option<PendingWork> {
-        let Compilation { batch, synced_by_batch, backlog, shrunken_clusters, .. } = self;
-        if !batch.is_empty() || !synced_by_batch.is_empty() {
+        let Compilation { batch, sets, synced_by_batch, backlog, shrunken_clusters, .. } = self;
+        if !batch.is_empty() || !sets.is_empty() || !synced_by_batch.is_empty() {
             Some(PendingWork::Batch)
         } else if backlog.len() > shrunken_clusters.len() {
             Some(PendingWork::Backlog)

@@ -1,5 +1,7 @@
 //! Runtime state that modifies services on their way from the index to the table.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +9,12 @@ use std::time::Duration;
 use super::BalancerNameTracker;
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
-use crate::directives::DirectiveTracker;
-use crate::health::{HealthMonitor, WaitTracker};
+use crate::directives::{DirectiveEffect, DirectiveTracker};
+use crate::health::{HealthMonitor, Probe, WaitTracker};
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
 use crate::model::{
-    ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Health, Moment, Note, ServiceKey,
+    ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Health, Moment, NameProfile, Note, ServiceKey,
 };
 use crate::settings::Config;
 use crate::table::{IngressAddresses, Publisher, RuntimeOverrides, backends_in_view};
@@ -26,13 +28,24 @@ pub(super) struct Overrides {
     pub health: Option<HealthMonitor>,
     /// Verdicts that a test has set.
     #[cfg(any(test, feature = "test-support"))]
-    pub assumed_health: std::collections::BTreeMap<IpAddr, Health>,
+    pub assumed_health: BTreeMap<IpAddr, Health>,
     pub waits: WaitTracker,
     pub loads: LoadTracker,
     pub load_reports: LoadReports,
     /// Services that now shed a different share of traffic because their load annotation changed. The answers for host
     /// names that route to these Services must be rebuilt.
     pub changed_annotations: Vec<(ClusterId, ServiceKey)>,
+    /// [Hash](Overrides::hash_own_state) for the member of each candidate set that was compiled last.
+    own_states: BTreeMap<FederatedKey, u64>,
+    /// Sets whose hash has changed, so that their other members may have outdated probes, notes or waits.
+    pub outdated_sets: BTreeSet<FederatedKey>,
+}
+
+/// Clusters that fail for a name with `returnAfter`, and those that work but have to wait.
+#[derive(Default)]
+struct NameWaits {
+    failing: Vec<ClusterId>,
+    waiting: Vec<ClusterId>,
 }
 
 impl Overrides {
@@ -51,6 +64,8 @@ impl Overrides {
             loads: LoadTracker::new(rules),
             load_reports: LoadReports::default(),
             changed_annotations: Vec::new(),
+            own_states: BTreeMap::new(),
+            outdated_sets: BTreeSet::new(),
         }
     }
 
@@ -63,6 +78,8 @@ impl Overrides {
         // No later list would remove the directives of a cluster whose source reads none any more.
         let reader = |old_id| new_id(old_id).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive));
         self.directives = std::mem::take(&mut self.directives).renumbered(rules.ttl, reader, now);
+        // The new table has other candidate sets.
+        (self.target_users, self.own_states, self.outdated_sets) = Default::default();
         self.hostnames.reconfigure(config);
         self.waits.configure(config);
         if old.resolvers != config.resolvers {
@@ -97,7 +114,6 @@ impl Overrides {
             |service: &&FederatedService| service.backends.iter().any(|backend| !backend.hostnames.is_empty());
         let mut resolved = service.filter(has_hostnames).cloned();
         let targets = resolved.as_mut().map(|service| replace_own_targets(service, index, publisher));
-        self.target_users.set(key, targets.unwrap_or_default());
         let Overrides { directives, hostnames, health: health_monitor, .. } = self;
         hostnames.set_hostnames(key, resolved.as_ref().map_or(&[], |service| &service.backends), now);
         resolved.iter_mut().for_each(|service| hostnames.add_addresses(&mut service.backends));
@@ -109,41 +125,124 @@ impl Overrides {
         if let Some(health_monitor) = health_monitor {
             health_monitor.update_service(key, backends, &hostname_of, now);
         }
-        let waiting = self.update_waits(publisher.config(), index, key, backends, now);
-        let (is_waiting, loads) = (|cluster| waiting.contains(&cluster), &mut self.loads);
-        let is_loaded = !loads.has_no_load(key) || backends.iter().any(|backend| backend.overrides.load.is_some());
-        if overridden.is_none() && !is_loaded && key.as_host().is_none() {
-            let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
-            let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
-            let overrides = RuntimeOverrides {
-                health: &health,
-                is_port_up: &is_port_up,
-                is_waiting: &is_waiting,
-                ..RuntimeOverrides::NONE
-            };
-            return publisher.publish_with(key, service, &overrides);
-        }
-        if is_loaded {
-            for (cluster, _) in publisher.config().clusters_with_ids() {
-                let backend = backends.iter().find(|backend| backend.cluster == cluster);
-                let load = backend.and_then(|backend| backend.overrides.load);
-                if loads.record(&LoadSubject::Service(cluster, key.clone()), load, LoadSource::Annotation, now) {
-                    self.changed_annotations.extend(key.as_service().map(|key| (cluster, key.clone())));
-                }
-            }
-        }
-        let shedding = |cluster| match backends.iter().find(|backend| backend.cluster == cluster) {
+        let waits = self.update_waits(publisher.config(), index, key, backends, now);
+        let may_shed = self.record_loads(publisher.config(), key, backends, now)
+            || overridden.is_some()
+            || key.as_host().is_some();
+        let shedding = |cluster| match backends.iter().find(|backend| may_shed && backend.cluster == cluster) {
             Some(backend) => backend_shedding(&self.loads, &self.directives, key, backend),
             None => Shedding::default(),
         };
-        let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
-        let is_port_up = |backend: &ClusterBackend, address| self.is_port_up(key, backend, address);
-        let overrides =
-            RuntimeOverrides { shedding: &shedding, health: &health, is_port_up: &is_port_up, is_waiting: &is_waiting };
-        publisher.publish_with(key, service, &overrides)
+        let profile = service.and_then(|service| self.profile(service, &waits));
+        let overrides = RuntimeOverrides {
+            shedding: &shedding,
+            health: &|backend, address| self.health_of(key, backend, address),
+            is_port_up: &|backend, address| self.is_port_up(key, backend, address),
+            is_waiting: &|cluster| waits.waiting.contains(&cluster),
+            profile: profile.as_ref(),
+        };
+        let old_set = publisher.set_of(key).map(|set| set.key.clone());
+        let notes = publisher.publish_with(key, service, &overrides);
+        let set = publisher.set_of(key).map(|set| &set.key);
+        self.target_users.set(set.unwrap_or(key), targets.unwrap_or_default());
+        if let Some(set) = set {
+            self.pass_to_set(key, set, backends, now);
+            let hash = self.hash_own_state(key, backends, &notes, &waits);
+            if self.own_states.insert(set.clone(), hash).is_some_and(|old| old != hash) {
+                self.outdated_sets.insert(set.clone());
+            }
+        }
+        if let Some(old_set) = old_set.filter(|old| publisher.set(old).is_none()) {
+            self.forget_set(&old_set, now);
+        }
+        notes
     }
 
-    /// Records which clusters fail for a name with `returnAfter`. Returns those that work, but have to wait.
+    /// Records the loads in the annotations of a service. Returns false if the service has no load from any source.
+    fn record_loads(&mut self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend], now: Moment) -> bool {
+        if self.loads.has_no_load(key) && backends.iter().all(|backend| backend.overrides.load.is_none()) {
+            return false;
+        }
+        for (cluster, _) in config.clusters_with_ids() {
+            let backend = backends.iter().find(|backend| backend.cluster == cluster);
+            let load = backend.and_then(|backend| backend.overrides.load);
+            if self.loads.record(&LoadSubject::Service(cluster, key.clone()), load, LoadSource::Annotation, now) {
+                self.changed_annotations.extend(key.as_service().map(|key| (cluster, key.clone())));
+            }
+        }
+        true
+    }
+
+    /// Returns the profile of a host name with its own directives, load, waits, verdicts and notes.
+    fn profile(&self, service: &FederatedService, waits: &NameWaits) -> Option<NameProfile> {
+        let (key, mut profile) = (&service.key, service.profile.clone()?);
+        profile.add(service.backends.len());
+        for backend in &service.backends {
+            let DirectiveEffect { drained, shifted_share, forced_up, short_ttl } =
+                self.directives.name_effect(key, backend);
+            let shedding = backend_shedding(&self.loads, &self.directives, key, backend).to_bits();
+            profile.add((
+                drained,
+                shifted_share,
+                forced_up,
+                short_ttl,
+                shedding,
+                waits.waiting.contains(&backend.cluster),
+            ));
+        }
+        let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(key));
+        let own: Vec<_> = probed.filter(|(address, _)| address.service.is_some()).collect();
+        let failing = own.iter().filter(|(_, state)| state.health() != Health::Up);
+        profile.add(Vec::from_iter(
+            failing.map(|(address, state)| (&address.cluster, address.host_port(), state.health())),
+        ));
+        // A TCP probe with settings of its own replaces the shared one.
+        profile.add(own.iter().any(|(_, state)| !state.probes.iter().any(Probe::sends_request)).then_some(key));
+        profile
+            .add(Vec::from_iter(service.notes.iter().map(|note| (note.cluster.map(|id| id.0), note.category() as u8))));
+        Some(profile)
+    }
+
+    /// Makes verdicts and lookups of load balancers report the candidate `set` instead of its member `name`.
+    fn pass_to_set(&mut self, name: &FederatedKey, set: &FederatedKey, backends: &[ClusterBackend], now: Moment) {
+        self.health.iter_mut().for_each(|monitor| monitor.pass_to_set(name, set));
+        self.hostnames.set_hostnames(set, backends, now);
+        self.hostnames.set_hostnames(name, &[], now);
+        self.target_users.set(name, BTreeSet::new());
+    }
+
+    /// Ends the probes and lookups of a candidate set that has lost its last member.
+    fn forget_set(&mut self, set: &FederatedKey, now: Moment) {
+        self.health.iter_mut().for_each(|monitor| monitor.update_service(set, &[], &|_, _| None, now));
+        self.hostnames.set_hostnames(set, &[], now);
+        self.target_users.set(set, BTreeSet::new());
+        self.own_states.remove(set);
+        self.outdated_sets.remove(set);
+    }
+
+    /// Returns a hash of the state that follows from the gateways, but that each member of a set stores for itself: the targets
+    /// of its own probes, its notes, its loads, and its failures with `returnAfter`. It is equal for all members.
+    fn hash_own_state(
+        &self,
+        name: &FederatedKey,
+        backends: &[ClusterBackend],
+        notes: &[Note],
+        waits: &NameWaits,
+    ) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(name));
+        probed.flat_map(|(_, state)| &state.probes).for_each(|probe| (probe.address, probe.port).hash(&mut hasher));
+        for backend in backends {
+            backend.overrides.load.hash(&mut hasher);
+            for note in notes.iter().filter(|note| note.cluster == Some(backend.cluster)) {
+                (note.category() as u8, &backend.ingress, &backend.hostnames).hash(&mut hasher);
+            }
+        }
+        waits.failing.hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Records which clusters fail for a name with `returnAfter`.
     fn update_waits(
         &mut self,
         config: &Config,
@@ -151,12 +250,12 @@ impl Overrides {
         key: &FederatedKey,
         backends: &[ClusterBackend],
         now: Moment,
-    ) -> Vec<ClusterId> {
+    ) -> NameWaits {
+        let mut waits = NameWaits::default();
         if !self.waits.is_enabled() {
-            return Vec::new();
+            return waits;
         }
         let time = config.return_after(key);
-        let mut waiting = Vec::new();
         for (id, cluster) in config.clusters_with_ids().filter(|(id, _)| index.is_synced(*id)) {
             let own =
                 &backends[backends.partition_point(|b| b.cluster < id)..backends.partition_point(|b| b.cluster <= id)];
@@ -168,9 +267,12 @@ impl Overrides {
             let time = if self.directives.backend_effect(key, first).forced_up { Duration::ZERO } else { time };
             let fails = !time.is_zero() && self.fails(config, key, own);
             self.waits.observe(&cluster.name, key, fails || index.held_readiness(id) > 0, time, now);
-            waiting.extend((!time.is_zero() && !fails && self.waits.counts(&cluster.name, key, now)).then_some(id));
+            waits.failing.extend(fails.then_some(id));
+            waits
+                .waiting
+                .extend((!time.is_zero() && !fails && self.waits.counts(&cluster.name, key, now)).then_some(id));
         }
-        waiting
+        waits
     }
 
     /// Reports whether the `backends` of one cluster are at step 3 of the ladder or later, for the clients outside or

@@ -43,6 +43,9 @@ impl TargetUsers {
         if self.by_target.is_empty() {
             return Vec::new();
         }
+        if changes.gateways {
+            return self.targets.keys().cloned().collect();
+        }
         let changed =
             changes.services.iter().cloned().chain(changes.readiness.iter().map(|(key, _)| key.clone().into()));
         sorted_unique(paced(changed).filter_map(|key| self.by_target.get(&key)).flatten().cloned())

@@ -63,7 +63,7 @@ pub struct AddressState {
     pub vote: Vote,
     pub tally: VoteTally,
     verdict: AddressVerdict,
-    /// Services that use the address. Boxed, because most sets have one element.
+    /// Services and candidate sets that use the address. Boxed, because most sets have one element.
     services: BTreeSet<Box<FederatedKey>>,
 }
 
@@ -207,14 +207,32 @@ impl HealthMonitor {
                 }
             }
         }
+        let addresses = wanted.keys().cloned().collect();
+        wanted.into_iter().for_each(|(address, probes)| self.set_probes(&address, probes, now));
+        self.set_addresses(key, addresses);
+    }
+
+    /// Passes the shared TCP probes of a host name to its candidate `set`. The name keeps only its own probes.
+    pub fn pass_to_set(&mut self, name: &FederatedKey, set: &FederatedKey) {
+        let addresses = self.addresses_by_service.get(name).into_iter().flatten().cloned();
+        let (shared, own) = addresses.partition(|address| address.service.is_none());
+        self.set_addresses(set, shared);
+        self.set_addresses(name, own);
+    }
+
+    /// Replaces the addresses that `key` uses. They must exist and be sorted.
+    fn set_addresses(&mut self, key: &FederatedKey, mut addresses: Vec<ProbedAddress>) {
         let mut dropped = self.addresses_by_service.remove(key).unwrap_or_default();
-        dropped.retain(|address| !wanted.contains_key(address));
-        if !wanted.is_empty() {
-            self.addresses_by_service.insert(key.clone(), wanted.keys().cloned().collect());
+        for address in addresses.iter().filter(|address| dropped.binary_search(address).is_err()) {
+            self.addresses
+                .get_mut(address)
+                .into_iter()
+                .for_each(|state| _ = state.services.insert(Box::new(key.clone())));
         }
-        for (address, probes) in wanted {
-            self.set_probes(&address, probes, now);
-            self.addresses.entry(address).and_modify(|state| _ = state.services.insert(Box::new(key.clone())));
+        dropped.retain(|address| addresses.binary_search(address).is_err());
+        if !addresses.is_empty() {
+            addresses.shrink_to_fit();
+            self.addresses_by_service.insert(key.clone(), addresses);
         }
         // A shared probe goes last, because a paused probe would start without it.
         for address in dropped.iter().rev() {
@@ -490,7 +508,10 @@ impl HealthMonitor {
 
     /// Returns the addresses of a service in ascending order. One with an HTTP or gRPC probe appears twice: first for the
     /// shared TCP probe.
-    pub fn addresses_of(&self, service: &FederatedKey) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> {
+    pub fn addresses_of(
+        &self,
+        service: &FederatedKey,
+    ) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> + use<'_> {
         let addresses = self.addresses_by_service.get(service).into_iter().flatten();
         addresses.filter_map(|address| self.addresses.get_key_value(address))
     }

@@ -402,6 +402,11 @@ impl ClusterObjects {
         keys
     }
 
+    /// Returns and resets the cluster's part of [`IndexChanges::gateways`](super::IndexChanges::gateways).
+    pub fn take_changed_gateways(&mut self) -> bool {
+        std::mem::take(&mut self.hosts.has_changed_gateways) && self.is_synced()
+    }
+
     fn begin_update(&self, now: Moment) -> PendingUpdate {
         PendingUpdate { now, had_slices: self.slice_count > 0, visible: self.is_synced(), ..PendingUpdate::default() }
     }

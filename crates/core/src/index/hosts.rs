@@ -38,6 +38,8 @@ use crate::pacing::{paced, sort_paced};
 /// Maximum number of Services with the same load balancer address among which a gateway's Service is searched. On k3s and
 /// with MetalLB, Services with different ports share addresses. The limit bounds the work for each host name.
 const MAX_SERVICES_PER_ADDRESS: usize = 64;
+/// Maximum number of routes whose host names a change of gateways reports one by one.
+const MAX_REPORTED_ROUTES: usize = 256;
 
 /// Routes and Gateways of one cluster.
 #[derive(Debug)]
@@ -58,6 +60,8 @@ pub(super) struct HostObjects {
     changed: Vec<HostName>,
     /// Hashes of the addresses whose Services have changed since then. Many Services and routes can share one address.
     changed_addresses: BTreeSet<u32>,
+    /// True if the addresses, pods or conditions of gateways with many routes have changed. `changed` omits their names.
+    pub has_changed_gateways: bool,
 }
 
 /// Index from the hash of an address to the keys of the objects that have it. `None` only serves as the start of a range.
@@ -107,6 +111,7 @@ impl HostObjects {
             lost_addresses: GracePeriods::default(),
             changed: Vec::new(),
             changed_addresses: BTreeSet::new(),
+            has_changed_gateways: false,
         }
     }
 
@@ -217,12 +222,17 @@ impl HostObjects {
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.
     pub fn take_changed(&mut self) -> Vec<HostName> {
-        let mut ids = BTreeSet::new();
-        for hash in paced(std::mem::take(&mut self.changed_addresses)) {
-            ids.extend(paced(self.routes.ids_at(hash)));
-            ids.extend(keys_at(&self.gateways_by_address, hash).flat_map(|key| self.routes_of_gateway(key)));
+        let hashes = std::mem::take(&mut self.changed_addresses);
+        let ids = paced(hashes).flat_map(|hash| {
+            let gateways = keys_at(&self.gateways_by_address, hash);
+            self.routes.ids_at(hash).chain(gateways.flat_map(|key| self.routes_of_gateway(key)))
+        });
+        let ids: Vec<RouteId> = ids.take(MAX_REPORTED_ROUTES + 1).collect();
+        if ids.len() > MAX_REPORTED_ROUTES {
+            self.has_changed_gateways = true;
+        } else {
+            self.changed.extend(ids.into_iter().flat_map(|id| claimed_names(&self.routes.read(id), &self.gateways)));
         }
-        self.changed.extend(paced(ids).flat_map(|id| claimed_names(&self.routes.read(id), &self.gateways)));
         std::mem::take(&mut self.changed)
     }
 
@@ -286,7 +296,14 @@ impl HostObjects {
         self.gateways_by_address.extend(new_links);
         let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
         *count = *count + usize::from(gateway.is_some()) - usize::from(self.gateways.by_key.contains_key(key));
-        self.change_gateways(self.routes_of_gateway(key).collect(), |gateways| match gateway {
+        let is_same_but_for_status = self.gateways.by_key.get(key).zip(gateway.as_ref()).is_some_and(|(old, new)| {
+            let (addresses, programmed) = (old.addresses.clone(), old.programmed.clone());
+            old.parent.is_none() && *old == Gateway { addresses, programmed, ..new.clone() }
+        });
+        let is_shared = is_same_but_for_status && self.routes_of_gateway(key).nth(MAX_REPORTED_ROUTES).is_some();
+        self.has_changed_gateways |= is_shared;
+        let ids = if is_shared { BTreeSet::new() } else { self.routes_of_gateway(key).collect() };
+        self.change_gateways(ids, |gateways| match gateway {
             Some(gateway) => drop(gateways.by_key.insert(key.clone(), gateway)),
             None => drop(gateways.by_key.remove(key)),
         });

@@ -145,18 +145,20 @@ impl Index {
         let was_synced = state.is_synced();
         let ClusterChanges { services, readiness, limit_exceeded } = state.apply(update, now);
         let limit_exceeded = object_limit.or(limit_exceeded.map(|limit_exceeded| (cluster, limit_exceeded)));
+        let gateways = state.take_changed_gateways();
         if !was_synced && state.is_synced() {
             let services = AllServices::new(vec![(cluster, state)], &self.host_rules, &self.fixed).keys();
             IndexChanges { services, synced: Some(cluster), limit_exceeded, ..IndexChanges::default() }
         } else {
-            IndexChanges { services, readiness, synced: None, limit_exceeded }
+            IndexChanges { services, readiness, gateways, synced: None, limit_exceeded }
         }
     }
 
     /// Ends the expired grace periods, in which services keep their readiness or addresses. Returns the affected services.
     pub fn tick(&mut self, now: Moment) -> IndexChanges {
         let services = self.clusters.iter_mut().flat_map(|cluster| cluster.tick(now)).collect();
-        IndexChanges { services: sorted_unique_paced(services), ..IndexChanges::default() }
+        let gateways = self.clusters.iter_mut().fold(false, |any, cluster| any | cluster.take_changed_gateways());
+        IndexChanges { services: sorted_unique_paced(services), gateways, ..IndexChanges::default() }
     }
 
     /// Returns the time at which [`Index::tick`] has to be called next.
@@ -342,6 +344,9 @@ pub struct IndexChanges {
     /// Services that only became ready or unready in the updated cluster, each with its new readiness. They are sorted,
     /// have no duplicates, and are not repeated in `services`. Most pod changes behind a clusterIP are reported here.
     pub readiness: Vec<(ServiceKey, bool)>,
+    /// True if a gateway with many routes has other addresses, pods or conditions. `services` omits its host names, because
+    /// names with equal [profiles](crate::model::NameProfile) change alike.
+    pub gateways: bool,
     /// Cluster whose initial lists this update completed, so that its objects are now visible.
     pub synced: Option<ClusterId>,
     /// Limit because of which an object or a part of it was ignored, with its cluster. If a list exceeds several

@@ -33,6 +33,12 @@ impl HostName {
         HostName("*".into())
     }
 
+    /// Returns the placeholder that stands for all names of a candidate set, such as `shop.example.com and others #3`. No
+    /// route can claim it.
+    pub(crate) fn of_set(first_member: &HostName, number: u64) -> HostName {
+        HostName(format!("{first_member} and others #{number}").into())
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -79,6 +85,11 @@ impl FederatedKey {
             FederatedKey::Service(_) => None,
             FederatedKey::Host(host) => Some(host),
         }
+    }
+
+    /// Returns the number of the candidate set for which this key [stands](HostName::of_set), or `None` for a real name.
+    pub(crate) fn set_number(&self) -> Option<u64> {
+        self.as_host()?.0.rsplit_once('#')?.1.parse().ok()
     }
 
     /// Returns the approximate size of the key's allocations in bytes.

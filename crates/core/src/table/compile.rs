@@ -8,6 +8,7 @@ use super::entry::{
     CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily, Place,
     ServiceSettings, UNLISTED, flag, routing_flag,
 };
+use super::map::NameKey;
 use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
 use super::views::backends_in_view;
@@ -16,8 +17,8 @@ use crate::defects::defect;
 use crate::dns::names::Name;
 use crate::load::Shedding;
 use crate::model::{
-    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health, Note,
-    Port, Reason, sorted_unique,
+    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health,
+    NameProfile, Note, Port, Reason, sorted_unique,
 };
 use crate::settings::{self, ClientRule, ClientSelector, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
 
@@ -31,6 +32,8 @@ pub struct RuntimeOverrides<'a> {
     pub is_port_up: &'a dyn Fn(&ClusterBackend, IpAddr) -> bool,
     /// True for a cluster that waits to return after a failure (`returnAfter`).
     pub is_waiting: &'a dyn Fn(ClusterId) -> bool,
+    /// Profile of a host name that includes these overrides; `None`: the name shares no entry.
+    pub profile: Option<&'a NameProfile>,
 }
 
 impl RuntimeOverrides<'_> {
@@ -40,6 +43,7 @@ impl RuntimeOverrides<'_> {
         health: &|_, _| Health::Up,
         is_port_up: &|_, _| false,
         is_waiting: &|_| false,
+        profile: None,
     };
 }
 
@@ -198,11 +202,14 @@ impl Compiler {
     }
 
     /// Encodes a service as an entry of the answer table for one zone. `owner` is `SERVICE.NAMESPACE.ZONE` or the host
-    /// name, in wire form. Returns an error if a delegation or DNAME in the zone file occludes this name.
+    /// name, in wire form, and `key` is the key of the entry.
+    ///
+    /// Returns an error if a delegation or DNAME in the zone file occludes this name.
     pub fn compile(
         &mut self,
         service: &FederatedService,
         owner: &[u8],
+        key: NameKey<'_>,
         zone: &Zone,
         config: &Config,
         overrides: &RuntimeOverrides<'_>,
@@ -211,7 +218,7 @@ impl Compiler {
         if zone.has_deep_names() && zone.is_occluded(&names.name(&[])) {
             return Err(Reason::Occluded { name: names.name(&[]).to_string() });
         }
-        self.encode(service, &mut names, &config.zones[zone.config_index], &config.clusters, overrides);
+        self.encode(service, key, &mut names, &config.zones[zone.config_index], &config.clusters, overrides);
         let shares_addresses = self.shares_addresses();
         Ok(CompiledService {
             entry: self.encoder.end(shares_addresses, names.is_overridden_host()),
@@ -223,6 +230,7 @@ impl Compiler {
     fn encode(
         &mut self,
         service: &FederatedService,
+        key: NameKey<'_>,
         names: &mut NameChecker<'_>,
         zone: &settings::ZoneConfig,
         clusters: &[ClusterConfig],
@@ -252,7 +260,7 @@ impl Compiler {
         let candidates = backends().count() + backends().filter(is_split).count() + service.imports.len();
         let bit =
             |rule: &ClientRule| self.selectors.binary_search(&rule.clients).expect("all selectors are listed") as u8;
-        self.encoder.begin(names.zone.key(names.owner), candidates, settings, client_rules.iter().map(bit));
+        self.encoder.begin(key, candidates, settings, client_rules.iter().map(bit));
         self.visible_addresses.clear();
         self.local_addresses.clear();
         let mut totals = RecordTotals::default();

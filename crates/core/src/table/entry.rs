@@ -111,6 +111,8 @@ const SERVICE_WITH_SHARED_ADDRESSES: u8 = 1;
 /// Value of the octet `kind` for a service that is stored in the compact layout (see the module's documentation).
 const UNIFORM_SERVICE: u8 = 2;
 pub(super) const NAMESPACE: u8 = 3;
+/// Value of the octet `kind` for a host name that refers to the entry of its candidate set.
+pub(super) const REFERENCE: u8 = NAMESPACE | WITH_GATEWAYS;
 /// Flag in an entry's `kind` octet, see [`ServiceEntry::has_share_entries`].
 const WITH_SHARE_ENTRIES: u8 = 1 << 2;
 /// Flag in an entry's `kind` octet: the compact layout stores the addresses of gateways.
@@ -160,7 +162,7 @@ impl<'a> ServiceEntry<'a> {
         v4.chain(v6)
     }
 
-    /// Returns the labels of `SERVICE.NAMESPACE` in wire form.
+    /// Returns the labels of `SERVICE.NAMESPACE` in wire form. The entry must not be that of a host name.
     pub(crate) fn name(self) -> &'a [u8] {
         entry_name(self.0)
     }
@@ -271,6 +273,13 @@ impl<'a> ServiceEntry<'a> {
     /// but have gateways instead of clusterIPs. The gateways have the same address families, with any number of addresses.
     #[inline]
     pub fn has_uniform_gateways(self) -> bool {
+        debug_assert_ne!(self.0[1], REFERENCE);
+        self.is_behind_gateways()
+    }
+
+    /// Reports whether the entry has uniform gateways, or is a reference to a candidate set.
+    #[inline]
+    pub(crate) fn is_behind_gateways(self) -> bool {
         self.0[1] & WITH_GATEWAYS != 0
     }
 

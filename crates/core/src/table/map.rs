@@ -398,6 +398,15 @@ impl MapWriter {
         self.find(hash, key).map(|(_, octets)| octets)
     }
 
+    /// Returns the key of an entry that has this hash.
+    pub fn key_with_hash(&self, hash: u64) -> Option<NameKey<'_>> {
+        let slots = self.slots().probe(hash).map(|cell| cell.load(Ordering::Relaxed));
+        let entries = slots.take_while(|entry| !entry.is_null()).filter_map(|entry| match_tag(entry, hash));
+        // SAFETY: the tag matches, so the pointer came from `allocate_entry`. Only this writer retires entries, which
+        // needs `&mut self`.
+        entries.map(|entry| entry_key(unsafe { entry_octets(entry) })).find(|key| (self.hash)(*key) == hash)
+    }
+
     /// Inserts an entry or replaces the one with the same key. `octets` begins as [`append_head`] writes it,
     /// and `hash` is the hash of its key.
     pub fn insert(&mut self, hash: u64, octets: &[u8]) {

@@ -13,6 +13,7 @@
 //! and then swapped in.
 //!
 //! A host name is stored like a service. Its key has the labels before the apex, of which there can be any number.
+//! Host names behind gateways only refer to an entry that they share (`sets.rs`).
 
 mod arena;
 mod census;
@@ -32,6 +33,7 @@ mod reader;
 mod ready_ports;
 mod response_limit;
 mod rrsets;
+mod sets;
 mod static_names;
 mod views;
 mod zone;
@@ -59,6 +61,7 @@ pub use publisher::{ChangedServices, Publisher, Retired};
 pub use reader::{ClientContext, NameHash, PinnedTable, TableReader, ZoneIndex};
 pub use response_limit::{ClientNetwork, LimitExemption, ResponseLimit, ResponseRate};
 pub use rrsets::{PreparedRrset, PreparedRrsets};
+pub use sets::CandidateSet;
 pub use static_names::{NameSource, replaces_service};
 pub use views::backends_in_view;
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};

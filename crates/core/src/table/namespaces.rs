@@ -9,13 +9,16 @@ use foldhash::fast::FixedState;
 
 use super::entry::{NAMESPACE, flag};
 use super::map::NameKey;
+use super::sets::{CandidateSets, SetId, encode_reference, resolve};
 use super::{AnswerTable, Census, ServiceEntry, hash_key, map};
 use crate::dns::names::NameLabels;
+use crate::model::{HostName, NameProfile};
 
 /// Writer of the hash map from DNS names to services and namespaces. It also counts the services of each namespace.
 pub(super) struct NameWriter {
     pub(super) map: map::MapWriter,
     pub(super) census: Census,
+    pub(super) sets: CandidateSets,
     /// For each zone and namespace, the number of services that are visible in each view.
     pub(super) namespaces: Vec<HashMap<Box<[u8]>, Vec<u32>, FixedState>>,
 }
@@ -30,20 +33,52 @@ impl NameWriter {
         if old == Some(new_entry) {
             return;
         }
+        let (old_set, old) = (old.and_then(SetId::of), old.map(|old| resolve(&self.map, old)));
         let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
-        self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(new_entry), 1);
+        self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(resolve(&self.map, new_entry)), 1);
         // The namespace must exist before its first service and until its last one is removed.
         self.update_parents(table, key, after, &before, 1);
         self.map.insert(hash, new_entry);
         self.update_parents(table, key, &before, after, -1);
+        self.leave_set(table, old_set, hash, key.zone);
+    }
+
+    /// Stores `set_entry` for all names with this profile, and makes the host name with `key` one of them.
+    pub(super) fn insert_shared(
+        &mut self,
+        table: &AnswerTable,
+        (host, profile): (&HostName, NameProfile),
+        key: NameKey<'_>,
+        set_entry: &[u8],
+    ) {
+        let (set, set_key) = (self.sets.get_or_create(profile, host), map::entry_key(set_entry));
+        let [hash, set_hash] = [key, set_key].map(|key| hash_key(&table.hasher, key));
+        let old = self.map.get(set_hash, set_key);
+        if old != Some(set_entry) {
+            self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(set_entry), set.members.len());
+            // A gateway is visible in all views, so the parents of the other members stay the same.
+            self.map.insert(set_hash, set_entry);
+        }
+        set.members.insert(hash);
+        self.insert(table, hash, &encode_reference(key, set_hash, set_key), &table.visible_in(set_entry));
+    }
+
+    /// Removes a name from the set to which it no longer refers, and the entry of the set with its last member.
+    fn leave_set(&mut self, table: &AnswerTable, set: Option<SetId>, member: u64, zone: u8) {
+        if let Some(set) = set.filter(|set| self.sets.leave(*set, member)) {
+            let key = NameKey { zone, name: &set.name() };
+            self.map.remove(hash_key(&table.hasher, key), key);
+        }
     }
 
     pub(super) fn remove(&mut self, table: &AnswerTable, hash: u64, key: NameKey<'_>) {
         let Some(entry) = self.map.get(hash, key).filter(|entry| ServiceEntry::new(entry).is_some()) else { return };
+        let (set, entry) = (SetId::of(entry), resolve(&self.map, entry));
         let before = table.visible_in(entry);
         self.census.record(ServiceEntry::new(entry), None, 1);
         self.map.remove(hash, key);
         self.update_parents(table, key, &before, &ViewSet::default(), -1);
+        self.leave_set(table, set, hash, key.zone);
     }
 
     /// Adds `change` to the service counts of each name between the service `key` and the zone apex, such as its namespace.

@@ -12,7 +12,9 @@ use super::cluster_state::{
 use super::compile::Compiler;
 use super::entry::RuntimeState;
 use super::exports::{Exports, in_zone};
+use super::map::NameKey;
 use super::namespaces::NameWriter;
+use super::sets::{CandidateSet, CandidateSets, SetId};
 use super::static_names::{NameSource, name_sources};
 use super::{
     AnswerTable, Census, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader,
@@ -77,7 +79,7 @@ impl Publisher {
         reader: TableReader,
     ) -> Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
-        let names = NameWriter { map: names, census: Census::default(), namespaces };
+        let names = NameWriter { map: names, census: Census::default(), sets: CandidateSets::default(), namespaces };
         let (compiler, name, entry_buffer) = (Compiler::new(&config), Vec::new(), Vec::new());
         let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
@@ -108,6 +110,7 @@ impl Publisher {
         let (table, names) = AnswerTable::new(&config, zones, self.table.seed, Some(&self.table));
         let mut next = Publisher::with_table(config, Arc::new(table), names, self.reader.clone());
         next.zone_labeler = self.zone_labeler.take();
+        next.names.sets.last_id = self.names.sets.last_id;
         next.apply_zone_labels();
         fill(&mut next);
         for i in 0..next.config.clusters.len() {
@@ -151,10 +154,18 @@ impl Publisher {
                 );
                 continue;
             }
+            let member = key.as_host().zip(overrides.profile.cloned()).map(|(host, mut profile)| {
+                let has_own_rules =
+                    zone.node(name).is_some() || config.zones[zone.config_index].services.contains_key(key);
+                profile.add((zone.number, has_own_rules.then_some(host)));
+                (host, profile)
+            });
+            let set_name = member.as_ref().map(|(_, profile)| names.sets.id_for(profile).name());
             let key = zone.key(name);
             let hash = hash_key(&table.hasher, key);
             names.map.prefetch(hash);
-            match service.map(|service| compiler.compile(service, name, zone, config, overrides)) {
+            let entry_key = set_name.as_ref().map_or(key, |name| NameKey { name, ..key });
+            match service.map(|service| compiler.compile(service, name, entry_key, zone, config, overrides)) {
                 Some(Ok(compiled)) => {
                     let views = table.visible_in(compiled.entry);
                     if views.is_empty() {
@@ -163,7 +174,10 @@ impl Publisher {
                         names.remove(table, hash, key);
                     } else {
                         notes.extend(compiled.notes);
-                        names.insert(table, hash, compiled.entry, &views);
+                        match member {
+                            Some(member) => names.insert_shared(table, member, key, compiled.entry),
+                            None => names.insert(table, hash, compiled.entry, &views),
+                        }
                     }
                 }
                 Some(Err(reason)) => {
@@ -197,7 +211,8 @@ impl Publisher {
         });
     }
 
-    /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones.
+    /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones. The service must
+    /// not be in a candidate set.
     fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
         self.record_change(key);
         let Publisher { table, names, name, entry_buffer, .. } = self;
@@ -404,7 +419,34 @@ impl Publisher {
 
     /// Returns the number of services and namespaces in all zones.
     pub fn name_count(&self) -> usize {
-        self.names.map.len()
+        self.names.map.len() - self.names.sets.by_id.len()
+    }
+}
+
+/// Candidate sets.
+impl Publisher {
+    pub fn sets(&self) -> impl Iterator<Item = &CandidateSet> {
+        self.names.sets.by_id.values()
+    }
+
+    /// Returns the set with this [key](CandidateSet::key), or `None` if it has no members any more.
+    pub fn set(&self, key: &FederatedKey) -> Option<&CandidateSet> {
+        self.names.sets.by_id.get(&SetId(key.set_number()?))
+    }
+
+    /// Returns the set of which a name is a member.
+    pub fn set_of(&self, name: &FederatedKey) -> Option<&CandidateSet> {
+        let name = Name::parse(name.as_host()?.as_str()).ok()?;
+        let key = self.table.zones.iter().find(|zone| name.is_at_or_below(&zone.apex))?.key(name.as_wire());
+        self.names.sets.by_id.get(&SetId::of(self.names.map.get(hash_key(&self.table.hasher, key), key)?)?)
+    }
+
+    /// Returns the members of the set with this key in no particular order.
+    pub fn members(&self, set: &FederatedKey) -> impl Iterator<Item = FederatedKey> {
+        self.set(set).into_iter().flat_map(|set| &set.members).filter_map(|hash| {
+            let key = self.names.map.key_with_hash(*hash)?;
+            self.table.zones[usize::from(key.zone)].service_key(key.name)
+        })
     }
 }
 

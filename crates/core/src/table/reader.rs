@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::{ArcSwap, Guard};
 
+use super::entry::REFERENCE;
 use super::map::NameKey;
 use super::namespaces::decode_namespace;
 use super::{
     AnswerTable, Challenges, ClientAddress, ClusterState, EXTERNAL, GeoMap, LimitExemption, ResponseLimit,
-    ServiceEntry, ViewIndex, Zone, hash_key, map,
+    ServiceEntry, ViewIndex, Zone, hash_key, map, sets,
 };
 use crate::dns::dnssec::Signatures;
 use crate::dns::names::names_equal;
@@ -205,7 +206,35 @@ impl PinnedTable<'_> {
     /// Looks up a service in `zone`. `name` is `SERVICE.NAMESPACE` in wire form, and `hash` comes from `hash_name`.
     #[inline]
     pub fn service(&self, hash: NameHash, zone: &Zone, name: &[u8]) -> Option<ServiceEntry<'_>> {
+        self.follow(self.service_or_reference(hash, zone, name)?, zone)
+    }
+
+    /// Looks up a name like [`service`](PinnedTable::service), but leaves it to the caller to [follow](PinnedTable::follow) a
+    /// reference to a candidate set. A reference is never [uniform](ServiceEntry::is_uniform).
+    #[inline(always)]
+    pub(crate) fn service_or_reference(&self, hash: NameHash, zone: &Zone, name: &[u8]) -> Option<ServiceEntry<'_>> {
         self.names.get(hash.0, NameKey { zone: zone.number, name }).and_then(ServiceEntry::new)
+    }
+
+    /// Returns the entry of the candidate set if `entry` is a reference, otherwise `entry`.
+    #[inline(always)]
+    pub(crate) fn follow<'e>(&'e self, entry: ServiceEntry<'e>, zone: &Zone) -> Option<ServiceEntry<'e>> {
+        if entry.octets()[1] != REFERENCE {
+            return Some(entry);
+        }
+        let (hash, key) = sets::target(entry.octets(), zone.number);
+        match self.names.get(hash, key) {
+            Some(octets) => ServiceEntry::new(octets),
+            None => self.look_up_again(entry, zone),
+        }
+    }
+
+    /// Looks up a name whose set was removed after its `reference` was read. The writer has replaced the reference before.
+    #[cold]
+    #[inline(never)]
+    fn look_up_again(&self, reference: ServiceEntry<'_>, zone: &Zone) -> Option<ServiceEntry<'_>> {
+        let name = map::entry_name(reference.octets());
+        self.service(self.hash_name(zone, name), zone, name)
     }
 
     /// Returns the state of each cluster, indexed by `ClusterId`.

@@ -14,10 +14,11 @@ use super::rrsets::{AdditionalRrset, RrsetBuilder};
 use super::static_names::{StaticChildren, replaces_service};
 use super::{NegativeSoa, PreparedRrsets};
 use crate::dns::dnssec::ZoneKeys;
-use crate::dns::names::{Name, names_equal};
+use crate::dns::names::{Name, NameLabels, names_equal};
 use crate::dns::wire::record::ARecordHeader;
 use crate::dns::wire::{Question, rtype};
 use crate::dns::zonefile::{RrSet, ZoneData};
+use crate::model::{FederatedKey, HostName, Label, ServiceKey};
 use crate::settings::{self, AnswerMode, BalancerNameMode, FamilyRule, Schema};
 
 /// Rules for the services of a zone.
@@ -328,6 +329,16 @@ impl Zone {
     /// Returns the hash table key of `name` (wire form): the zone's number and the labels before the apex.
     pub(super) fn key<'n>(&self, name: &'n [u8]) -> NameKey<'n> {
         NameKey { zone: self.number, name: &name[..name.len() - self.apex.as_wire().len()] }
+    }
+
+    /// Returns the Service or host name that has these labels before the apex, in wire form.
+    pub(crate) fn service_key(&self, labels: &[u8]) -> Option<FederatedKey> {
+        if self.has_hosts() {
+            let name = Name::from_wire(&[labels, self.apex.as_wire()].concat()).ok()?;
+            return HostName::parse(&name.to_string()).ok().map(FederatedKey::Host);
+        }
+        let mut labels = NameLabels::new(labels).map(Label::from_valid);
+        Some(ServiceKey { name: labels.next()?, namespace: labels.next()? }.into())
     }
 
     /// Reports whether the name is at or below the apex.

@@ -31,6 +31,8 @@ pub(in crate::answer) struct HostNode<'a> {
     pub static_node: Option<&'a ZoneNode>,
     pub entry: Option<ServiceEntry<'a>>,
     pub is_wildcard: bool,
+    /// Number of labels that the name has in common with the query: for a wildcard, those after the `*`.
+    pub labels: usize,
 }
 
 impl<'a> HostTree<'a, '_, '_> {
@@ -48,7 +50,12 @@ impl<'a> HostTree<'a, '_, '_> {
         name[..2].copy_from_slice(b"\x01*");
         name[2..].copy_from_slice(below_apex);
         let (static_node, entry) = (self.zone.wildcard(self.query, encloser), self.entry(name));
-        (static_node.is_some() || entry.is_some()).then_some(HostNode { static_node, entry, is_wildcard: true })
+        (static_node.is_some() || entry.is_some()).then_some(HostNode {
+            static_node,
+            entry,
+            is_wildcard: true,
+            labels: encloser,
+        })
     }
 
     /// Returns the number of labels of the queried name, not counting leading labels such as `_443` (RFC 8552).
@@ -65,7 +72,7 @@ impl<'a> HostTree<'a, '_, '_> {
         let exists = static_node.is_some()
             || entry.is_some()
             || table.has_names_below(zone, query.suffix(labels), client_context);
-        exists.then_some(HostNode { static_node, entry, is_wildcard: false })
+        exists.then_some(HostNode { static_node, entry, is_wildcard: false, labels })
     }
 
     /// Returns the table entry of a host name (`name` lacks the zone's suffix), if the client's view contains it.

@@ -14,7 +14,8 @@ use super::paths::rule_for;
 use crate::dns::names::Name;
 use crate::index::cluster::ClusterRef;
 use crate::model::{
-    ClusterId, FederatedService, Gateway, Grade, HostName, Label, Note, Reason, Route, RouteKind, sorted_unique,
+    ClusterId, FederatedService, Gateway, Grade, HostName, Label, NameProfile, Note, Reason, Route, RouteKind,
+    sorted_unique,
 };
 use crate::settings::{Claimant, Config, IngressRanges, Namespaces, Schema, ZoneConfig, check_claim};
 
@@ -78,7 +79,10 @@ impl HostRules {
             let paths = paths.iter().filter(|path| path.grade == Grade::Ready);
             paths.flat_map(|path| &path.ports).map(|(port, _)| (*port, builder.id))
         }));
+        let mut profile = NameProfile::default();
+        profile.add((has_application, parts.iter().map(|(_, _, paths)| paths.len()).sum::<usize>()));
         for (mut builder, routes, paths) in parts {
+            paths.iter().for_each(|path| profile.add((builder.id.0, &path.profile)));
             if paths.iter().any(|path| !path.broken_ports.is_empty()) {
                 builder.ports_elsewhere =
                     working.iter().filter(|(_, id)| *id != builder.id).map(|(port, _)| *port).collect();
@@ -86,6 +90,9 @@ impl HostRules {
             service.backends.extend(builder.build(&routes, &paths));
             service.notes.extend(builder.notes);
         }
+        // A Service with the annotation `hostname` has addresses and pods of its own.
+        profile.add(claims.iter().any(|claim| claim.route.key.kind == RouteKind::Service).then_some(host));
+        service.profile = service.backends.iter().any(|backend| backend.is_behind_gateway()).then_some(profile);
         service.notes.sort();
         service.notes.dedup();
         service.notes.truncate(MAX_NOTES);

@@ -21,8 +21,8 @@ use super::{Address, StoredKey};
 use crate::index::cluster::ClusterObjects;
 use crate::index::stored::PortState;
 use crate::model::{
-    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayListener, Grade, HostName, ListenerProtocol, Reason,
-    Route, RouteBackend, RouteParent, RouteRule, ServiceKey, prefer,
+    Condition, Gateway, GatewayAddresses, GatewayKey, GatewayListener, Grade, HostName, ListenerProtocol, NameProfile,
+    Reason, Route, RouteBackend, RouteParent, RouteRule, ServiceKey, prefer,
 };
 
 /// Port of a load balancer, with the protocol that the gateway expects on it.
@@ -46,6 +46,8 @@ pub(super) struct Path<'a> {
     /// First evidence against the path; `None` if it is ready.
     pub unready: Option<Reason>,
     pub grade: Grade,
+    /// Everything that the path takes from the route, its listeners and its backends.
+    pub profile: NameProfile,
 }
 
 /// Parent of a route that serves a host name.
@@ -94,6 +96,8 @@ impl<'a> Path<'a> {
         let Attachment { parent, gateway, owner, ref listeners } = *attachment;
         let (mut path, gateways) = (Path::new(route, host, Some(gateway), has_own_target), [gateway, owner]);
         path.check_listeners(gateways, listeners);
+        path.profile.add((owner.parent.as_ref().map(|_| &owner.programmed), listeners.len()));
+        listeners.iter().for_each(|own| path.profile.add((own.port, own.protocol, &own.programmed)));
         path.check_conditions(parent, objects);
         path.check_gateway(listeners, objects);
         path.check_backends(objects);
@@ -105,9 +109,13 @@ impl<'a> Path<'a> {
         let status = gateway.map_or(&route.addresses, |gateway| &gateway.addresses);
         let mut targets =
             has_own_target.then_some(&route.annotations).into_iter().chain(gateway.map(|gateway| &gateway.annotations));
+        let (rule, mut profile) = (rule_for(route, host), NameProfile::default());
+        profile.add((gateway.map(|own| &own.key), route.key.kind, &route.addresses, &route.ports));
+        profile.add((&route.annotations, rule.has_backends(), rule.has_unknown_backend, rule.tls));
         Path {
             route,
-            rule: rule_for(route, host),
+            rule,
+            profile,
             gateway,
             addresses: targets.find(|own| !own.target.is_empty()).map_or(status, |own| &own.target),
             is_internal: false,
@@ -163,12 +171,13 @@ impl<'a> Path<'a> {
     fn check_conditions(&mut self, parent: &RouteParent, objects: &ClusterObjects) {
         let route = || self.route.key.to_string();
         self.is_accepted = parent.accepted == Condition::True;
+        let is_unresolved =
+            matches!(&parent.resolved_refs, Condition::False(reason) if !self.blames_idle_backend(reason, objects));
+        self.profile.add((self.is_accepted, is_unresolved));
         if !self.is_accepted {
             let (gateway, condition) = (parent.gateway.clone(), parent.accepted.clone());
             self.count_against(Grade::Doubtful, Reason::NotAccepted { route: route(), gateway, condition });
-        } else if let Condition::False(reason) = &parent.resolved_refs
-            && !self.blames_idle_backend(reason, objects)
-        {
+        } else if is_unresolved {
             let condition = parent.resolved_refs.clone();
             self.count_against(Grade::Doubtful, Reason::UnresolvedRefs { route: route(), condition });
         }
@@ -195,7 +204,9 @@ impl<'a> Path<'a> {
             None => (StoredKey::Route(self.route.key.clone()), &self.route.addresses),
         };
         let has_target = !std::ptr::eq(status, self.addresses);
-        if !has_target && (status.is_empty() || objects.hosts().lost_addresses.contains_key(&key)) {
+        let has_lost_addresses = objects.hosts().lost_addresses.contains_key(&key);
+        self.profile.add(self.gateway.is_none() && has_lost_addresses);
+        if !has_target && (status.is_empty() || has_lost_addresses) {
             let object = self.gateway_key().map_or_else(|| self.route.key.to_string(), ToString::to_string);
             self.count_against(Grade::Doubtful, Reason::NoAddress { object });
         }
@@ -252,7 +263,11 @@ impl<'a> Path<'a> {
     }
 
     fn check_backends(&mut self, objects: &ClusterObjects) {
-        if let Some((grade, reason)) = backend_fault(self.route, self.rule, objects) {
+        let fault = backend_fault(self.route, self.rule, objects);
+        let has_too_few = self.rule.backends.iter().any(|backend| objects.is_below_minimum(&backend.service));
+        let is_short = has_too_few && is_below_minimum(&[self], objects);
+        self.profile.add((fault.as_ref().map(|(grade, _)| *grade as u8), has_too_few, is_short));
+        if let Some((grade, reason)) = fault {
             self.count_against(grade, reason);
         }
     }
