@@ -254,7 +254,22 @@ impl Responder {
         {
             return action;
         }
+        if entry.is_none()
+            && self.slots[index].stage == ReadStage::FastPath
+            && let Some(action) = self.answer_wildcard(index, table, buffer)
+        {
+            return action;
+        }
         self.answer_full_path(index, table, entry, buffer)
+    }
+
+    /// Answers on the fast path for a name without an entry that a wildcard host name matches. Returns `None` if the full path
+    /// has to answer.
+    #[inline(never)]
+    fn answer_wildcard(&mut self, index: usize, table: &PinnedTable<'_>, buffer: &mut [u8]) -> Option<ResponseAction> {
+        let slot = &self.slots[index];
+        let entry = slot.fast_answer(table.zone_at(slot.zone)).find_wildcard(table)?;
+        self.answer_host_name(index, table, entry, buffer)
     }
 
     /// Answers an external client on the fast path with the one cluster that is drawn by its share. Returns `None` if the full
@@ -292,7 +307,7 @@ impl Responder {
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
 
-    /// Answers the query in slot `index` on the fast path for a host name. `entry` has uniform gateways or is a reference.
+    /// Answers the query in slot `index` on the fast path for a host name. `entry` can be a reference to its candidate set.
     /// Returns `None` if the full path has to answer.
     // Kept out of line, so that it leaves the registers to the fast path for services.
     #[inline(never)]

@@ -272,6 +272,11 @@ impl PinnedTable<'_> {
         entry.and_then(decode_namespace).is_some_and(|views| views.contains(client_context.view.0))
     }
 
+    /// Reports whether any view has a host name with these labels before the apex, or names below this absolute `name`.
+    pub(crate) fn has_entry(&self, zone: &Zone, name: &[u8]) -> bool {
+        self.names.get(self.hash_name(zone, name).0, NameKey { zone: zone.number, name }).is_some()
+    }
+
     /// Reports whether a host name below `name` exists in the client's view. `name` is absolute and in wire form.
     pub fn has_names_below(&self, zone: &Zone, name: &[u8], client_context: ClientContext<'_>) -> bool {
         self.has_namespace(zone, name, client_context)

@@ -26,6 +26,7 @@ const STATIC_RECORDS: &str = "\
 @ CAA 0 issue \"ca.example.net\"
 mail A 192.0.2.25
 shop TXT beside
+text.apps TXT hides
 alias CNAME shop
 bound HTTPS 1 . alpn=h3
 sub NS ns.example.net.
@@ -33,13 +34,31 @@ old DNAME example.net.
 *.static A 192.0.2.80
 ";
 /// Host names before the zone's name that the zone file leaves to the clusters.
-const FREE_HOSTS: [&str; 7] = ["", "shop.", "api.shop.", "v2.api.shop.", "a.b.c.d.e.f.g.h.i.", "*.apps.", "x.static."];
+const FREE_HOSTS: [&str; 9] = [
+    "own.apps.",
+    "x.empty.apps.",
+    "",
+    "shop.",
+    "api.shop.",
+    "v2.api.shop.",
+    "a.b.c.d.e.f.g.h.i.",
+    "*.apps.",
+    "x.static.",
+];
 /// Host names that the zone file overrides or occludes, or that are in another zone.
 const HIDDEN_HOSTS: [&str; 10] =
     ["ns1.", "ns2.", "alias.", "bound.", "sub.", "x.sub.", "old.", "x.old.", "*.static.", "cart.ns.inner."];
 /// Names that no cluster has as a host name.
-const OTHER_NAMES: [&str; 8] = [
+const OTHER_NAMES: [&str; 16] = [
     "x.apps.",
+    "y.x.apps.",
+    "z.y.x.apps.",
+    "x.own.apps.",
+    "empty.apps.",
+    "y.empty.apps.",
+    "text.apps.",
+    "x.text.apps.",
+    "_8443._https.apps.",
     "apps.",
     "missing.",
     "y.static.",

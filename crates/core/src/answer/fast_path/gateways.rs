@@ -3,6 +3,7 @@
 use super::{FastAnswer, available_space, finish, has_active_group, write_negative};
 use crate::answer::RcodeClass;
 use crate::answer::service::svcb::{PARAMETER_HEADER, RequestedBinding, alpn_parameters, hint_header};
+use crate::dns::names::MAX_NAME_LENGTH;
 use crate::dns::wire::record::{RR_HEADER, rr_header};
 use crate::dns::wire::{QUESTION_POINTER, rtype};
 use crate::model::HTTPS_PORT;
@@ -13,6 +14,8 @@ use crate::table::{ClientContext, PinnedTable, ServiceEntry};
 
 /// Length of an HTTPS record before its parameters: header, priority, and the root as target.
 const HTTPS_HEADER: usize = RR_HEADER + 3;
+/// Maximum number of labels that a wildcard matches on the fast path. Each one costs four lookups.
+const MAX_MATCHED_LABELS: usize = 2;
 
 /// Records that answer a query.
 #[derive(Clone, Copy)]
@@ -24,6 +27,35 @@ enum Records {
 }
 
 impl FastAnswer<'_> {
+    /// Returns the wildcard host name below the closest encloser (RFC 4592) of a name that has no entry. Returns `None` if
+    /// there is none, or if the result may depend on the zone file or the view.
+    pub fn find_wildcard<'t>(self, table: &'t PinnedTable<'_>) -> Option<ServiceEntry<'t>> {
+        let FastAnswer { plain, zone, service, .. } = self;
+        let (name, apex) = (plain.name(), service.end());
+        // Names such as `_443._https.NAME` and `_acme-challenge.NAME` have rules of their own.
+        if !zone.has_hosts() || table.has_unsynced_clusters() || name.get(1) == Some(&b'_') {
+            return None;
+        }
+        let (mut start, mut wildcard) = (0, [0; MAX_NAME_LENGTH]);
+        wildcard[..2].copy_from_slice(b"\x01*");
+        for _ in 0..MAX_MATCHED_LABELS {
+            // The apex is a node of the zone file, so the search ends there.
+            let may_exist = zone.node(&name[start..]).is_some()
+                || table.has_entry(zone, &name[start..])
+                || start > 0 && table.has_entry(zone, &name[start..apex]);
+            if may_exist {
+                return None;
+            }
+            start += 1 + usize::from(name[start]);
+            let wildcard = &mut wildcard[..2 + apex - start];
+            wildcard[2..].copy_from_slice(&name[start..apex]);
+            if let Some(entry) = table.service_or_reference(table.hash_name(zone, wildcard), zone, wildcard) {
+                return Some(entry);
+            }
+        }
+        None
+    }
+
     /// Writes the answer for a host name with uniform gateways, and returns its length and response code. Returns `None`
     /// and writes nothing if the full path has to answer.
     #[inline(always)]
