@@ -329,7 +329,8 @@ impl HealthMonitor {
     /// Returns the time of the next call to [`tick`](HealthMonitor::tick).
     pub fn next_deadline(&self) -> Option<Moment> {
         let expiry = self.ballots.as_ref().and_then(BallotBox::next_expiry);
-        [expiry, self.returns.first().map(|(at, _)| *at), self.next_ballot()].into_iter().flatten().min()
+        let at_once = self.targets.is_unfinished().then(Moment::default);
+        [at_once, expiry, self.returns.first().map(|(at, _)| *at), self.next_ballot()].into_iter().flatten().min()
     }
 
     /// Ends the ballots and hold times that have expired, and sends the own ballot if it is due.
@@ -340,6 +341,7 @@ impl HealthMonitor {
         while self.returns.first().is_some_and(|(at, _)| *at <= now) {
             changed.addresses.extend(self.returns.pop_first().map(|(_, address)| address));
         }
+        changed.addresses.extend(self.targets.resume(&mut self.effects.commands));
         self.evaluate_changed(changed, now);
         if self.next_ballot().is_some_and(|at| at <= now) {
             self.send_ballot(now);

@@ -11,12 +11,19 @@ use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, Label, Protocol};
 use crate::settings::ClusterConfig;
 
+/// Maximum number of probes that one call starts or pauses. The verdict on a gateway must not wait for those of all its names.
+const PROBES_PER_TURN: usize = 1_024;
+
 /// All probes. The order puts each shared TCP probe directly before the other probes of its IP address and port.
 ///
 /// HTTP and gRPC probes pause while their shared probe is not up. One TCP probe thus finds a dead gateway, however many
 /// names it has.
 #[derive(Debug, Default)]
-pub struct ProbeTargets(BTreeMap<Probe, TargetState>);
+pub struct ProbeTargets {
+    targets: BTreeMap<Probe, TargetState>,
+    /// First probe that has not been started or paused yet, for each shared probe that has changed.
+    unfinished: BTreeMap<Probe, Probe>,
+}
 
 #[derive(Debug, Default)]
 struct TargetState {
@@ -37,37 +44,60 @@ impl ProbeTargets {
         commands: &mut Vec<ProberCommand>,
     ) {
         for probe in new.iter().filter(|probe| !old.contains(probe)) {
-            let target = self.0.entry(probe.clone()).or_default();
+            let target = self.targets.entry(probe.clone()).or_default();
             target.addresses.insert(Box::new(address.clone()));
             if target.is_running {
                 commands.push(ProberCommand::Start(probe.clone(), address.cluster.clone()));
             }
-            self.start_or_stop(probe, commands);
+            self.start_or_stop(probe, probe, commands);
         }
         for probe in old.iter().filter(|probe| !new.contains(probe)) {
-            let Some(target) = self.0.get_mut(probe) else { continue };
+            let Some(target) = self.targets.get_mut(probe) else { continue };
             if target.addresses.remove(address) && target.addresses.is_empty() {
                 commands.extend(target.is_running.then(|| ProberCommand::Stop(probe.clone())));
-                self.0.remove(probe);
-                self.start_or_stop(probe, commands);
+                self.targets.remove(probe);
+                self.start_or_stop(probe, probe, commands);
             }
         }
     }
 
     /// Stores a result, and returns the addresses that it affects.
     pub fn record(&mut self, update: &ProbeUpdate, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
-        // The probe may have been stopped while this update was on its way.
-        let Some(target) = self.0.get_mut(&update.probe).filter(|target| target.is_running) else { return Vec::new() };
+        // The probe may have been stopped while this update was on its way, or its pause may be pending.
+        let counts = !update.probe.sends_request() || self.is_port_up(&update.probe);
+        let Some(target) = self.targets.get_mut(&update.probe).filter(|target| target.is_running && counts) else {
+            return Vec::new();
+        };
         target.result = Some(update.state);
-        self.start_or_stop(&update.probe, commands);
-        let affected = self.0.range(&update.probe..).take_while(|(other, _)| affects(&update.probe, other));
+        self.take_turn(&update.probe, &update.probe, commands)
+    }
+
+    /// Reports whether [`resume`](ProbeTargets::resume) has work.
+    pub fn is_unfinished(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
+    /// Starts or pauses further probes whose shared probe has changed. Returns the addresses that this affects.
+    pub fn resume(&mut self, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
+        self.unfinished.pop_first().map(|(probe, first)| self.take_turn(&probe, &first, commands)).unwrap_or_default()
+    }
+
+    /// Calls [`start_or_stop`](ProbeTargets::start_or_stop), and returns the addresses of the probes that it has covered.
+    fn take_turn(&mut self, probe: &Probe, first: &Probe, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
+        self.start_or_stop(probe, first, commands);
+        let affected = self.targets.range(first..).take_while(|(other, _)| affects(probe, other)).take(PROBES_PER_TURN);
         affected.flat_map(|(_, target)| &target.addresses).map(|address| (**address).clone()).collect()
     }
 
-    /// Starts or pauses `probe` and the probes that depend on it.
-    fn start_or_stop(&mut self, probe: &Probe, commands: &mut Vec<ProberCommand>) {
-        let is_port_up = self.0.get(&shared(probe)).is_none_or(|shared| shared.result == Some(ProbeState::Up));
-        for (other, target) in self.0.range_mut(probe..).take_while(|(other, _)| affects(probe, other)) {
+    fn is_port_up(&self, probe: &Probe) -> bool {
+        self.targets.get(&shared(probe)).is_none_or(|shared| shared.result == Some(ProbeState::Up))
+    }
+
+    /// Starts or pauses `probe` and the probes that depend on it, from `first` on and up to [`PROBES_PER_TURN`].
+    fn start_or_stop(&mut self, probe: &Probe, first: &Probe, commands: &mut Vec<ProberCommand>) {
+        let is_port_up = self.is_port_up(probe);
+        let mut affected = self.targets.range_mut(first..).take_while(|(other, _)| affects(probe, other));
+        for (other, target) in affected.by_ref().take(PROBES_PER_TURN) {
             let should_run = is_port_up || !other.sends_request();
             match (std::mem::replace(&mut target.is_running, should_run), should_run) {
                 (false, true) => {
@@ -81,29 +111,30 @@ impl ProbeTargets {
                 (false, false) | (true, true) => {}
             }
         }
+        self.unfinished.extend(affected.next().map(|(next, _)| (probe.clone(), next.clone())));
     }
 
     /// Returns the best result of an address's running probes. While they are undecided or paused, a `previous` failure
     /// stays valid: only a success ends it.
     pub fn conclude(&self, probes: &[Probe], previous: Option<ProbeState>) -> Option<ProbeState> {
-        let running = probes.iter().filter_map(|probe| self.0.get(probe)).filter(|target| target.is_running);
+        let running = probes.iter().filter_map(|probe| self.targets.get(probe)).filter(|target| target.is_running);
         let is_decided = running.clone().all(|target| target.result.is_some());
         let best = running.filter_map(|target| target.result).min();
         best.filter(|best| is_decided || *best == ProbeState::Up).or(previous.filter(|state| *state != ProbeState::Up))
     }
 
     pub fn is_up(&self, probe: &Probe) -> bool {
-        self.0.get(probe).is_some_and(|target| target.result == Some(ProbeState::Up))
+        self.targets.get(probe).is_some_and(|target| target.result == Some(ProbeState::Up))
     }
 
     /// Reports whether this probe or its shared probe is in use.
     pub fn is_probed(&self, probe: &Probe) -> bool {
-        self.0.contains_key(probe) || self.0.contains_key(&shared(probe))
+        self.targets.contains_key(probe) || self.targets.contains_key(&shared(probe))
     }
 
     /// Returns the cluster behind an IP address, or `None` if several clusters or none use it.
     pub fn only_cluster_at(&self, ip: IpAddr) -> Option<&Label> {
-        let probes = self.0.range(Probe { address: ip, port: NonZeroU16::MIN, spec: None }..);
+        let probes = self.targets.range(Probe { address: ip, port: NonZeroU16::MIN, spec: None }..);
         // Addresses are ordered by cluster.
         let ends = probes.take_while(|(probe, _)| probe.address == ip);
         let ends = ends.flat_map(|(_, target)| [target.addresses.first(), target.addresses.last()]);
