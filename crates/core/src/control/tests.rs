@@ -2,6 +2,7 @@
 
 mod actions;
 mod latency;
+mod sets;
 mod traffic;
 
 use std::net::Ipv4Addr;

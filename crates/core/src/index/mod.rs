@@ -33,7 +33,7 @@ mod readiness_losses;
 mod services;
 mod stored;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use cluster::{ClusterPolicy, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
 pub use hosts::AnnotationSources;

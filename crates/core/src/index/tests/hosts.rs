@@ -38,7 +38,7 @@ fn gateway_key(kind: GatewayKind) -> GatewayKey {
 }
 
 /// Returns the Gateway, or the ListenerSet that belongs to it.
-fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&str>) -> Object {
+pub fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&str>) -> Object {
     let listener = GatewayListener {
         name: "https".into(),
         host: listener_host.map(host),
@@ -65,7 +65,7 @@ fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&str>
 }
 
 /// Returns an accepted HTTPRoute that leads to the Service `ns/web`.
-fn route(name: &str, created_at: u64, hosts: &[&str], parent: GatewayKind) -> Route {
+pub fn route(name: &str, created_at: u64, hosts: &[&str], parent: GatewayKind) -> Route {
     let ServiceKey { namespace, name } = key(name);
     let (accepted, resolved_refs) = (Condition::True, Condition::True);
     Route {

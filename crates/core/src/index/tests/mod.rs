@@ -6,7 +6,7 @@ use super::*;
 use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, Port, Protocol, Service};
 
 mod exports;
-mod hosts;
+pub mod hosts;
 mod limits;
 mod losses;
 mod property;
