@@ -26,7 +26,7 @@ use signpost::net::rate_limit::RateLimiter;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
-use signpost_core::model::{ClusterId, FederatedService, Region, View, ViewRule};
+use signpost_core::model::{ClusterId, FederatedService, Health, Region, View, ViewRule};
 use signpost_core::random::Random;
 use signpost_core::settings::{AnswerMode, OrderEntry, RateLimitConfig, ServiceConfig};
 use signpost_core::table::{GeoMap, RuntimeOverrides, TableReader};
@@ -39,9 +39,15 @@ use signpost_testkit::loopback;
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/instructions/budget.txt");
 /// Largest accepted ratio to the budget.
 const MAX_RATIO: f64 = 1.03;
-/// Kinds with an `order`, each with the same query without one, and the largest accepted ratio between them.
-const WITH_ORDER: [(&str, &str); 3] = [("a-order", "a"), ("a-shares", "a"), ("a-order-internal", "a-internal")];
-const MAX_ORDER_RATIO: f64 = 1.15;
+/// Kinds with an `order` or a failure, each with the same query without it, and the largest accepted ratio between them.
+const RATIOS: [(&str, &str, f64); 4] = [
+    ("a-order", "a", 1.15),
+    ("a-shares", "a", 1.15),
+    ("a-order-internal", "a-internal", 1.15),
+    (DEAD_GATEWAY, "browser", 1.1),
+];
+/// Kind in which the gateway of the first cluster is down.
+const DEAD_GATEWAY: &str = "browser-dead-gateway";
 /// Queries in each batch.
 const BATCH: usize = 32;
 const SERVICES: usize = 1_000;
@@ -97,7 +103,8 @@ const KINDS: &[Kind] = &[
 ];
 
 /// Kinds that consist of the A, AAAA and HTTPS queries for host names that [`browsers`] describes.
-const BROWSER_KINDS: [(&str, Gateways); 2] = [("browser", Gateways::DualStack), ("browser-ipv4", Gateways::Ipv4)];
+const BROWSER_KINDS: [(&str, Gateways); 3] =
+    [("browser", Gateways::DualStack), ("browser-ipv4", Gateways::Ipv4), (DEAD_GATEWAY, Gateways::DualStack)];
 
 /// Returns a client-subnet option (RFC 7871) with 198.51.`n`.0/24.
 fn subnet(n: usize) -> [u8; 7] {
@@ -179,7 +186,12 @@ fn run_kind(name: &str, batches: usize) {
 fn run_browsers(name: &str, gateways: Gateways, batches: usize) {
     let directory = tempfile::tempdir().expect("a temporary directory can be created");
     let config = browsers::write_signpost(directory.path(), loopback(8053), loopback(8054), gateways);
-    let Offline { reader, .. } = Offline::read(&config.expect("the files can be written")).expect("they are valid");
+    let Offline { reader, mut control, .. } =
+        Offline::read(&config.expect("the files can be written")).expect("they are valid");
+    if name == DEAD_GATEWAY {
+        gateways.addresses(0).into_iter().for_each(|address| control.assume_health(address, Health::Down));
+        control.settle();
+    }
     let mut random = Random::new(1);
     let queries: Vec<Vec<u8>> = (0..RUNS[1] * BATCH).map(|_| browsers::query(&mut random)).collect();
     let for_aaaa = if gateways == Gateways::Ipv4 { RcodeClass::NoData } else { RcodeClass::NoError };
@@ -305,10 +317,10 @@ fn compare(write: bool) -> Result<bool, String> {
         };
         println!("{name:<22} {now:>12.0} {allowed:>8.0} {verdict}");
     }
-    for (ordered, plain) in WITH_ORDER {
-        let ratio = counts[ordered] / counts[plain];
-        println!("{ordered} / {plain}: {ratio:.2}, at most {MAX_ORDER_RATIO}");
-        within_budget &= ratio <= MAX_ORDER_RATIO;
+    for (special, plain, limit) in RATIOS {
+        let ratio = counts[special] / counts[plain];
+        println!("{special} / {plain}: {ratio:.2}, at most {limit}");
+        within_budget &= ratio <= limit;
     }
     if write {
         std::fs::write(Path::new(BUDGET), file).map_err(|error| format!("{BUDGET}: {error}"))?;

@@ -1104,9 +1104,10 @@ fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
 /// Shortcuts for test cases. They set state directly that would otherwise need a long series of events.
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
-    /// Sets the health of an address. It applies to all table entries that are built from now on.
+    /// Sets the health of an address. It applies to the candidate sets, and to other entries that are built from now on.
     pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::model::Health) {
         self.overrides.assumed_health.insert(address, health);
+        self.queue_all_sets();
     }
 
     /// Lists a cluster last in answers, as if most of its services had become unready at once.

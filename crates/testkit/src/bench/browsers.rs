@@ -47,7 +47,7 @@ pub enum Gateways {
 
 impl Gateways {
     /// Returns the addresses of the gateway in `cluster`, sorted.
-    fn addresses(self, cluster: u32) -> [IpAddr; 2] {
+    pub fn addresses(self, cluster: u32) -> [IpAddr; 2] {
         let ipv4 = |last| Ipv4Addr::new(104, 197 + cluster as u8, 0, last).into();
         match self {
             Gateways::DualStack => [ipv4(1), Ipv6Addr::new(0x2600, 0x1900, cluster as u16, 0, 0, 0, 0, 1).into()],
