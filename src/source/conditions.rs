@@ -108,6 +108,15 @@ impl Conditions {
         }
     }
 
+    /// Replaces the read errors, and the recorded problems of the objects `old`, with those in `new`.
+    pub fn replace_objects<'a>(&mut self, old: impl Iterator<Item = (ObjectKind, &'a ObjectKey)>, new: Conditions) {
+        old.for_each(|(kind, key)| self.remove(kind, key));
+        new.invalid().for_each(|(kind, key, reason)| self.add_invalid(kind, key.clone(), reason.clone()));
+        let room = MAX_UNEXPORTED - self.unexported.len();
+        self.unexported.extend(new.unexported.into_iter().take(room));
+        self.errors = new.errors;
+    }
+
     /// Returns the current read errors as pairs of what cannot be read and the message.
     pub fn errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.errors.iter().map(|(subject, message)| (*subject, message.as_str()))

@@ -5,25 +5,27 @@
 //! behind, and a mounted ConfigMap contains `..data`. Symbolic links are followed, because such a mount
 //! consists of links.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::Reason;
 use signpost_core::settings::{ClusterConfig, Limits};
 
 use self::document::{DocumentError, ManifestDocument};
-use self::files::{Listing, digest_contents, list_files, open, read_limited, syntax_of};
+use self::files::{FileVersion, Listing, list_files, syntax_of};
 use self::objects::DocumentReader;
+use self::state::FileObjects;
 use super::conditions::Conditions;
 
 mod document;
 mod files;
 mod follow;
 mod objects;
+mod state;
 mod types;
 
 pub use self::follow::{LastGoodObjects, run};
@@ -52,34 +54,29 @@ pub struct DirectoryContents {
     /// True if no file disappeared between listing and reading. Otherwise, either this file or the whole
     /// directory is being deleted. Only another listing can tell which objects are gone.
     consistent: bool,
-    files: BTreeMap<OsString, FileObjects>,
-    digest: u64,
+    files: BTreeMap<OsString, (FileVersion, FileObjects)>,
+    has_too_many_files: bool,
 }
 
 impl DirectoryContents {
-    /// Returns the first problem that concerns a file rather than one object's fields, such as a syntax error or a
-    /// duplicate.
-    fn first_file_problem(&self) -> Option<String> {
-        let is_of_file = |problem: &&LocatedProblem| match problem.problem {
-            Reason::Duplicate { .. } | Reason::Limit { .. } => true,
-            _ => problem.object.is_none() && !problem.problem.category().is_harmless(),
-        };
-        let mut problems = self.problems.iter().filter(is_of_file);
-        let first = problems.next()?;
-        Some(match problems.count() as u64 + self.more_problems {
-            0 => first.to_string(),
-            more => format!("{first} (and {more} more)"),
-        })
+    fn problem_count(&self) -> u64 {
+        self.problems.len() as u64 + self.more_problems
     }
 }
 
-/// Objects of one manifest file, grouped by whether they are valid.
-#[derive(Debug, Default)]
-struct FileObjects {
-    valid: BTreeSet<(ObjectKind, ObjectKey)>,
-    malformed: BTreeSet<(ObjectKind, ObjectKey)>,
-    /// True if the file or one of its documents cannot be read or parsed, so that it may contain further objects.
-    incomplete: bool,
+/// Sets the read error to the first problem that concerns a file rather than one object's fields, such as a syntax error
+/// or a duplicate.
+fn set_file_error(conditions: &mut Conditions, problems: &[LocatedProblem], more_problems: u64) {
+    let is_of_file = |problem: &&LocatedProblem| match problem.problem {
+        Reason::Duplicate { .. } | Reason::Limit { .. } => true,
+        _ => problem.object.is_none() && !problem.problem.category().is_harmless(),
+    };
+    let mut problems = problems.iter().filter(is_of_file);
+    let message = problems.next().map(|first| match problems.count() as u64 + more_problems {
+        0 => first.to_string(),
+        more => format!("{first} (and {more} more)"),
+    });
+    conditions.set_error("manifests", message);
 }
 
 /// Problem in a manifest, with its location in the directory.
@@ -107,9 +104,7 @@ pub fn read(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> Direc
 }
 
 fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> DirectoryContents {
-    let contents = DirectoryContents { consistent: true, ..DirectoryContents::default() };
-    let mut reader =
-        DirectoryReader { directory, cluster, limits, contents, counts: Default::default(), seen: HashMap::new() };
+    let mut reader = DirectoryReader::new(directory, cluster, limits);
     match list_files(directory) {
         Ok(listing) => reader.read_files(&listing),
         Err(error) => {
@@ -118,8 +113,7 @@ fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> D
         }
     }
     let mut contents = reader.contents;
-    let message = contents.first_file_problem();
-    contents.conditions.set_error("manifests", message);
+    set_file_error(&mut contents.conditions, &contents.problems, contents.more_problems);
     contents
 }
 
@@ -128,6 +122,8 @@ struct DirectoryReader<'a> {
     cluster: &'a ClusterConfig,
     limits: &'a Limits,
     contents: DirectoryContents,
+    /// Objects of the file that is being read.
+    file: FileObjects,
     /// Number of objects by kind.
     counts: [u64; ObjectKind::ALL.len()],
     /// Location of the first definition of each object, to detect duplicates.
@@ -141,20 +137,15 @@ struct DocumentLocation {
     document: u32,
 }
 
-impl DirectoryReader<'_> {
+impl<'a> DirectoryReader<'a> {
+    fn new(directory: &'a Path, cluster: &'a ClusterConfig, limits: &'a Limits) -> DirectoryReader<'a> {
+        let contents = DirectoryContents { consistent: true, ..DirectoryContents::default() };
+        let (file, counts, seen) = Default::default();
+        DirectoryReader { directory, cluster, limits, contents, file, counts, seen }
+    }
+
     fn read_files(&mut self, listing: &Listing) {
-        let mut hasher = DefaultHasher::new();
-        for name in &listing.names {
-            let path = self.directory.join(name);
-            let bytes = open(&path).and_then(read_limited);
-            // A broken link still exists.
-            if bytes.is_err() && path.symlink_metadata().is_err() {
-                self.contents.consistent = false;
-            }
-            (name, digest_contents(&bytes)).hash(&mut hasher);
-            self.read_file(name, bytes);
-        }
-        listing.too_many.hash(&mut hasher);
+        listing.names.iter().for_each(|name| self.read_file(name));
         if listing.too_many {
             let problem = Reason::Limit { limit: files::MAX_FILES as u64, unit: "manifest files" };
             self.report(LocatedProblem {
@@ -166,11 +157,23 @@ impl DirectoryReader<'_> {
             });
         }
         self.contents.listed = true;
-        self.contents.digest = hasher.finish();
+        self.contents.has_too_many_files = listing.too_many;
     }
 
-    fn read_file(&mut self, name: &OsStr, bytes: Result<Vec<u8>, Reason>) {
-        self.contents.files.insert(name.to_owned(), FileObjects::default());
+    fn read_file(&mut self, name: &OsStr) {
+        let path = self.directory.join(name);
+        let (version, bytes) = FileVersion::read(&path, SystemTime::now());
+        // A broken link still exists.
+        if bytes.is_err() && path.symlink_metadata().is_err() {
+            self.contents.consistent = false;
+        }
+        let earlier_problems = self.contents.problem_count();
+        self.parse_file(name, bytes);
+        self.file.problem_count = self.contents.problem_count() - earlier_problems;
+        self.contents.files.insert(name.to_owned(), (version, std::mem::take(&mut self.file)));
+    }
+
+    fn parse_file(&mut self, name: &OsStr, bytes: Result<Vec<u8>, Reason>) {
         let text = bytes.and_then(|bytes| {
             // Editors empty a file before they write it, and a full disk leaves it empty. Deleting the file
             // is the unambiguous way to remove its objects.
@@ -182,7 +185,7 @@ impl DirectoryReader<'_> {
         let text = match text {
             Ok(text) => text,
             Err(problem) => {
-                self.file_objects(name).incomplete = true;
+                self.file.incomplete = true;
                 let file = self.directory.join(name);
                 return self.report(LocatedProblem { file, document: None, object: None, problem, line: None });
             }
@@ -202,7 +205,7 @@ impl DirectoryReader<'_> {
         match document.parse() {
             Ok(value) => document_reader.read(value),
             Err(DocumentError { line, problem }) => {
-                document_reader.reader.file_objects(name).incomplete = true;
+                document_reader.reader.file.incomplete = true;
                 document_reader.report(None, problem, line);
             }
         }
@@ -215,10 +218,6 @@ impl DirectoryReader<'_> {
             problem.line = problem.line.or_else(of_field).or(Some(document.line));
         }
         problems.into_iter().for_each(|problem| self.report(problem));
-    }
-
-    fn file_objects(&mut self, name: &OsStr) -> &mut FileObjects {
-        self.contents.files.get_mut(name).expect("the entry is inserted before the file is read")
     }
 
     /// Stores a problem, or counts it if there are too many.

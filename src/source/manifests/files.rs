@@ -1,10 +1,11 @@
 //! Files of a manifest directory: listing, reading within limits, and digests that reveal changes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read};
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -18,51 +19,44 @@ pub(super) const MAX_FILE_SIZE: u64 = 64 << 20;
 /// Maximum number of manifest files that are read from one directory.
 pub(super) const MAX_FILES: usize = 10_000;
 
-/// Cache of each manifest file's metadata and content digest, by file name. Files that changed a moment ago are not cached,
-/// because a second change could leave their timestamps the same.
-pub(super) type FileDigests = HashMap<OsString, (FileStamp, u64)>;
-
-/// Returns a digest of all files, which changes whenever the result of [`super::read`] could change. `None`: the directory
-/// cannot be listed.
-///
-/// Files whose metadata matches the cache `known` are not read again. Files changed just before `now` are not cached.
-pub(super) fn digest(directory: &Path, known: &mut FileDigests, now: SystemTime) -> Option<u64> {
-    let listing = list_files(directory).ok()?;
-    let mut hasher = DefaultHasher::new();
-    let before = std::mem::take(known);
-    for name in &listing.names {
-        let digest = digest_file(&directory.join(name), before.get(name), now);
-        let (digest, stamp) = digest.unwrap_or_else(|problem| (digest_contents(&Err(problem)), None));
-        known.extend(stamp.map(|stamp| (name.clone(), (stamp, digest))));
-        (name, digest).hash(&mut hasher);
-    }
-    listing.too_many.hash(&mut hasher);
-    Some(hasher.finish())
+/// Version of a file's content.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FileVersion {
+    /// Digest of the content, or of the reason why the file cannot be read.
+    digest: NonZeroU64,
+    /// Metadata of the file; `None` if it changed a moment ago, because a second change could leave its times the same.
+    stamp: Option<FileStamp>,
 }
 
-/// Returns the digest of a file's content, and the metadata under which to cache it. If the metadata equals that in
-/// `known`, the file is not read. A file that changed just before `now` must not be cached, so its metadata is `None`.
-fn digest_file(
-    path: &Path,
-    known: Option<&(FileStamp, u64)>,
-    now: SystemTime,
-) -> Result<(u64, Option<FileStamp>), Reason> {
-    // Opening comes first, because a network file system then checks whether its cached metadata is still valid.
-    let file = open(path)?;
-    let stamp = FileStamp::from(&file.metadata().map_err(|error| Reason::unreadable(&error))?);
-    if let Some((_, digest)) = known.filter(|(known, _)| *known == stamp) {
-        return Ok((*digest, Some(stamp)));
+impl FileVersion {
+    /// Returns the version and the content of a file.
+    pub fn read(path: &Path, now: SystemTime) -> (FileVersion, Result<Vec<u8>, Reason>) {
+        let opened = open(path);
+        let stamp = opened.as_ref().ok().map(|(_, stamp)| *stamp).filter(|stamp| stamp.is_reliable(now));
+        let bytes = opened.and_then(|(file, _)| read_limited(file));
+        // A read error can end without a change of the file.
+        let stamp = stamp.filter(|_| matches!(bytes, Ok(_) | Err(Reason::Limit { .. })));
+        (FileVersion { digest: digest(&bytes.as_ref().map_err(Reason::to_string)), stamp }, bytes)
     }
-    Ok((digest_contents(&read_limited(file)), stamp.is_reliable(now).then_some(stamp)))
+
+    /// Reports whether the file still has this content, and then stores its metadata. A file with the stored metadata is
+    /// not read.
+    pub fn is_current(&mut self, path: &Path, now: SystemTime) -> bool {
+        if self.stamp.is_some_and(|known| open(path).is_ok_and(|(_, stamp)| stamp == known)) {
+            return true;
+        }
+        let (current, _) = FileVersion::read(path, now);
+        let is_current = current.digest == self.digest;
+        self.stamp = current.stamp.filter(|_| is_current);
+        is_current
+    }
 }
 
-pub(super) fn digest_contents(contents: &Result<Vec<u8>, Reason>) -> u64 {
+/// Returns a hash that is not zero, so that an `Option` of it needs no further memory.
+pub(super) fn digest(value: &impl Hash) -> NonZeroU64 {
     let mut hasher = DefaultHasher::new();
-    match contents {
-        Ok(bytes) => bytes.hash(&mut hasher),
-        Err(problem) => problem.to_string().hash(&mut hasher),
-    }
-    hasher.finish()
+    value.hash(&mut hasher);
+    NonZeroU64::MIN | hasher.finish()
 }
 
 pub(super) struct Listing {
@@ -102,12 +96,15 @@ pub(super) fn syntax_of(name: &OsStr) -> Option<Syntax> {
     }
 }
 
-pub(super) fn open(path: &Path) -> Result<File, Reason> {
-    File::open(path).map_err(|error| Reason::unreadable(&error))
+fn open(path: &Path) -> Result<(File, FileStamp), Reason> {
+    // Opening comes first, because a network file system then checks whether its cached metadata is still valid.
+    let file = File::open(path).map_err(|error| Reason::unreadable(&error))?;
+    let metadata = file.metadata().map_err(|error| Reason::unreadable(&error))?;
+    Ok((file, FileStamp::from(&metadata)))
 }
 
 /// Reads the whole file. Returns an error if it is larger than the limit.
-pub(super) fn read_limited(file: File) -> Result<Vec<u8>, Reason> {
+fn read_limited(file: File) -> Result<Vec<u8>, Reason> {
     let mut bytes = Vec::new();
     // One byte more than the limit reveals a file that is too large, even if it grows meanwhile.
     file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(|error| Reason::unreadable(&error))?;
@@ -115,5 +112,36 @@ pub(super) fn read_limited(file: File) -> Result<Vec<u8>, Reason> {
         Err(Reason::Limit { limit: MAX_FILE_SIZE, unit: "bytes" })
     } else {
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_version_uses_the_file_stamp_and_detects_every_change() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (path, now) = (file.path(), SystemTime::now());
+        let later = now + Duration::from_secs(60);
+        fs::write(path, "a").unwrap();
+        let (mut recent, _) = FileVersion::read(path, now);
+        assert_eq!(recent.stamp, None, "the stamp of a new file is not reliable");
+        let mut old = recent;
+        assert!(old.is_current(path, later));
+        // A wrong digest proves that an unchanged file is not read.
+        assert!(FileVersion { digest: NonZeroU64::MIN, ..old }.is_current(path, later));
+
+        // The new content has the same length and modification time. File times may advance only every few milliseconds.
+        let modified = fs::metadata(path).unwrap().modified().unwrap();
+        while FileStamp::read(path) == old.stamp {
+            assert!(SystemTime::now() < later, "the stamp changes with the content");
+            fs::write(path, "b").unwrap();
+            file.as_file().set_modified(modified).unwrap();
+        }
+        assert!(!recent.is_current(path, later) && !old.is_current(path, later));
     }
 }

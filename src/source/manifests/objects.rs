@@ -1,12 +1,15 @@
 //! Kubernetes objects in one document of a manifest file.
 
 use std::collections::hash_map;
+use std::num::NonZeroU64;
 
 use serde_json::Value;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::{Condition, Reason};
 use signpost_core::text::clip;
 
+use super::files::digest;
+use super::state::Definition;
 use super::types::{ManifestType, manifest_type};
 use super::{DirectoryReader, DocumentLocation, LocatedProblem, MAX_PROBLEMS};
 use crate::source::convert::{self, Converted, Fault};
@@ -70,10 +73,10 @@ impl DocumentReader<'_, '_> {
             }
         }
         let converted = convert::from_json(kind, JsonObject::Parsed(&value), self.reader.cluster);
-        self.store(kind, converted, path);
+        self.store(kind, converted, digest(&value), path);
     }
 
-    fn store(&mut self, kind: ObjectKind, converted: Converted, path: &str) {
+    fn store(&mut self, kind: ObjectKind, converted: Converted, digest: NonZeroU64, path: &str) {
         // The first definition of an object counts.
         if converted.key().is_some_and(|key| !self.reader.seen.contains_key(&(kind, key))) {
             self.reader.contents.conditions.add(kind, &converted);
@@ -92,25 +95,25 @@ impl DocumentReader<'_, '_> {
                     // One problem is enough, however many objects follow.
                     if *count == limit + 1 {
                         let unit = "objects of a kind (limits.objectsPerCluster); all further ones are ignored, too";
-                        self.report(Some((kind, key)), Reason::Limit { limit, unit }, None);
+                        self.report(Some((kind, key.clone())), Reason::Limit { limit, unit }, None);
                     }
-                    return;
+                    return self.record_unused(kind, &key);
                 }
                 self.reader.contents.objects.entry(kind).or_default().push(object);
-                let name = self.location.name.clone();
-                self.reader.file_objects(&name).valid.insert((kind, key.clone()));
+                self.reader.file.served.push(Definition { kind, key: key.clone(), digest: Some(digest) });
                 for problem in omitted {
                     self.report(Some((kind, key.clone())), problem.within(path), None);
                 }
             }
             Converted::NotExported(key, _) | Converted::Ignored(key) => {
-                self.is_first_definition(kind, &key);
+                if self.is_first_definition(kind, &key) {
+                    self.record_unused(kind, &key);
+                }
             }
             Converted::Malformed { key: Some(key), problem } => {
                 self.report(Some((kind, key.clone())), problem.within(path), None);
                 if self.is_first_definition(kind, &key) {
-                    let name = self.location.name.clone();
-                    self.reader.file_objects(&name).malformed.insert((kind, key));
+                    self.reader.file.served.push(Definition { kind, key, digest: None });
                 }
             }
             Converted::Malformed { key: None, problem } => self.report_unidentified(problem.within(path)),
@@ -129,9 +132,14 @@ impl DocumentReader<'_, '_> {
                 let first = first.get();
                 let first = format!("{}, document {}", first.name.display(), first.document);
                 self.report(Some((kind, key.clone())), Reason::Duplicate { first }, None);
+                self.record_unused(kind, key);
                 false
             }
         }
+    }
+
+    fn record_unused(&mut self, kind: ObjectKind, key: &ObjectKey) {
+        self.reader.file.unused.push(Definition { kind, key: key.clone(), digest: None });
     }
 
     /// Determines from `apiVersion` and `kind` what a manifest contains. Reports an invalid one and returns `None` for it.
@@ -162,8 +170,7 @@ impl DocumentReader<'_, '_> {
 
     /// Reports a problem of an object that cannot be identified.
     fn report_unidentified(&mut self, problem: Reason) {
-        let name = self.location.name.clone();
-        self.reader.file_objects(&name).incomplete = true;
+        self.reader.file.incomplete = true;
         self.report(None, problem, None);
     }
 

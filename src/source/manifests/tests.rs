@@ -1,15 +1,14 @@
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
-use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
 use signpost_core::model::Category;
 
-use super::files::FileDigests;
 use super::*;
 
+mod changes;
 mod following;
 
 impl DirectoryContents {
@@ -227,37 +226,6 @@ fn corrupt_files_do_not_cause_a_panic() {
         let contents = read(directory.path(), &cluster(), &limits());
         assert!(contents.listed);
     }
-}
-
-#[test]
-fn the_digest_uses_file_stamps_and_detects_every_change() {
-    let directory = directory(&[("a.yaml", &service("a", 1)), ("b.yaml", &service("b", 1)), ("c.yaml", "")]);
-    let path = |name: &str| directory.path().join(name);
-    let mut known = FileDigests::new();
-    let mut digest = |seconds| {
-        let now = SystemTime::now() + Duration::from_secs(seconds);
-        let digest = files::digest(directory.path(), &mut known, now).unwrap();
-        (digest, known.clone())
-    };
-    let read = read(directory.path(), &cluster(), &limits()).digest;
-    let (first, recent) = digest(0);
-    assert_eq!((first, recent.len()), (read, 0), "the stamp of a new file is not reliable");
-    let (later, old) = digest(60);
-    assert_eq!((later, old.len()), (read, 3));
-
-    // The new file has the same length and modification time.
-    let modified = fs::metadata(path("a.yaml")).unwrap().modified().unwrap();
-    fs::write(path("a.yaml"), service("a", 2)).unwrap();
-    fs::File::options().write(true).open(path("a.yaml")).unwrap().set_modified(modified).unwrap();
-    fs::remove_file(path("b.yaml")).unwrap();
-    let (edited, _) = digest(60);
-    assert_ne!(edited, read);
-    assert_eq!(edited, super::read(directory.path(), &cluster(), &limits()).digest);
-
-    // A wrong digest in `known` proves that unchanged files are not read.
-    let mut wrong = digest(60).1;
-    wrong.get_mut(OsStr::new("c.yaml")).unwrap().1 ^= 1;
-    assert_ne!(files::digest(directory.path(), &mut wrong, SystemTime::now()), Some(edited));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of a running source whose directory changes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
@@ -77,26 +78,29 @@ impl RunningSource {
 
     fn apply(&mut self, (number, update): SourceMessage) {
         assert_eq!(number.get(), ClusterId(3));
-        let Update::Reset { kind, objects, keep } = update else { panic!("{update:?}") };
-        match kind {
-            ObjectKind::Service => {
-                let keep: BTreeSet<String> = keep.iter().map(|k| format!("{}/{}", k.namespace, k.name)).collect();
-                self.services.retain(|name, _| keep.contains(name));
-                self.services.extend(objects.into_iter().map(|object| match object {
-                    Object::Service(service) => (service.key.to_string(), service.ports[0].number.get()),
-                    other => panic!("{other:?}"),
-                }));
+        match update {
+            Update::Apply(object) => self.insert(object),
+            Update::Delete(kind, key) => self.retain(kind, |name| *name != key.to_string()),
+            Update::Reset { kind, objects, keep } => {
+                self.retain(kind, |name| keep.iter().any(|key| *name == key.to_string()));
+                objects.into_iter().for_each(|object| self.insert(object));
             }
-            ObjectKind::EndpointSlice => {
-                let keep: BTreeSet<String> = keep.iter().map(|k| k.name.to_string()).collect();
-                self.slices.retain(|name| keep.contains(name));
-                self.slices.extend(objects.into_iter().map(|object| match object {
-                    Object::Slice(slice) => slice.name.to_string(),
-                    other => panic!("{other:?}"),
-                }));
-            }
-            _ => self.others.extend(objects),
         }
+    }
+
+    fn insert(&mut self, object: Object) {
+        match &object {
+            Object::Service(service) => {
+                self.services.insert(service.key.to_string(), service.ports[0].number.get());
+            }
+            Object::Slice(_) => drop(self.slices.insert(object.key().to_string())),
+            _ => self.others.push(object),
+        }
+    }
+
+    fn retain(&mut self, kind: ObjectKind, is_kept: impl Fn(&String) -> bool) {
+        self.services.retain(|name, _| kind != ObjectKind::Service || is_kept(name));
+        self.slices.retain(|name| kind != ObjectKind::EndpointSlice || is_kept(name));
     }
 
     /// Waits until exactly these Services exist with these ports.
@@ -164,6 +168,23 @@ async fn edits_take_effect_and_invalid_files_keep_their_objects() {
     source.wait_for_services(&[]).await;
     assert!(source.status.last_contact().is_some());
     assert_eq!(source.status.skipped(Category::Port), 1);
+    source.stop().await;
+}
+
+#[tokio::test]
+async fn conditions_change_only_for_the_changed_file() {
+    let mut source = RunningSource::with_files(&[("a.yaml", &service("a", 0)), ("b.yaml", &service("b", 1))]);
+    source.wait_for_services(&[("b", 1)]).await;
+    for (text, invalid, errors) in [(service("b", 0), "ab", 0), ("a: [".to_owned(), "a", 1), (service("b", 2), "a", 0)]
+    {
+        source.replace("b.yaml", &text);
+        let is_reported = |source: &RunningSource| {
+            let conditions = source.status.conditions();
+            let names: String = conditions.invalid().map(|(_, key, _)| &*key.name).collect();
+            names == invalid && conditions.errors().count() == errors
+        };
+        source.wait_until(&text, is_reported).await;
+    }
     source.stop().await;
 }
 
