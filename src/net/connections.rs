@@ -1,15 +1,17 @@
 //! Limits for the open connections of all listeners and transports, and eviction of idle ones.
 
 use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::task::AtomicWaker;
 use ipnet::IpNet;
-use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// Minimum time between two warnings about refused connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -25,7 +27,7 @@ struct ConnectionTable {
     per_resolver: u32,
     start: Instant,
     state: Mutex<ConnectionState>,
-    crowded: watch::Sender<bool>,
+    crowded: AtomicBool,
 }
 
 #[derive(Default)]
@@ -40,10 +42,39 @@ struct ConnectionState {
     last_warning: Option<Instant>,
 }
 
+#[derive(Default)]
 struct OpenConnection {
     /// Time of the last answer, in microseconds since [`ConnectionTable::start`].
     last_active: AtomicU64,
-    evicted: CancellationToken,
+    evicted: Signal,
+    deadline_changed: Signal,
+}
+
+/// Flag for which one task can wait. Unlike Tokio's channels, it needs no lock for each wait, and thus for each query.
+#[derive(Default)]
+struct Signal {
+    is_set: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Signal {
+    fn set(&self) {
+        self.is_set.store(true, Release);
+        self.waker.wake();
+    }
+
+    fn wait(&self) -> impl Future<Output = ()> + '_ {
+        poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.is_set.load(Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    async fn wait_and_clear(&self) {
+        self.wait().await;
+        // Unlike a store, a swap also synchronises with a second `set` that has happened meanwhile.
+        self.is_set.swap(false, Acquire);
+    }
 }
 
 /// Identity of a client for the per-client limit of TCP connections.
@@ -65,7 +96,6 @@ pub struct ConnectionPermit {
     table: Arc<ConnectionTable>,
     id: u64,
     entry: Arc<OpenConnection>,
-    crowded: watch::Receiver<bool>,
 }
 
 impl Connections {
@@ -77,7 +107,7 @@ impl Connections {
             per_resolver: per_client.max(limit / 2).max(1),
             start: Instant::now(),
             state: Mutex::default(),
-            crowded: watch::Sender::new(false),
+            crowded: AtomicBool::new(false),
         }))
     }
 
@@ -109,16 +139,20 @@ impl Connections {
     }
 
     fn new_permit(&self, state: &mut ConnectionState) -> ConnectionPermit {
-        let entry =
-            Arc::new(OpenConnection { last_active: AtomicU64::new(self.0.now()), evicted: CancellationToken::new() });
+        let entry = Arc::new(OpenConnection { last_active: AtomicU64::new(self.0.now()), ..Default::default() });
         state.next += 1;
-        ConnectionPermit { table: Arc::clone(&self.0), id: state.next, entry, crowded: self.0.crowded.subscribe() }
+        ConnectionPermit { table: Arc::clone(&self.0), id: state.next, entry }
     }
 
     /// Closes a connection to free a file descriptor: the oldest that awaits its PROXY header, else the longest idle one.
     pub fn evict_one(&self) {
         let mut state = self.0.lock();
         if state.pending.is_empty() { state.evict_longest_idle() } else { state.evict_oldest_pending() }
+    }
+
+    /// Makes all waiting connections compute their deadlines again.
+    pub fn recheck_deadlines(&self) {
+        self.0.lock().recheck_deadlines();
     }
 
     /// Returns the number of open connections, without those that still wait for their PROXY header.
@@ -161,7 +195,7 @@ impl ConnectionTable {
         }
         state.open.insert(permit.id, (client, Arc::clone(&permit.entry)));
         *state.clients.entry(client).or_default() += 1;
-        self.update_crowded(state.open.len());
+        self.update_crowded(state);
     }
 
     fn now(&self) -> u64 {
@@ -170,28 +204,35 @@ impl ConnectionTable {
 
     /// Updates the table's `crowded` state, which shortens time-outs. It begins above 80 % of the limit and ends below 70
     /// %. With a single threshold, one reconnecting client could toggle the state and wake all connections each time.
-    fn update_crowded(&self, open: usize) {
-        self.crowded.send_if_modified(|crowded| {
-            let now = if *crowded { open * 10 >= self.limit * 7 } else { open * 10 > self.limit * 8 };
-            std::mem::replace(crowded, now) != now
-        });
+    fn update_crowded(&self, state: &ConnectionState) {
+        let (open, was_crowded) = (state.open.len(), self.crowded.load(Relaxed));
+        let is_crowded = if was_crowded { open * 10 >= self.limit * 7 } else { open * 10 > self.limit * 8 };
+        if is_crowded != was_crowded {
+            self.crowded.store(is_crowded, Relaxed);
+            state.recheck_deadlines();
+        }
     }
 }
 
 impl ConnectionState {
+    fn recheck_deadlines(&self) {
+        let all = self.open.values().map(|(_, entry)| entry).chain(self.pending.values());
+        all.for_each(|entry| entry.deadline_changed.set());
+    }
+
     /// Closes the connection that has been idle longest. The scan takes about 1 µs with the default limit of
     /// 1,024, and is needed only if the table is full.
     fn evict_longest_idle(&mut self) {
         let oldest = self.open.iter().min_by_key(|(id, (_, entry))| (entry.last_active.load(Relaxed), **id));
         if let Some(id) = oldest.map(|(id, _)| *id) {
             let entry = self.remove(id).expect("the id was read from the map under the same lock");
-            entry.evicted.cancel();
+            entry.evicted.set();
         }
     }
 
     fn evict_oldest_pending(&mut self) {
         if let Some((_, entry)) = self.pending.pop_first() {
-            entry.evicted.cancel();
+            entry.evicted.set();
         }
     }
 
@@ -233,18 +274,14 @@ impl ConnectionPermit {
     }
 
     /// Returns the time-out to use: `normal`, but at most `crowded` while the connection table is nearly full.
-    pub fn timeout(&mut self, normal: Duration, crowded: Duration) -> Duration {
-        if *self.crowded.borrow_and_update() { normal.min(crowded) } else { normal }
+    pub fn timeout(&self, normal: Duration, crowded: Duration) -> Duration {
+        if self.table.crowded.load(Relaxed) { normal.min(crowded) } else { normal }
     }
 
     /// Returns two futures for a `select!`. The first one completes if the connection must close, because the
-    /// table is full, the second one if [`timeout`](Self::timeout) has changed.
+    /// table is full, the second one if [`timeout`](Self::timeout) has changed or a listener stops.
     pub fn signals(&mut self) -> (impl Future<Output = ()> + '_, impl Future<Output = ()> + '_) {
-        let (entry, crowded) = (&self.entry, &mut self.crowded);
-        (entry.evicted.cancelled(), async move {
-            // The sender is in `table`, so the channel is never closed.
-            let _ = crowded.changed().await;
-        })
+        (self.entry.evicted.wait(), self.entry.deadline_changed.wait_and_clear())
     }
 }
 
@@ -254,7 +291,7 @@ impl Drop for ConnectionPermit {
         // An evicted connection was already removed.
         state.remove(self.id);
         state.pending.remove(&self.id);
-        self.table.update_crowded(state.open.len());
+        self.table.update_crowded(&state);
     }
 }
 
@@ -267,7 +304,7 @@ mod tests {
     }
 
     fn is_evicted(permit: &ConnectionPermit) -> bool {
-        permit.entry.evicted.is_cancelled()
+        permit.entry.evicted.is_set.load(Relaxed)
     }
 
     #[test]
@@ -329,7 +366,7 @@ mod tests {
     #[test]
     fn pending_connections_are_limited_and_do_not_affect_the_table() {
         let table = Connections::new(2, 1);
-        let mut other = table.admit(key(1)).unwrap();
+        let other = table.admit(key(1)).unwrap();
         let pending: Vec<_> = (0..3).map(|_| table.admit_pending()).collect();
         assert_eq!(pending.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
         assert_eq!(other.timeout(Duration::MAX, Duration::ZERO), Duration::MAX);

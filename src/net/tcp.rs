@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use signpost_core::model::{ListenerPolicy, View, ViewRule};
 use signpost_core::settings::{Limits, Protocol, TlsSettings};
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -118,6 +119,9 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Accepts connections until `stop`, and returns when all have ended.
 pub async fn serve(listener: TcpListener, service: TcpService, stop: CancellationToken) {
+    // Answers are written in batches, so waiting for more data (Nagle) would only delay them. Connections inherit this
+    // option, and also work without it.
+    let _ = SockRef::from(&listener).set_tcp_nodelay(true);
     let service = Arc::new(service);
     let mut tasks = JoinSet::new();
     loop {
@@ -137,6 +141,8 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
             },
         }
     }
+    // Connections that wait for a query do not wait for `stop` too, which would take several locks for each query.
+    service.connections.recheck_deadlines();
     let deadline = Instant::now() + FINAL_READ_TIMEOUT;
     // The next process accepts the connections that wait in systemd's socket.
     let max_accepts = if service.is_activated { 0 } else { MAX_ACCEPTS_AT_STOP };
@@ -201,9 +207,6 @@ fn open_connection(
     stop: &CancellationToken,
 ) {
     let Some(permit) = service.admit(peer.ip()) else { return };
-    // Answers are written in batches, so waiting for more data (Nagle) would only delay them. The connection
-    // works without this option.
-    let _ = stream.set_nodelay(true);
     let (counter, service, stop) = (CloseCounter::open(service), Arc::clone(service), stop.clone());
     // The tasks are separate, because a task has the size of its largest state, and TLS needs much more memory.
     if service.tls.is_none() {

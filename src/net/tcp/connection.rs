@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use signpost_core::answer::{DropReason, ResponseAction};
 use signpost_core::dns::wire::MAX_TCP_MESSAGE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{FINAL_READ_TIMEOUT, TcpService, client_key};
@@ -52,6 +53,8 @@ pub(in crate::net) struct TcpConnection<S> {
     answering_since: Instant,
     /// End of the wait for a query during shutdown, see [`query_deadline`]; `None` until the shutdown is noticed.
     stop_deadline: Option<Instant>,
+    /// Timer of all reads. It may expire before the current deadline, so that it need not be moved for each query.
+    timer: Pin<Box<Sleep>>,
 }
 
 /// Data that a connection waits for, which determines the time-out.
@@ -95,6 +98,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             stream,
             permit,
             session: None,
+            timer: Box::pin(sleep(service.timing.first_message)),
             service,
             stop,
             input: Vec::new(),
@@ -113,7 +117,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     /// Answers queries until the connection ends.
     pub async fn run(mut self) -> CloseReason {
         match self.exchange().await {
-            Ok(reason) => self.finish(reason).await,
+            // The box keeps the task small. Most connections are closed by their clients and do not need it.
+            Ok(reason) => Box::pin(self.finish(reason)).await,
             Err(reason) => reason,
         }
     }
@@ -216,7 +221,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     /// Writes all of `output`, within the time-out.
     async fn write(&mut self) -> Result<(), CloseReason> {
         let timing = self.service.timing;
-        let deadline = sleep(timing.write);
+        // The timer is only created if the write must wait.
+        let deadline = async { sleep(timing.write).await };
         let (evicted, _) = self.permit.signals();
         let stopped = async {
             self.stop.cancelled().await;
@@ -266,19 +272,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
                 }
             };
             let deadline = start + self.permit.timeout(normal, crowded);
-            let (evicted, timeout_changed) = self.permit.signals();
-            let stopped = async {
-                self.stop.cancelled().await;
+            let mut wake_at = deadline;
+            // Precedes the read, so that a peer that sends without pause cannot delay the stop.
+            if self.stop.is_cancelled() {
                 let query_deadline = query_deadline(&mut self.stop_deadline, &self.service);
-                if !matches!(phase, ReadPhase::Idle) && Instant::now() < query_deadline {
-                    sleep_until(query_deadline).await;
+                if matches!(phase, ReadPhase::Idle) || query_deadline <= Instant::now() {
+                    break;
                 }
-            };
+                wake_at = deadline.min(query_deadline);
+            }
+            if wake_at < self.timer.deadline() || self.timer.is_elapsed() {
+                self.timer.as_mut().reset(wake_at);
+            }
+            let (evicted, deadline_changed) = self.permit.signals();
             tokio::select! {
                 biased;
                 () = evicted => return Err(CloseReason::Evicted),
-                // Precedes the read, so that a peer that sends without pause cannot delay the stop.
-                () = stopped => break,
                 read = self.stream.read_buf(&mut self.input) => return match read {
                     Ok(0) if self.input.is_empty() => Err(CloseReason::PeerClosed),
                     // Many clients close the socket without ending the TLS session.
@@ -288,8 +297,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
                     Ok(0) | Err(_) => Err(CloseReason::ConnectionLost),
                     Ok(_) => Ok(WaitResult::Read),
                 },
-                () = timeout_changed => {}
-                () = sleep_until(deadline) => return Err(late),
+                () = deadline_changed => {}
+                () = &mut self.timer => if deadline <= self.timer.deadline() {
+                    return Err(late);
+                },
             }
         }
         self.read_available().await;

@@ -172,6 +172,21 @@ async fn an_idle_connection_is_closed() {
 }
 
 #[tokio::test]
+async fn each_query_restarts_the_idle_time() {
+    let idle = Duration::from_secs(100);
+    let server = start_streams(StreamTiming { idle, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    for id in 0..5 {
+        exchange_tcp(&mut stream, id).await;
+        pass_time(idle * 2 / 3).await;
+    }
+    pass_time(idle / 3).await;
+    assert_closed(&mut stream).await;
+    server.wait_until_closed(CloseReason::IdleTimeout, 1).await;
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn idle_connections_are_closed_sooner_if_the_table_is_crowded() {
     let server = start_streams(StreamTiming { idle_crowded: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
     let mut streams = Vec::new();
