@@ -1,5 +1,5 @@
 //! CPU time per query over UDP of Signpost and of other authoritative name servers. All servers have the same
-//! data, the same queries and one core, and take turns every 0.1 s.
+//! data, the same queries and one core, and take turns every 0.1 s. `--tcp` measures TCP, TLS and HTTPS instead.
 //!
 //! Run `cargo bench --bench peers`; add `-- --help` for the options. Servers that are not installed are
 //! skipped, with a note that names the package.

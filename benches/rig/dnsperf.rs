@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -40,11 +41,8 @@ pub fn write_queries(mix: Mix, file: &Path) -> io::Result<()> {
 
 /// Runs dnsperf against the server. `time` is rounded down to whole seconds, but is at least one second.
 pub fn measure(server: &Server, mix: Mix, queries: &Path, rate: u32, time: Duration) -> io::Result<DnsperfResult> {
-    let mut command = Command::new("dnsperf");
-    let (ip, port) = (server.address.ip().to_string(), server.address.port().to_string());
-    let (rate, time) = (rate.to_string(), time.as_secs().max(1).to_string());
-    command.args(["-s", &ip, "-p", &port, "-Q", &rate, "-l", &time, "-c", "8", "-T", "1", "-q", "256", "-t", "1"]);
-    command.arg("-d").arg(queries).stdin(Stdio::null());
+    let mut command = command(server.address, queries, time);
+    command.args(["-Q", &rate.to_string(), "-q", "256"]);
     match mix {
         Mix::Edns => command.arg("-e"),
         Mix::Cookie => command.args(["-e", "-E", COOKIE]),
@@ -55,6 +53,31 @@ pub fn measure(server: &Server, mix: Mix, queries: &Path, rate: u32, time: Durat
         Mix::Subnet | Mix::MixedSubnet => command.args(["-e", "-E", SUBNET]),
         Mix::A | Mix::NxDomain | Mix::Srv | Mix::Mixed | Mix::Case | Mix::Browser(_) | Mix::MissingHost => &mut command,
     };
+    run(command, server)
+}
+
+/// Returns the CPU time per answer in nanoseconds, with 64 queries in flight. `mode` is `dot` or `doh`.
+pub fn encrypted_cost(server: &Server, address: SocketAddr, mode: &str, time: Duration) -> io::Result<f64> {
+    let queries = tempfile::NamedTempFile::new()?;
+    write_queries(Mix::A, queries.path())?;
+    let mut command = command(address, queries.path(), time);
+    command.args(["-m", mode, "-q", "64"]);
+    let DnsperfResult { rcodes, nanoseconds, .. } = run(command, server)?;
+    if rcodes != "NOERROR 100 %" {
+        return Err(io::Error::other(format!("expected answers with NOERROR, received {rcodes:?}")));
+    }
+    Ok(nanoseconds)
+}
+
+fn command(server: SocketAddr, queries: &Path, time: Duration) -> Command {
+    let mut command = Command::new("dnsperf");
+    let (ip, port, time) = (server.ip().to_string(), server.port().to_string(), time.as_secs().max(1).to_string());
+    command.args(["-s", &ip, "-p", &port, "-l", &time, "-c", "8", "-T", "1", "-t", "1"]);
+    command.arg("-d").arg(queries).stdin(Stdio::null());
+    command
+}
+
+fn run(mut command: Command, server: &Server) -> io::Result<DnsperfResult> {
     let before = server.cpu()?;
     let output = command.output()?;
     let spent = server.cpu()?.saturating_sub(before);

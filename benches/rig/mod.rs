@@ -13,6 +13,7 @@ pub mod peers;
 pub mod report;
 pub mod servers;
 mod signed;
+mod streams;
 mod workers;
 
 use std::env;
@@ -123,6 +124,7 @@ fn bench(name: &str, options: &Options) -> io::Result<bool> {
     let mut about = report::machine(server_cores, own);
     println!("{about}");
     let sections = match options.workers {
+        None if options.tcp => vec![streams::measure(options, core)?],
         None if options.dnssec => vec![signed::measure(options, core)?],
         None => {
             let mut sections = if options.mixes.is_empty() { Vec::new() } else { compare(options, core, &mut about)? };

@@ -40,6 +40,7 @@ pub const HELP: &str = "Options:
   --dnsperf            repeats the measurement with dnsperf at a fixed rate
   --dnsperf-rate N     queries per second of dnsperf; default 50000
   --dnssec             compares signed answers with unsigned ones and with Knot's onlinesign, and measures a flood
+  --tcp                compares TCP with gdnsd, and TLS and HTTPS with NSD and BIND
   --workers N          compares N workers on N cores with one worker on one core, at a low rate";
 
 pub struct Options {
@@ -63,6 +64,8 @@ pub struct Options {
     pub workers: Option<u16>,
     /// True if only signed zones are measured.
     pub dnssec: bool,
+    /// True if TCP, TLS and HTTPS are measured instead of UDP.
+    pub tcp: bool,
     pub help: bool,
     /// Arguments as given, for the report.
     pub arguments: Vec<String>,
@@ -85,6 +88,7 @@ impl Options {
             loaded: false,
             workers: None,
             dnssec: false,
+            tcp: false,
             help: false,
             // cargo passes --bench to every benchmark.
             arguments: arguments.iter().filter(|argument| *argument != "--bench").cloned().collect(),
@@ -107,6 +111,7 @@ impl Options {
                 "--load" => options.loaded = true,
                 "--workers" => options.workers = Some(workers(value()?)?),
                 "--dnssec" => options.dnssec = true,
+                "--tcp" => options.tcp = true,
                 "--help" => options.help = true,
                 other => return Err(format!("unknown option {other}. {HELP}")),
             }

@@ -102,6 +102,38 @@ pub fn start(name: &str, zone_file: &str, networks: u32, core: usize) -> Result<
     Server::start(command, &[core])
 }
 
+/// Writes the files of a server and returns its arguments. NSD also serves TLS, and BIND serves TLS and HTTPS, with the
+/// files `tls.crt` and `tls.key` in the directory.
+pub fn prepare_encrypted(
+    name: &str,
+    directory: &Path,
+    [plain, tls, https]: [SocketAddr; 3],
+) -> io::Result<Vec<String>> {
+    fs::write(directory.join("zone"), server_data::zone_file())?;
+    let arguments = (peer(name).map_err(io::Error::other)?.prepare)(directory, plain)?;
+    let (ip, tls, https, folder) = (plain.ip(), tls.port(), https.port(), directory.display());
+    let nsd = format!(
+        "server:
+  ip-address: {ip}@{tls}
+  tls-port: {tls}
+  tls-service-pem: {folder}/tls.crt
+  tls-service-key: {folder}/tls.key"
+    );
+    let bind = format!(
+        "tls own {{ cert-file \"{folder}/tls.crt\"; key-file \"{folder}/tls.key\"; }};
+options {{
+  listen-on port {tls} tls own {{ {ip}; }};
+  listen-on port {https} tls own http default {{ {ip}; }};"
+    );
+    let (file, first_line, replacement) = match name {
+        "nsd" => (directory.join("nsd.conf"), "server:", nsd),
+        "bind" => (directory.join("named.conf"), "options {", bind),
+        _ => return Ok(arguments),
+    };
+    fs::write(&file, fs::read_to_string(&file)?.replacen(first_line, &replacement, 1))?;
+    Ok(arguments)
+}
+
 fn testbed() -> PathBuf {
     env::var_os(TESTBED).map_or_else(cluster::testbed_directory, PathBuf::from)
 }

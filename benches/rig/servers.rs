@@ -34,7 +34,7 @@ const START_QUERIES: usize = 200;
 /// Name of the current build of Signpost.
 pub const SIGNPOST: &str = "signpost";
 /// Name of the other build of Signpost, see `--baseline`.
-const BASELINE: &str = "baseline";
+pub const BASELINE: &str = "baseline";
 /// Argument with which the benchmark starts itself as the echo server.
 pub const ECHO: &str = "--echo";
 
