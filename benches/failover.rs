@@ -7,18 +7,16 @@
 //! optimisation.
 
 use std::error::Error;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use signpost_testkit::bench::options;
+use signpost_testkit::bench::{baseline, options};
 use signpost_testkit::cluster::{self, Cluster};
 use signpost_testkit::signpost::{Setup, ZONE, program};
 use signpost_testkit::voting::{TIMEOUT, VotingClusters, VotingOptions, start_clusters};
-use signpost_testkit::{helper_process, repository, tunnel, wait_for};
+use signpost_testkit::{helper_process, tunnel, wait_for};
 
-/// Commit with five health states and votes in ConfigMaps.
-const BASELINE: &str = "967405b";
 const ROUNDS: u32 = 7;
 /// Longest interval of probes and Leases. The rounds spread their failures over this time.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -26,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 const HELP: &str = "\
   --quick          one round without the earlier commit
   --rounds N       number of measurements for each failure and build; default 7
-  --baseline FILE  build of commit 967405b; default: it is built into target/failover";
+  --baseline FILE  build of commit 967405b; default: it is built into target/baseline";
 
 type Clusters<'c> = VotingClusters<&'c Vec<Cluster>>;
 type Failure = fn(&mut Clusters<'_>);
@@ -66,7 +64,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let baseline = match baseline {
         Some(file) => Some(fs::canonicalize(&file).map_err(|error| format!("{file}: {error}"))?.display().to_string()),
         None if quick => None,
-        None => Some(build_baseline()?),
+        None => Some(baseline::build("demo")?),
     };
     let clusters = start_clusters();
     println!("seconds until all instances have removed the address: median (lowest to highest), rounds: {rounds}");
@@ -121,20 +119,4 @@ fn summarize(mut seconds: Vec<f64>) -> (f64, String) {
     seconds.sort_by(f64::total_cmp);
     let [min, median, max] = [0, seconds.len() / 2, seconds.len() - 1].map(|n| seconds[n]);
     (median, format!("{median:.2} ({min:.2} to {max:.2})"))
-}
-
-/// Builds the program of [`BASELINE`] and returns its path.
-fn build_baseline() -> Result<String, Box<dyn Error>> {
-    let directory = repository().join("target/failover");
-    fs::create_dir_all(&directory)?;
-    let script = format!(
-        "git -C ../.. archive {BASELINE} | tar -x && {} build --locked --profile demo --bin signpost --target-dir target",
-        env!("CARGO")
-    );
-    if !Command::new("bash").args(["-o", "pipefail", "-c", &script]).current_dir(&directory).status()?.success() {
-        return Err(
-            format!("cannot build commit {BASELINE}: use a complete clone, or give a program with --baseline").into()
-        );
-    }
-    Ok(directory.join("target/demo/signpost").display().to_string())
 }

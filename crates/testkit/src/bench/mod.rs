@@ -1,6 +1,7 @@
 //! Data, load generators and measurements that several benchmarks use.
 
 pub mod addresses;
+pub mod baseline;
 pub mod browsers;
 pub mod client_networks;
 pub mod large_federation;

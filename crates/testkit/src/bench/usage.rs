@@ -1,5 +1,6 @@
 //! CPU time and memory of processes, and a description of the machine.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::time::Duration;
@@ -35,16 +36,22 @@ pub fn cpu_time() -> Duration {
 
 /// Returns the CPU time of the running threads with this name. The resolution is 1 ns.
 pub fn cpu_of_threads(process: u32, name: &str) -> io::Result<Duration> {
-    let mut nanoseconds = 0;
+    Ok(Duration::from_nanos(cpu_by_thread(process, |own| own == name)?.values().sum()))
+}
+
+/// Returns the CPU time in nanoseconds of each running thread whose name `is_selected` accepts, by its ID.
+pub fn cpu_by_thread(process: u32, is_selected: impl Fn(&str) -> bool) -> io::Result<BTreeMap<u32, u64>> {
+    let mut times = BTreeMap::new();
     for task in fs::read_dir(format!("/proc/{process}/task"))? {
         let task = task?.path();
         // The thread may have ended in the meantime.
         let read = |file: &str| fs::read_to_string(task.join(file)).unwrap_or_default();
-        if read("comm").trim_end() == name {
-            nanoseconds += read("schedstat").split(' ').next().and_then(|first| first.parse::<u64>().ok()).unwrap_or(0);
+        if is_selected(read("comm").trim_end()) {
+            let id = task.file_name().and_then(|id| id.to_str()?.parse::<u32>().ok());
+            times.extend(id.zip(read("schedstat").split(' ').next().and_then(|first| first.parse::<u64>().ok())));
         }
     }
-    Ok(Duration::from_nanos(nanoseconds))
+    Ok(times)
 }
 
 /// Returns the time for which the hypervisor gave this machine's cores to other machines, as a sum over all
