@@ -1,37 +1,39 @@
-//! Compact storage of routes. A route takes one allocation, and about 13 bytes for each way to find it.
+//! Compact storage of routes. Routes differ in little more than their names, so several are compressed together. Each way to
+//! find a route takes about 13 bytes.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use foldhash::quality::FixedState;
+use serde::de::{Deserialize, DeserializeOwned};
 
-use crate::model::{GatewayAddresses, GatewayKey, HostName, Label, Route, RouteKey, RouteParent, ServiceKey};
+use crate::model::{GatewayAddresses, GatewayKey, HostName, Label, Route, RouteKey, ServiceKey};
 use crate::pacing::paced;
+
+/// Number of routes that are compressed together. Each access decompresses all of them.
+const ROUTES_PER_PAGE: usize = 16;
 
 /// Routes of one cluster.
 #[derive(Debug)]
 pub(super) struct RouteStore {
     seed: u64,
-    /// Routes by their ids.
-    routes: Vec<Option<StoredRoute>>,
-    /// Ids of removed routes, which new routes reuse.
+    /// Routes in the order of their ids.
+    pages: Vec<RoutePage>,
+    /// Ids in `pages` without a route.
     unused: Vec<RouteId>,
-    /// Distinct `parentRefs` lists of the stored routes. Routes share them, because most have one of a few lists.
-    parents: HashSet<Arc<Vec<RouteParent>>>,
     /// Index from the hash of a [`Reference`], such as a host name, to the ids of its routes. Hashes save memory.
     references: BTreeSet<(u32, RouteId)>,
 }
 
+/// [`EncodedRoutes`], encoded with postcard and compressed with LZ4.
 #[derive(Debug)]
-struct StoredRoute {
-    /// Route in the binary format of the crate `postcard`, without its `parentRefs`, which are in `parents`.
-    encoded: Box<[u8]>,
-    parents: Arc<Vec<RouteParent>>,
-}
+struct RoutePage(Box<[u8]>);
 
-/// Position in [`RouteStore::routes`].
+/// Routes that are encoded with postcard. An unused id has no bytes.
+type EncodedRoutes<'a> = [&'a [u8]; ROUTES_PER_PAGE];
+
+/// Position among the routes of [`RouteStore::pages`].
 pub(super) type RouteId = u32;
 
 /// Search key for routes: a route's own key, or something that the route refers to.
@@ -65,13 +67,7 @@ impl<'a> Address<'a> {
 
 impl RouteStore {
     pub fn new(seed: u64) -> RouteStore {
-        RouteStore {
-            seed,
-            routes: Vec::new(),
-            unused: Vec::new(),
-            parents: HashSet::new(),
-            references: BTreeSet::new(),
-        }
+        RouteStore { seed, pages: Vec::new(), unused: Vec::new(), references: BTreeSet::new() }
     }
 
     pub fn seed(&self) -> u64 {
@@ -85,25 +81,20 @@ impl RouteStore {
     /// Adds a route whose key is not stored yet. `names` are the host names that it claims.
     pub fn insert(&mut self, route: &Route, names: &[HostName]) {
         let id = self.unused.pop().unwrap_or_else(|| {
-            self.routes.push(None);
-            RouteId::try_from(self.routes.len() - 1).expect("limits.objectsPerCluster limits the routes")
+            let first = self.pages.len() * ROUTES_PER_PAGE;
+            let first = RouteId::try_from(first).expect("limits.objectsPerCluster limits the routes");
+            self.pages.push(RoutePage::new(&EncodedRoutes::default()));
+            self.unused.extend((first + 1..first + ROUTES_PER_PAGE as RouteId).rev());
+            first
         });
-        let parents = self.parents.get(&route.parents).cloned().unwrap_or_else(|| Arc::new(route.parents.clone()));
-        self.parents.insert(parents.clone());
-        let without_parents = Route { parents: Vec::new(), ..route.clone() };
-        let encoded = postcard::to_allocvec(&without_parents).expect("all fields of a route can be encoded");
-        // A copy has the exact size. Shrinking the vector would leave gaps in the heap.
-        self.routes[id as usize] = Some(StoredRoute { encoded: encoded.as_slice().into(), parents });
+        self.write(id, &postcard::to_allocvec(route).expect("all fields of a route can be encoded"));
         self.link(id, route, names);
     }
 
     /// Removes a route. `route` and `names` must be the stored ones.
     pub fn remove(&mut self, id: RouteId, route: &Route, names: &[HostName]) {
         self.unlink(id, route, names);
-        // The other reference is that of the set.
-        if let Some(last) = self.routes[id as usize].take().filter(|stored| Arc::strong_count(&stored.parents) == 2) {
-            self.parents.remove(&last.parents);
-        }
+        self.write(id, &[]);
         self.unused.push(id);
     }
 
@@ -129,7 +120,7 @@ impl RouteStore {
     }
 
     pub fn read(&self, id: RouteId) -> Route {
-        self.routes[id as usize].as_ref().expect("the id belongs to a route").decode()
+        self.pages[id as usize / ROUTES_PER_PAGE].open(|routes| decode(routes[id as usize % ROUTES_PER_PAGE]))
     }
 
     pub fn find(&self, key: &RouteKey) -> Option<(RouteId, Route)> {
@@ -141,12 +132,21 @@ impl RouteStore {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Route> {
-        self.routes.iter().flatten().map(StoredRoute::decode)
+        self.pages.iter().flat_map(RoutePage::decode_all)
     }
 
     pub fn keys(&self) -> impl Iterator<Item = RouteKey> {
         // The key is the first field of a route.
-        self.routes.iter().flatten().map(|stored| decode(&stored.encoded))
+        self.pages.iter().flat_map(RoutePage::decode_all)
+    }
+
+    fn write(&mut self, id: RouteId, encoded: &[u8]) {
+        let page = &mut self.pages[id as usize / ROUTES_PER_PAGE];
+        *page = page.open(|old| {
+            let mut routes = old;
+            routes[id as usize % ROUTES_PER_PAGE] = encoded;
+            RoutePage::new(&routes)
+        });
     }
 
     fn link(&mut self, id: RouteId, route: &Route, names: &[HostName]) {
@@ -166,9 +166,19 @@ impl RouteStore {
     }
 }
 
-impl StoredRoute {
-    fn decode(&self) -> Route {
-        Route { parents: self.parents.to_vec(), ..decode(&self.encoded) }
+impl RoutePage {
+    fn new(routes: &EncodedRoutes<'_>) -> RoutePage {
+        let encoded = postcard::to_allocvec(routes).expect("bytes can be encoded");
+        // A copy has the exact size. Shrinking the vector would leave gaps in the heap.
+        RoutePage(lz4_flex::block::compress_prepend_size(&encoded).as_slice().into())
+    }
+
+    fn open<T>(&self, read: impl FnOnce(EncodedRoutes<'_>) -> T) -> T {
+        read(decode(&lz4_flex::block::decompress_size_prepended(&self.0).expect("the store has compressed the page")))
+    }
+
+    fn decode_all<T: DeserializeOwned>(&self) -> Vec<T> {
+        self.open(|routes| routes.into_iter().filter(|encoded| !encoded.is_empty()).map(decode).collect())
     }
 }
 
@@ -182,7 +192,7 @@ fn references<'a>(route: &'a Route, names: &'a [HostName]) -> impl Iterator<Item
     names.chain(services).chain(gateways).chain(addresses).chain(namespace).chain([Reference::Key(&route.key)])
 }
 
-/// Decodes a stored route. `T` is the route's type, or the type of its first fields if only those are needed.
-fn decode<T: serde::de::DeserializeOwned>(encoded: &[u8]) -> T {
+/// Decodes a stored value. `T` is its type, or the type of its first fields if only those are needed.
+fn decode<'a, T: Deserialize<'a>>(encoded: &'a [u8]) -> T {
     postcard::from_bytes(encoded).expect("the store has encoded the route")
 }
