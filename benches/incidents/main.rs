@@ -95,6 +95,8 @@ fn run_in_namespace(needs_baseline: bool) -> Outcome<()> {
     }
     let namespace = NetworkNamespace::new();
     (0..3).for_each(|cluster| namespace.run(&format!("ip address add {} dev lo", objects::gateway_address(cluster))));
+    // kube-apiserver finds its own address by the default route.
+    namespace.run("ip route add default dev lo");
     let status = command_in(Some(&namespace), &env::current_exe()?, &arguments).status()?;
     if status.success() { Ok(()) } else { Err(status.to_string().into()) }
 }

@@ -12,7 +12,8 @@ use super::Outcome;
 
 const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
 const CREATED: &str = "2026-01-01T00:00:00Z";
-const OBJECTS_PER_FILE: usize = 1_000;
+/// Number of manifests. It is the same for any number of names, because each change compares the times of all files.
+const FILES: usize = 50;
 /// etcd permits 128 operations in a transaction.
 const OBJECTS_PER_TRANSACTION: usize = 100;
 
@@ -67,7 +68,7 @@ fn condition(name: &str) -> Value {
 pub fn write_manifests(directory: &Path, objects: impl Iterator<Item = Value>) -> Outcome<()> {
     fs::create_dir(directory)?;
     let documents = Vec::from_iter(objects.map(|object| format!("---\n{object}\n")));
-    for (number, documents) in documents.chunks(OBJECTS_PER_FILE).enumerate() {
+    for (number, documents) in documents.chunks(documents.len().div_ceil(FILES)).enumerate() {
         fs::write(directory.join(format!("{number}.yaml")), documents.concat())?;
     }
     Ok(())
