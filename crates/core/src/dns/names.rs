@@ -161,6 +161,7 @@ pub fn copy_short(from: &[u8], to: &mut [u8]) {
         33..=64 => copy_ends::<32>(from, to),
         17..=32 => copy_ends::<16>(from, to),
         8..=16 => copy_ends::<8>(from, to),
+        4..=7 => copy_ends::<4>(from, to),
         _ => to.copy_from_slice(from),
     }
 }

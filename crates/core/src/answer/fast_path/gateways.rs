@@ -3,7 +3,7 @@
 use super::{FastAnswer, available_space, finish, has_active_group, write_negative};
 use crate::answer::RcodeClass;
 use crate::answer::service::svcb::{PARAMETER_HEADER, RequestedBinding, alpn_parameters, hint_header};
-use crate::dns::names::MAX_NAME_LENGTH;
+use crate::dns::names::{MAX_NAME_LENGTH, copy_short};
 use crate::dns::wire::record::{RR_HEADER, rr_header};
 use crate::dns::wire::{QUESTION_POINTER, rtype};
 use crate::model::HTTPS_PORT;
@@ -144,9 +144,12 @@ fn write_https(
         priority += 1;
         let record = &mut out[end..];
         let mut length = HTTPS_HEADER + alpn.len();
-        record[HTTPS_HEADER..length].copy_from_slice(alpn);
-        length += write_hints::<true>(gateways, band, &mut record[length..], random);
-        length += write_hints::<false>(gateways, band, &mut record[length..], random);
+        copy_short(alpn, &mut record[HTTPS_HEADER..length]);
+        length += match *band {
+            // A known length lets the compiler remove the loops over the gateways.
+            [only] => write_all_hints(gateways, &[only], &mut record[length..], random),
+            _ => write_all_hints(gateways, band, &mut record[length..], random),
+        };
         record[..RR_HEADER].copy_from_slice(&rr_header(
             QUESTION_POINTER,
             rtype::HTTPS,
@@ -158,6 +161,18 @@ fn write_https(
         end += length;
     }
     (end, priority.into())
+}
+
+/// Writes the IPv4 and IPv6 hints of a band, and returns their length in octets.
+#[inline(always)]
+fn write_all_hints(
+    gateways: &RankedGateways<'_>,
+    band: &[RankedAddress],
+    out: &mut [u8],
+    random: &mut Random,
+) -> usize {
+    let length = write_hints::<true>(gateways, band, out, random);
+    length + write_hints::<false>(gateways, band, &mut out[length..], random)
 }
 
 /// Writes the parameter with the IPv4 (`V4`) or IPv6 hints of a band, unless it has none. Returns the length in octets.

@@ -41,7 +41,8 @@ impl<'a> RankedGateways<'a> {
     #[inline(always)]
     pub fn record_count(&self, v4: bool) -> usize {
         let best = address_count(&self.all()[..self.ranking.first_band], v4);
-        address_count(self.all(), v4).min(self.ranking.view.limits.address_limit(best, None))
+        let limit = self.ranking.view.limits.address_limit(best, None);
+        if limit <= best { limit } else { limit.min(address_count(self.all(), v4)) }
     }
 
     /// Returns the number of IPv4 (`v4`) or IPv6 hints in the HTTPS record of a band.
@@ -66,6 +67,16 @@ impl<'a> RankedGateways<'a> {
             let index = if span.count == 1 { 0 } else { self.order.index(row, span.count) };
             &self.octets[span.offset(index, V4) as usize..][..address_size(V4)]
         };
+        // The nearest gateway usually fills the answer alone, which needs no search for groups.
+        if let [first, others @ ..] = gateways
+            && others.first().is_none_or(|second| second.rank() != first.rank())
+            && targets.len() <= span(*first, V4).count as usize
+        {
+            for (row, target) in (0..u32::MAX).zip(targets) {
+                target.copy_from_slice(address(*first, row));
+            }
+            return;
+        }
         let mut draws = Draws::new(random);
         for group in gateways.chunk_by(|a, b| a.rank() == b.rank()) {
             if let [gateway] = *group {
@@ -118,5 +129,8 @@ fn span(gateway: RankedAddress, v4: bool) -> AddressSpan {
 /// Returns the number of IPv4 (`v4`) or IPv6 addresses that `gateways` have together.
 #[inline(always)]
 fn address_count(gateways: &[RankedAddress], v4: bool) -> usize {
-    gateways.iter().fold(0, |sum, gateway| sum + span(*gateway, v4).count as usize)
+    match gateways {
+        [only] => span(*only, v4).count as usize,
+        _ => gateways.iter().fold(0, |sum, gateway| sum + span(*gateway, v4).count as usize),
+    }
 }
