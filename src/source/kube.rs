@@ -62,6 +62,7 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     let forward_requests = async {
         loop {
             cluster.feed.relist.notified().await;
+            stores.iter().for_each(KindStore::expect_list);
             connection.request_lists();
         }
     };

@@ -29,6 +29,10 @@ pub struct SourceStatus {
     skipped: [AtomicU64; Category::VARIANTS.len()],
     missing: [AtomicBool; ObjectKind::ALL.len()],
     forbidden: [AtomicBool; ObjectKind::ALL.len()],
+    /// Kinds of which the server had objects before the source started.
+    inherited: [AtomicBool; ObjectKind::ALL.len()],
+    /// Required kinds whose last request has failed.
+    unreadable: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
     sync_point: Mutex<SyncPoint>,
     /// Cluster UID and resourceVersions saved by an earlier process. The first source that starts takes them.
@@ -50,6 +54,8 @@ impl SourceStatus {
             skipped: std::array::from_fn(|_| AtomicU64::new(0)),
             missing: Default::default(),
             forbidden: Default::default(),
+            inherited: Default::default(),
+            unreadable: Default::default(),
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
             restored: Mutex::default(),
@@ -101,7 +107,25 @@ impl SourceStatus {
     pub fn start_source(&self) {
         *self.conditions() = Conditions::default();
         self.expiries().clear();
-        ObjectKind::ALL.into_iter().for_each(|kind| self.set_missing(kind, false));
+        for kind in ObjectKind::ALL {
+            self.set_missing(kind, false);
+            self.set_unreadable(kind, false);
+        }
+    }
+
+    /// Tells the next source whether the server has objects of a kind, from a snapshot or an earlier source.
+    pub fn set_inherited(&self, kind: ObjectKind, has_objects: bool) {
+        self.inherited[kind as usize].store(has_objects, Ordering::Relaxed);
+    }
+
+    pub fn is_inherited(&self, kind: ObjectKind) -> bool {
+        self.inherited[kind as usize].load(Ordering::Relaxed)
+    }
+
+    /// Sets whether a required kind cannot be read. Responses about other kinds are then no contact, because the cluster's
+    /// answers are outdated.
+    pub fn set_unreadable(&self, kind: ObjectKind, is_unreadable: bool) {
+        self.unreadable[kind as usize].store(is_unreadable, Ordering::Relaxed);
     }
 
     /// Returns the cluster's UID and latest resourceVersions, to be saved in the snapshot.
@@ -174,6 +198,7 @@ impl SourceStatus {
     pub fn observe(self: &Arc<Self>, api: ApiClient) -> ApiConnection {
         let status = Arc::clone(self);
         ApiConnection::new(Arc::new(api), move |activity| match activity {
+            ReflectorActivity::Contact if status.unreadable.iter().any(|kind| kind.load(Ordering::Relaxed)) => {}
             ReflectorActivity::Contact => status.record_contact(status.now()),
             ReflectorActivity::ListCompleted => status.count_list(),
             ReflectorActivity::Relist => status.count_relist(),

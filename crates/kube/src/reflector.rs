@@ -194,7 +194,7 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
         if let Err(error) = self.list().await {
             if store.accept_absence(&error).await {
                 connection.backoff().record_contact(first_scope);
-                connection.report(ReflectorActivity::Contact);
+                self.can_watch = false;
                 let _ = tokio::time::timeout(timing.missing_kind_interval, relist_requests.changed()).await;
                 return;
             }
@@ -329,10 +329,10 @@ impl<'a, S: ReflectorStore> Context<'a, S> {
     }
 
     fn record_success(&self, ends_error: fn(&mut ErrorReason) -> bool) {
-        self.connection.report(ReflectorActivity::Contact);
         if self.last_error().take_if(ends_error).is_some() {
             self.store.report_recovery();
         }
+        self.connection.report(ReflectorActivity::Contact);
     }
 }
 
@@ -370,6 +370,7 @@ impl<'a> WatchScope<'a> {
     /// client's session (connection and credentials) in which it occurred.
     async fn watch_until_lost(&mut self, context: &Context<'a, impl ReflectorStore>) -> (usize, ApiError, u64) {
         let (connection, timing) = (context.connection, context.connection.api.timing());
+        let mut has_failed = false;
         loop {
             connection.wait_while_throttled().await;
             let (start, generation) = (Instant::now(), connection.api.generation());
@@ -381,8 +382,16 @@ impl<'a> WatchScope<'a> {
             // An opened watch without any event may hide missed changes, and so does a long time without contact.
             let may_have_missed_events =
                 progress == WatchProgress::Opened || self.last_contact.elapsed() >= timing.max_resume_age;
+            // The API server may have restarted with a restored etcd. If that has passed the known resourceVersion again, a
+            // resumed watch works, but never reports what the restore has changed.
+            let reason = result.as_ref().err().map(ApiError::reason).filter(|reason| *reason != ErrorReason::Throttled);
+            let fails_again = has_failed && reason.is_some() && progress == WatchProgress::Requested;
+            let may_have_restarted = reason == Some(ErrorReason::Connect) || fails_again;
+            has_failed = reason.is_some();
             let pause = match result {
-                Err(error) if may_have_missed_events || !error.permits_resume() => return (self.id, error, generation),
+                Err(error) if may_have_missed_events || may_have_restarted || !error.permits_resume() => {
+                    return (self.id, error, generation);
+                }
                 Err(error) => context.handle_error(self.id, &error, generation).await,
                 Ok(()) if progress == WatchProgress::Received => {
                     timing.min_watch_interval.saturating_sub(start.elapsed())

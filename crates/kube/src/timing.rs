@@ -33,7 +33,8 @@ pub struct Timing {
     pub relist_interval: Duration,
     /// Minimum delay before a failed periodic list is retried. It applies while the watch on that kind still works.
     pub relist_retry_delay: Duration,
-    /// Time between two attempts to list a kind that the API server does not have.
+    /// Time between two attempts to list a kind that the API server does not have. A kind with objects counts as removed
+    /// after it has been missing for this time.
     pub missing_kind_interval: Duration,
     /// Time between two lists of the nodes.
     pub node_list_interval: Duration,

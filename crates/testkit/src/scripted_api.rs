@@ -238,7 +238,7 @@ impl ScriptedApi {
         let _ = if installed { kinds.insert(kind) } else { kinds.remove(&kind) };
     }
 
-    /// Denies or permits lists of a kind. As with RBAC, status 403 does not depend on whether the kind is installed.
+    /// Denies or permits lists and watches of a kind. As with RBAC, status 403 does not depend on whether the kind is installed.
     pub fn set_forbidden(&self, kind: ObjectKind, forbidden: bool) {
         let kinds = &mut self.state().forbidden;
         let _ = if forbidden { kinds.insert(kind) } else { kinds.remove(&kind) };

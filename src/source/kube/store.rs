@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
 use signpost_core::model::{Label, Reason};
@@ -24,8 +25,13 @@ pub struct KindStore<'a> {
     pub kind: ObjectKind,
     cluster: &'a ClusterContext,
     status: &'a SourceStatus,
-    /// True once a list has succeeded. A kind that goes missing later counts as an error, and its objects are kept.
+    /// True once a list has succeeded, or if the server already has objects. A refused list is then an error, and the objects
+    /// are kept.
     was_listed: AtomicBool,
+    /// Time since which all lists have failed with status 404.
+    not_found_since: Mutex<Option<Instant>>,
+    /// True if the index waits for a list to confirm held deletions.
+    is_list_expected: AtomicBool,
     logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
 }
 
@@ -44,9 +50,24 @@ impl<'a> KindStore<'a> {
             kind,
             cluster,
             status: &cluster.feed.status,
-            was_listed: AtomicBool::new(false),
+            was_listed: AtomicBool::new(cluster.feed.status.is_inherited(kind)),
+            not_found_since: Mutex::default(),
+            is_list_expected: AtomicBool::new(false),
             logged_problems: Mutex::default(),
         }
+    }
+
+    /// Makes a removed kind send its empty list once more.
+    pub fn expect_list(&self) {
+        self.is_list_expected.store(self.was_listed.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Records whether a list has found the kind missing. Returns true if that has lasted so long that its definition (CRD)
+    /// counts as removed. An API server that is starting can answer with status 404 for a moment.
+    fn track_removal(&self, is_not_found: bool) -> bool {
+        let mut since = self.not_found_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = is_not_found.then(|| since.unwrap_or_else(Instant::now));
+        since.is_some_and(|since| since.elapsed() >= self.cluster.connection.api.timing().missing_kind_interval)
     }
 
     /// Returns the names of the cluster and the kind for log messages.
@@ -141,6 +162,7 @@ impl ReflectorStore for KindStore<'_> {
         self.status.conditions().replace(self.kind, &mut conditions);
         self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
         self.was_listed.store(true, Ordering::Relaxed);
+        self.track_removal(false);
         self.status.set_missing(self.kind, false);
         if is_resync {
             let (cluster, kind) = self.names();
@@ -171,6 +193,9 @@ impl ReflectorStore for KindStore<'_> {
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
         let ((cluster, kind), reason, text) = (self.names(), error.reason().label(), error.to_string());
+        // A list follows these two errors, and shows whether the kind is readable.
+        let is_unreadable = !matches!(error.reason(), ErrorReason::Gone | ErrorReason::Silent);
+        self.status.set_unreadable(self.kind, is_unreadable && self.kind.spec().requirement == Requirement::Always);
         // Expired versions are normal, and optional kinds need not exist.
         if error.reason() != ErrorReason::Gone && !self.logs_quietly() {
             self.status.conditions().set_error(self.kind.plural(), Some(shorten(&text)));
@@ -189,6 +214,7 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     fn report_recovery(&self) {
+        self.status.set_unreadable(self.kind, false);
         self.status.conditions().set_error(self.kind.plural(), None);
         if !self.logs_quietly() {
             let (cluster, kind) = self.names();
@@ -210,7 +236,11 @@ impl ReflectorStore for KindStore<'_> {
                 is_forbidden || error.reason() == ErrorReason::NotFound
             }
         };
-        if !is_acceptable || self.was_listed.load(Ordering::Relaxed) {
+        let was_listed = self.was_listed.load(Ordering::Relaxed);
+        // A proxy without a backend answers every request with status 404, also the one for the identity.
+        let is_not_found = was_listed && is_acceptable && !is_forbidden && self.confirm_identity().await.is_ok();
+        let is_removed = self.track_removal(is_not_found);
+        if !is_acceptable || was_listed && !is_removed {
             return false;
         }
         self.status.conditions().set_error(self.kind.plural(), None);
@@ -223,7 +253,8 @@ impl ReflectorStore for KindStore<'_> {
             }
             self.log_absence(error);
         }
-        if !was_missing {
+        if self.is_list_expected.swap(false, Ordering::Relaxed) || !was_missing {
+            self.status.conditions().replace(self.kind, &mut Conditions::default());
             self.cluster.send(Update::Reset { kind: self.kind, objects: Vec::new(), keep: Vec::new() }).await;
         }
         true

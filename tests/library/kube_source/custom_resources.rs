@@ -40,12 +40,6 @@ async fn a_missing_kind_is_listed_once_it_is_installed() {
     source.wait_until("an invalid load is published as unknown", |s| has_loads(s, 2)).await;
     assert_eq!(source.status.skipped(Category::Load), 1);
 
-    // If a kind disappears after its first list, the API server is faulty. Its objects stay in use.
-    api.set_installed(ObjectKind::ServiceLoad, false);
-    source.relist.notify_one();
-    source.wait_until("errors are counted", |s| s.status.errors(ErrorReason::NotFound) > 2).await;
-    assert!(has_loads(&source, 2) && !source.status.is_missing(ObjectKind::ServiceLoad));
-    api.set_installed(ObjectKind::ServiceLoad, true);
     api.delete(ObjectKind::ServiceLoad, "ns", "other");
     source.wait_until("the deletion is published", |s| has_loads(s, 1)).await;
     source.stop().await;

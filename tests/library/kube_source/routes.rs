@@ -7,7 +7,7 @@ use signpost::diagnose::{Finding, FindingLevel, diagnose_cluster};
 use signpost::source::status::ErrorReason;
 use signpost_core::index::Requirement;
 use signpost_core::settings::ClusterConfig;
-use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi};
+use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi, ScriptedFault, status_body};
 
 use crate::test_source::*;
 
@@ -76,6 +76,34 @@ async fn a_missing_permission_is_distinguished_from_a_missing_definition() {
     source.relist.notify_one();
     source.wait_until("the error is counted", |s| s.status.errors(ErrorReason::Forbidden) > 1).await;
     assert_eq!((source.objects[&KIND].len(), source.status.is_missing(KIND)), (1, false));
+    source.stop().await;
+}
+
+#[tokio::test]
+async fn only_a_lasting_status_404_for_one_kind_removes_its_objects() {
+    const KIND: ObjectKind = ObjectKind::Ingress;
+    let not_found = || ScriptedFault::Status(404, "", status_body(404, "not found"));
+    let api = start_api().await;
+    api.put(KIND, object("one"));
+    api.set_installed(KIND, true);
+    let mut source = start_source(&api).await;
+    source.wait_until("the first list", |s| s.lists.contains_key(&KIND)).await;
+    // The first fault is short. The second one affects all kinds, like a proxy without a backend.
+    for (request, count) in [(ApiRequest::List(KIND), 1), (ApiRequest::Uid, 100)] {
+        let lists = source.lists[&KIND];
+        (0..count).for_each(|_| api.add_fault(request, not_found()));
+        source.relist.notify_one();
+        source.wait_until("the next list", |s| s.lists[&KIND] > lists).await;
+        assert_eq!(source.objects[&KIND].len(), 1, "{request:?}");
+    }
+    api.set_installed(KIND, false);
+    source.relist.notify_one();
+    source.wait_until("the kind is removed", |s| s.objects[&KIND].is_empty() && s.status.is_missing(KIND)).await;
+    let lists = source.lists[&KIND];
+    source.relist.notify_one();
+    source.wait_until("a list that confirms held deletions", |s| s.lists[&KIND] > lists).await;
+    api.set_installed(KIND, true);
+    source.wait_until("the kind is back", |s| s.objects[&KIND].len() == 1).await;
     source.stop().await;
 }
 

@@ -20,7 +20,6 @@ async fn a_watch_is_resumed_after_a_temporary_error() {
         (ScriptedFault::Status(500, "", status_body(500, "no")), ErrorReason::Server),
         (ScriptedFault::Status(503, "", "<html>".to_owned()), ErrorReason::Server),
         (ScriptedFault::NoResponse, ErrorReason::Timeout),
-        (ScriptedFault::WatchThenClose(vec![bookmark_line(1003)]), ErrorReason::Connect),
         (ScriptedFault::WatchThenHang(vec![bookmark_line(1003)]), ErrorReason::Timeout),
     ] {
         let (api, mut source) = start_synced().await;
@@ -33,7 +32,7 @@ async fn a_watch_is_resumed_after_a_temporary_error() {
     }
     // Events before the end of the connection are processed once.
     let (api, mut source) = start_synced().await;
-    api.add_fault(ApiRequest::Watch(SERVICE), ScriptedFault::WatchThenClose(vec![new()]));
+    api.add_fault(ApiRequest::Watch(SERVICE), ScriptedFault::WatchThenHang(vec![new()]));
     source.check_states = false;
     source.wait_until("the event is published", |s| s.ip("new").is_some()).await;
     source
@@ -56,6 +55,7 @@ async fn a_watch_that_cannot_be_resumed_leads_to_a_list() {
         (ScriptedFault::Watch(vec![server_error()]), ErrorReason::Server),
         (ScriptedFault::Watch(vec![]), ErrorReason::Silent),
         (ScriptedFault::WatchThenClose(vec![]), ErrorReason::Connect),
+        (ScriptedFault::WatchThenClose(vec![bookmark_line(1003)]), ErrorReason::Connect),
         (ScriptedFault::WatchThenHang(vec![]), ErrorReason::Timeout),
         (ScriptedFault::Watch(vec!["junk\n".to_owned()]), ErrorReason::Protocol),
         (ScriptedFault::Watch(vec![event_line("ADDED", &service("unversioned", "192.0.2.3"))]), ErrorReason::Protocol),
@@ -76,6 +76,36 @@ async fn a_watch_that_cannot_be_resumed_leads_to_a_list() {
         assert_eq!(source.lists[&SLICE], 1, "the other kind is not listed again after {fault:?}");
         api.put(SERVICE, service("web", "192.0.2.44"));
         source.wait_until_current().await;
+        source.stop().await;
+    }
+}
+
+/// The restored etcd has passed the known resourceVersion before the next watch, so only a list shows the difference.
+#[tokio::test]
+async fn a_restore_during_a_short_outage_is_noticed() {
+    let status = |code| ScriptedFault::Status(code, "", status_body(code, "starting"));
+    for faults in [vec![ScriptedFault::WatchThenClose(vec![bookmark_line(2000)])], vec![status(503), status(403)]] {
+        let (api, mut source) = start_synced().await;
+        api.restore(2000, SERVICE, vec![with_version(service("web", "192.0.2.1"), 400)]);
+        faults.into_iter().for_each(|fault| api.add_fault(ApiRequest::Watch(SERVICE), fault));
+        source.wait_until("the removed Service is gone", |s| s.ip("mail").is_none()).await;
+        source.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn there_is_no_contact_while_a_required_kind_is_refused() {
+    for kinds in [&[SERVICE, SLICE][..], &[SERVICE], &[SLICE]] {
+        let (api, mut source) = start_synced().await;
+        kinds.iter().for_each(|kind| api.set_forbidden(*kind, true));
+        source.wait_until("a watch is refused", |s| s.status.errors(ErrorReason::Forbidden) > 0).await;
+        let contact = source.status.last_contact();
+        api.put(SERVICE, service("web", "192.0.2.44"));
+        api.put(SLICE, slice("web-1", "10.1.0.44"));
+        source.wait_until("more requests are refused", |s| s.status.errors(ErrorReason::Forbidden) > 8).await;
+        assert_eq!(source.status.last_contact(), contact, "without the rights for {kinds:?}");
+        kinds.iter().for_each(|kind| api.set_forbidden(*kind, false));
+        source.wait_until("a new contact", |s| s.status.last_contact() > contact && s.is_current()).await;
         source.stop().await;
     }
 }

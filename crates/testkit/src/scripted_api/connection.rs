@@ -158,6 +158,10 @@ impl ApiConnection {
         let from: u64 = parameter(target, "resourceVersion").unwrap().parse().unwrap();
         let mut sent_version = from;
         let mut changed = self.api.changed.subscribe();
+        if self.api.state().forbidden.contains(&kind) {
+            self.send_response(403, "", &status_body(403, "as scripted")).await?;
+            return Ok(true);
+        }
         let compacted = self.api.state().compacted;
         if sent_version < compacted {
             self.send_response(410, "", &status_body(410, "too old resource version")).await?;
