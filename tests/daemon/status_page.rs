@@ -3,11 +3,10 @@
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::Mutex;
+use std::path::Path;
 use std::time::Duration;
 
+use signpost_testkit::browser::modules;
 use signpost_testkit::helper_process::start_backend;
 use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::process::command_in;
@@ -65,29 +64,6 @@ fn manifests(cluster: usize) -> String {
         text += &service(cluster, "shop", "only-here", "0.4", "16.1.4", UNPROBED);
     }
     text
-}
-
-/// Returns the directory with the Node.js modules. It is filled from npm again when the lock file changed.
-pub(crate) fn modules() -> PathBuf {
-    // Several tests need the modules, and only one of them may install them.
-    static INSTALLATION: Mutex<()> = Mutex::new(());
-    let _guard = INSTALLATION.lock();
-    let root = repository();
-    let (source, directory) = (root.join("tests/page"), root.join("target/page"));
-    let lock = fs::read(source.join("package-lock.json")).expect("the lock file exists");
-    let stamp = directory.join("installed-package-lock.json");
-    if fs::read(&stamp).is_ok_and(|installed| installed == lock) {
-        return directory;
-    }
-    fs::create_dir_all(&directory).expect("target is writable");
-    for file in ["package.json", "package-lock.json"] {
-        fs::copy(source.join(file), directory.join(file)).expect("target is writable");
-    }
-    let arguments = ["ci", "--no-audit", "--no-fund", "--ignore-scripts"];
-    let status = Command::new("npm").args(arguments).current_dir(&directory).status().expect("npm runs (package npm)");
-    assert!(status.success(), "npm {}: {status}", arguments.join(" "));
-    fs::write(stamp, lock).expect("target is writable");
-    directory
 }
 
 #[test]

@@ -8,6 +8,7 @@
 
 pub mod application;
 pub mod bench;
+pub mod browser;
 pub mod bulk;
 pub mod cluster;
 pub mod delays;

@@ -21,7 +21,7 @@ fn the_status_page_shows_host_names_and_ignored_claims() {
     });
     let options = json!({
         "url": format!("http://{}/", signpost.ports.admin),
-        "modules": crate::status_page::modules(),
+        "modules": signpost_testkit::browser::modules(),
         "chromium": "/usr/bin/chromium",
         "pictures": std::env::var("PAGE_PICTURES").ok(),
     });
