@@ -155,7 +155,7 @@ nameServers:
     addresses: [192.0.2.1]
 
 # Entry of `clusters` in or beside which this instance runs. The instance measures round-trip times from there, and
-# writes its votes and ACME challenges there, which needs the permissions of signpost-voter in config/rbac/rbac.yaml.
+# writes votes, ACME challenges and the history there, which needs the role signpost-voter in config/rbac/rbac.yaml.
 # Default: null, which means the cluster with `inCluster: true`. An instance without a voting cluster only counts votes.
 cluster: cluster-2
 
@@ -399,7 +399,7 @@ health:
   # which means 1s for up to 250 probed addresses, and longer for more, up to 5s.
   interval: null
   # Time after which a probe without an answer has failed. 1s to the interval. Default: null, which means that
-  # the wait for a connection follows the measured round-trip time, and that a whole probe may take 2s.
+  # a probe may take 2s, and that the probes after a silent one wait only briefly for a connection.
   timeout: null
   # Consecutive failed probes after which an address is down. 1 to 100. Default: 3. An address is also down if
   # twice as many of the last probes failed, out of six times as many: 6 of the last 18 by default.

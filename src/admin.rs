@@ -24,17 +24,20 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::control_plane::ControlPlaneClient;
 use crate::config::SharedConfig;
+use crate::history::History;
 use crate::metrics::{AdminRefusal, Metrics};
 use crate::report::ReportSources;
 use crate::report::changes::{ChangeLog, ChangesAfter};
 use crate::report::directives::{ClusterDirectives, DirectivesRequest};
 use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
+use crate::report::history::{HistoryReport, HistoryRequest};
 use crate::report::ladder::DrainImpact;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
 use crate::report::status::ServerStatus;
+use crate::report::traffic::RecentTraffic;
 use crate::source::status::SourceStatus;
 
 /// Readiness of this instance (`/readyz`).
@@ -88,8 +91,8 @@ impl ServerReadiness {
 /// `Retry-After` in seconds for a zone dump that is refused because another dump is running. The running dump ends within
 /// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
-const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, /reloads, \
-    /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
+const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, /history, /reloads, \
+    /traffic, /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
 #[derive(Clone)]
@@ -101,6 +104,7 @@ pub struct AdminState {
     pub rate_limit: Arc<LimitReports>,
     pub control_plane: Arc<ControlPlaneClient>,
     pub changes: Arc<ChangeLog>,
+    pub history: Arc<History>,
     pub reloads: Arc<ReloadLog>,
     /// Status of the connection to the API server whose Secrets register clusters.
     pub cluster_secrets: Arc<SourceStatus>,
@@ -133,6 +137,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/drain-impact", get(show_drain_impact))
         .route("/services", get(show_services))
         .route("/changes", get(show_changes))
+        .route("/history", get(show_history))
         .route_layer(from_fn(run_on_main))
         // The following routes respond even if the main runtime is busy.
         .route("/", get(page::show))
@@ -140,6 +145,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/livez", get(move || async move { liveness.response() }))
         .route("/readyz", get(show_readiness))
         .route("/reloads", get(async |State(state): State<AdminState>| json(&*state.reloads.status())))
+        .route("/traffic", get(async |State(state): State<AdminState>| json(&RecentTraffic::new(&state.reports))))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);
     hosts.protect(router, move || metrics.admin_refusals.increment(AdminRefusal::Host))
@@ -208,6 +214,10 @@ async fn show_services(State(state): State<AdminState>, filter: Parameters<Servi
 
 async fn show_changes(State(state): State<AdminState>, since: Parameters<ChangesAfter>) -> Reply {
     Ok(json(&state.changes.since(since?.0)))
+}
+
+async fn show_history(State(state): State<AdminState>, request: Parameters<HistoryRequest>) -> Reply {
+    Ok(report(&state, &HistoryReport::find(request?.0, &state.history, &state.reports.inspector).await?))
 }
 
 /// Returns a report that was made from the driver's state. Once the driver has ended, the report is empty, and a client would
@@ -303,6 +313,7 @@ mod tests {
             reports: ReportSources::new(config, reader, inspector, Arc::new(|_, _| None)),
             control_plane: Arc::default(),
             changes: Arc::default(),
+            history: Arc::default(),
             reloads: Arc::new(ReloadLog::new(&crate::config::ConfigOrigin::Options(String::new()))),
             cluster_secrets: Arc::new(SourceStatus::new(Instant::now())),
         };

@@ -11,6 +11,7 @@ mod server;
 mod signals;
 mod status;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -29,7 +30,9 @@ use crate::config::{ConfigOrigin, DEFAULT_FILE, parse_path};
 use crate::daemon;
 use crate::diagnose::{self, check};
 use crate::directives::{DirectiveCommand, DirectiveOptions};
+use crate::log_queue::LOG_QUEUE;
 use crate::report::dump::DumpRequest;
+use crate::report::history::{HistoryReport, HistoryRequest};
 use crate::setup::ContextSelection;
 
 /// Exit code for a failed command or a check that found problems.
@@ -148,6 +151,20 @@ enum Command {
         /// Refresh every 2 s.
         #[arg(long)]
         watch: bool,
+    },
+    /// Show when clusters stopped and resumed serving names, and why.
+    ///
+    /// Queries the running server over its admin address. The oldest event comes first.
+    History {
+        /// DNS name or NAMESPACE/SERVICE. Default: all names.
+        name: Option<String>,
+        /// Start: a duration before now such as 12h, or a time such as 2026-01-31T18:00:00Z. Default: the oldest event.
+        #[arg(long, value_name = "TIME")]
+        since: Option<String>,
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        output: Output,
     },
     /// Export all records of a zone, as one client would see them, in zone file format.
     ///
@@ -309,7 +326,9 @@ enum LogFormat {
 }
 
 pub fn main() -> ExitCode {
-    run(Arguments::parse().command).unwrap_or_else(|error| fail(&error))
+    let code = run(Arguments::parse().command).unwrap_or_else(|error| fail(&error));
+    LOG_QUEUE.drain();
+    code
 }
 
 fn run(command: Command) -> Result<ExitCode, String> {
@@ -349,6 +368,9 @@ fn run(command: Command) -> Result<ExitCode, String> {
             return Ok(findings::run(&config.path()?, &stub, output.format));
         }
         Command::Status { server, output, watch } => return Ok(status::run(&server.server()?, output.format, watch)),
+        Command::History { name, since, server, output } => {
+            output.text(&server.server()?.json::<HistoryReport>("/history", HistoryRequest { name, since })?)
+        }
         Command::Dump { zone, server, client: ClientArgs { client, cluster, subnet }, offline, output } => {
             let zone_file = dump::run(&server, &DumpRequest { zone, cluster, client, subnet }, offline)?;
             match output.format {
@@ -383,7 +405,17 @@ fn run(command: Command) -> Result<ExitCode, String> {
 /// Starts the log and runs a command that writes to it.
 fn run_logged<E: Display>(logging: &LogArgs, command: impl FnOnce() -> Result<(), E>) -> Result<ExitCode, String> {
     start_logging(logging.log_format, &logging.log)?;
-    command().map(|()| ExitCode::SUCCESS).map_err(|error| error.to_string())
+    // Panics and the final error also use the queue, so that a blocked log cannot keep a failed process alive.
+    std::panic::set_hook(Box::new(|panic| {
+        let trace = Some(Backtrace::capture()).filter(|trace| trace.status() == BacktraceStatus::Captured);
+        LOG_QUEUE.push(
+            format!("signpost: {panic}\n{}", trace.map(|trace| trace.to_string()).unwrap_or_default()).as_bytes(),
+        );
+        LOG_QUEUE.drain();
+    }));
+    let Err(error) = command() else { return Ok(ExitCode::SUCCESS) };
+    error.to_string().lines().for_each(|line| LOG_QUEUE.push(format!("signpost: {line}\n").as_bytes()));
+    Ok(ExitCode::from(EXIT_FAILURE))
 }
 
 fn run_directive(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, String> {
@@ -402,6 +434,7 @@ fn to_json(report: &impl Serialize) -> Result<String, String> {
 
 /// Prints the error on standard error, with the program's name on each line.
 fn fail(error: &str) -> ExitCode {
+    LOG_QUEUE.drain();
     for line in error.lines() {
         eprintln!("signpost: {line}");
     }
@@ -426,10 +459,9 @@ fn start_logging(format: LogFormat, filter: &str) -> Result<(), String> {
     for directive in ["kube_client=off", "kube_runtime=off", "hickory_server=error"] {
         filter = filter.add_directive(directive.parse().map_err(|error| format!("{directive}: {error}"))?);
     }
-    // A line that cannot be written, for example because the disk is full, is lost. Reporting that on stderr
-    // would panic.
+    LOG_QUEUE.start(std::io::stderr()).map_err(|error| format!("cannot start a thread for the log: {error}"))?;
     let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| &LOG_QUEUE).log_internal_errors(false);
     match format {
         LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).with_target(false).init(),
         LogFormat::Json => builder.json().flatten_event(true).init(),

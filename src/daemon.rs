@@ -50,6 +50,8 @@ use crate::admin::{self, AdminLimits, AdminState, ServerReadiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
 use crate::files::open_files;
 use crate::health::instance_name;
+use crate::history::HistoryWriter;
+use crate::log_queue::LOG_QUEUE;
 use crate::metrics::{LabelSet, Metrics};
 use crate::net::connections::Connections;
 use crate::net::{
@@ -61,6 +63,7 @@ use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
 use crate::report::reloads::ReloadLog;
+use crate::report::traffic::count_answers;
 use crate::report::{InspectorClient, ReportSources, describe_view};
 use crate::source::SourceMessage;
 use crate::source::places::DiscoveredPlaces;
@@ -196,6 +199,7 @@ impl Daemon {
         let metrics = Metrics::new();
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
+        metrics.add_source(|scrape| LOG_QUEUE.write_metrics(scrape));
         let query_log = QueryLog::new(metrics.clone());
         let connections = Connections::new(config.limits.tcp_connections, config.limits.tcp_connections_per_client);
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
@@ -215,6 +219,7 @@ impl Daemon {
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
         let status = driver_status.clone();
         let source = Box::new(move |cluster: &_| status.source(cluster));
+        let history = HistoryWriter::new(driver_status.history.clone(), active.clone(), source.clone());
         let acme = Acme::new(active.clone(), reader.clone(), challenges, source, &metrics);
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
@@ -224,6 +229,7 @@ impl Daemon {
             readiness: ServerReadiness::new(),
             control_plane: Arc::default(),
             changes: driver_status.changes.clone(),
+            history: driver_status.history.clone(),
             reloads,
             cluster_secrets: registrations.status.clone(),
         };
@@ -234,6 +240,7 @@ impl Daemon {
         let mut tasks = Tasks::default();
         sources.start(&mut tasks, prepared, &config, driver.handles());
         let stopped_driver = start_driver(&mut tasks, driver, queue);
+        tasks.start(TaskName::History, |stop| history.run(stop));
         tasks.start_endless(TaskName::Acme, acme.run(acme_sockets, driver_status.acme_updates.clone()));
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
@@ -276,6 +283,7 @@ impl Daemon {
         let failed = |source| DaemonError::TaskEnded { task: format!("the admin server ({source})") };
         let address = listener.local_addr().map_err(failed)?;
         let state = self.admin_state.clone();
+        self.tasks.start_endless(TaskName::Traffic, count_answers(state.reports.clone(), state.metrics.clone()));
         self.tasks.start_fallible(TaskName::Admin, |stop| async move {
             let end = admin::start(listener, state, AdminLimits::default(), stop).map_err(|error| error.to_string())?;
             end.await.map_err(|_| "it panicked")?.map_err(|error| error.to_string())

@@ -68,21 +68,22 @@ pub fn apply(
 ) -> Result<(Option<DirectiveData>, String), String> {
     let (cluster, service) = find(config, target, access.is_given())?;
     let name = object_name(service.as_ref());
-    let data = data(command, service.as_ref(), Timestamp::now())?;
+    let mut data = data(command, service.as_ref(), Timestamp::now())?;
     let confirmation = Confirmation { config, cluster: &cluster, service: service.as_ref() };
-    let state = execute(command, access, wait, &confirmation, &name, data.as_ref())
+    let state = execute(command, access, wait, &confirmation, &name, data.as_mut())
         .map_err(|error| format!("{target}: {error}"))?;
     Ok((data, state))
 }
 
 /// Writes the directive (operator's override) `name`, or deletes it if `data` is `None`. Returns its state as text.
+/// Adds the author to `data`.
 fn execute(
     command: &DirectiveCommand,
     access: &ClusterAccess,
     wait: Option<Duration>,
     confirmation: &Confirmation<'_>,
     name: &str,
-    data: Option<&DirectiveData>,
+    mut data: Option<&mut DirectiveData>,
 ) -> Result<String, String> {
     let Confirmation { config, cluster, service } = *confirmation;
     if cluster.source.has_addresses() {
@@ -91,7 +92,7 @@ fn execute(
         );
     }
     // Validate the directive with the parser of the instances that will read it.
-    let directive = data.map(directive::read).transpose().map_err(|problem| problem.to_string())?;
+    let directive = data.as_deref().map(directive::read).transpose().map_err(|problem| problem.to_string())?;
     let (known, uids) = if wait.is_none() {
         // A server that happens to run is still the best source for the identity of the cluster.
         (None, confirmation.ask().map(|known| known.uids).unwrap_or_default())
@@ -106,7 +107,7 @@ fn execute(
     };
     let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
     let store = DirectiveStore::open(config, cluster, access, &KnownUids::collect(config, names, uids))?;
-    match data {
+    match &mut data {
         Some(data) => {
             if let DirectiveCommand::Undrain { .. } = command {
                 check_drained(known.as_ref(), name)?;
@@ -119,6 +120,7 @@ fn execute(
             if let (DirectiveCommand::Drain { is_confirmed, .. }, Some(_)) = (command, wait) {
                 confirmation.check_impact(*is_confirmed)?;
             }
+            data.extend(store.author().map(|author| ("author".to_owned(), author)));
             store.write(name, data)?;
         }
         None => {
@@ -128,7 +130,7 @@ fn execute(
         }
     }
     let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
-    confirmation.wait(name, data, timeout)
+    confirmation.wait(name, data.as_deref(), timeout)
 }
 
 /// Checks that the directive `name` is a drain that has moved all traffic away. A gradual undrain starts without traffic, so
@@ -230,7 +232,7 @@ fn data(
     let fields = [
         ("action", Some(action.to_owned())),
         ("service", service.map(ToString::to_string)),
-        ("from", Some(format_time(from))),
+        (if options.from.is_some() { "from" } else { "started" }, Some(format_time(from))),
         ("until", until.map(format_time)),
         ("over", over),
         ("reason", options.reason.clone()),
@@ -295,7 +297,7 @@ mod tests {
         };
         assert_eq!(
             text(&drain(None, Some("2h"), Some("10m"))).unwrap(),
-            r#"{"action":"drain","from":"2026-01-31T18:00:00Z","over":"10m","service":"shop/cart","until":"2026-01-31T20:00:00Z"}"#
+            r#"{"action":"drain","over":"10m","service":"shop/cart","started":"2026-01-31T18:00:00Z","until":"2026-01-31T20:00:00Z"}"#
         );
         assert_eq!(
             text(&DirectiveCommand::ForceUp(options(Some("2026-02-01T00:00:00+01:00"), None))).unwrap(),

@@ -6,6 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`files`] | watches files, replaces them atomically, and stores snapshots of the clusters |
+//! | [`log_queue`] | writes the log without blocking the code that logs |
 //! | [`mailbox`] | passes accumulated changes to a slower task |
 //! | [`pacing`] | yields the processor core during long-running work, and waits for deadlines |
 //! | [`config`] | parses and validates the configuration |
@@ -14,6 +15,7 @@
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
 //! | [`health`] | sends the probes, and writes this instance's ballots |
+//! | [`history`] | stores the failovers and recoveries, and writes Kubernetes Events |
 //! | [`acme`] | receives, verifies and stores the dynamic updates with which ACME clients answer their challenges |
 //! | [`report`] | makes reports for operators: status, list of services, explanations of answers and zone dumps |
 //! | [`admin`] | serves the status page, metrics, health checks, explanations and zone exports over HTTP |
@@ -43,6 +45,8 @@ pub mod directives;
 pub mod federate;
 pub mod files;
 pub mod health;
+pub mod history;
+pub mod log_queue;
 pub mod mailbox;
 pub mod metrics;
 pub mod net;

@@ -7,6 +7,7 @@
 
 mod histogram;
 mod labels;
+mod samples;
 
 use std::hint::cold_path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,6 +17,7 @@ use std::time::Duration;
 pub use histogram::Histogram;
 pub(crate) use labels::label_set;
 pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
+pub use samples::{AnswerSample, AnswerSampler, AnswerSamples};
 use signpost_admin::{MetricsText, encode_metrics};
 use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, ViewClass};
 use signpost_core::dns::wire::batch::DatagramDrop;
@@ -35,6 +37,7 @@ pub struct Metrics {
     pub logged_queries: Counters<QueryLogResult>,
     /// Requests that the admin interface refused.
     pub admin_refusals: Counters<AdminRefusal>,
+    pub answer_samples: AnswerSamples,
     udp: Mutex<UdpTotals>,
     tcp: TcpCounters,
     location: Mutex<LocationSample>,
@@ -149,6 +152,10 @@ fn increment_unshared(counter: &AtomicU64) {
 }
 
 impl UdpCounters {
+    pub fn answer_samples(&self) -> &AnswerSamples {
+        &self.metrics.answer_samples
+    }
+
     /// Counts an answer. `zone` is the zone's index from [`Metrics::zone_label`].
     pub fn count_answer(&mut self, outcome: AnswerOutcome, zone: u8) {
         increment_unshared(
@@ -354,6 +361,7 @@ impl Metrics {
         lock(&self.sources).iter().for_each(|source| source(&mut scrape));
         let help = "Changed DNSSEC key files that were applied, and reads of invalid ones.";
         self.key_reloads.write(&mut scrape, "signpost_dnssec_key_reloads_total", "result", help);
+        self.answer_samples.write_metrics(&mut scrape);
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
         for (labels, counters) in &transports {

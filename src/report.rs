@@ -8,6 +8,7 @@ mod client;
 pub mod directives;
 pub mod dump;
 pub mod explain;
+pub mod history;
 pub mod ladder;
 mod message;
 pub mod notes;
@@ -15,9 +16,10 @@ pub mod rate_limit;
 pub mod reloads;
 pub mod services;
 pub mod status;
+pub mod traffic;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use signpost_core::control::Control;
 use signpost_core::model::{ClusterId, FederatedKey, FederatedService, Moment, View, ViewRule};
@@ -102,6 +104,7 @@ pub struct ReportSources {
     locate: LocationLookup,
     /// Permit for one zone dump at a time, because a dump can occupy a core for seconds.
     dump_permit: Arc<Semaphore>,
+    traffic: Mutex<traffic::TrafficCounts>,
 }
 
 impl ReportSources {
@@ -111,7 +114,8 @@ impl ReportSources {
         inspector: InspectorClient,
         locate: LocationLookup,
     ) -> Arc<ReportSources> {
-        Arc::new(ReportSources { config, reader, inspector, locate, dump_permit: Arc::new(Semaphore::new(1)) })
+        let dump_permit = Arc::new(Semaphore::new(1));
+        Arc::new(ReportSources { config, reader, inspector, locate, dump_permit, traffic: Mutex::default() })
     }
 }
 

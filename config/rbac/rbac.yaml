@@ -3,7 +3,7 @@
 #   signpost         only reads.
 #   signpost-voter   also writes votes to the namespace signpost. With `quorum: majority`, use it for the
 #                    instances that vote for this cluster but run outside of it.
-#   signpost-pod     has the same roles as signpost-voter, for the instances in Pods of this cluster. With
+#   signpost-pod     is like signpost-voter and also writes Events, for the instances in Pods of this cluster. With
 #                    config/rbac/registration, it also reads credentials, so do not create tokens for it.
 #
 # RBAC cannot limit the creation of objects by name. Voters and operators may therefore write all ConfigMaps of the
@@ -128,7 +128,7 @@ subjects:
     name: signpost-pod
     namespace: signpost
 ---
-# Write access to votes. Only instances that vote for this cluster need it. It also permits directives for this cluster.
+# Write access to votes and the history, for this cluster's own instances. It also permits directives for this cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -155,6 +155,29 @@ subjects:
   - kind: ServiceAccount
     name: signpost-voter
     namespace: signpost
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: signpost
+---
+# Optional: Events about failovers, which `kubectl describe` shows. They lie in the namespaces of the applications.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: signpost-events
+rules:
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: signpost-events
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: signpost-events
+subjects:
   - kind: ServiceAccount
     name: signpost-pod
     namespace: signpost

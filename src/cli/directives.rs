@@ -9,6 +9,7 @@ use signpost_core::settings::Config;
 use super::{ConfigFile, Output, OutputFormat, to_json};
 use crate::config::{config_option, shell_word};
 use crate::directives::{self, ClusterAccess, DirectiveCommand};
+use crate::source::directive::start;
 
 #[derive(Debug, Args)]
 pub struct DirectiveArgs {
@@ -47,7 +48,7 @@ pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, S
     let Some((data, undo)) = data.zip(undo) else {
         return Ok(format!("{}: directive deleted ({state})\n", target.target));
     };
-    let mut text = format!("{}: {} from {}", target.target, data["action"], data["from"]);
+    let mut text = format!("{}: {} from {}", target.target, data["action"], start(&data).unwrap_or("now"));
     for key in ["over", "until"] {
         if let Some(value) = data.get(key) {
             text += &format!(" {key} {value}");

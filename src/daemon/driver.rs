@@ -8,7 +8,9 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
-use signpost_core::control::{Action, Change, Control, Environment, Event, NewSettings, PendingWork, RestoredCluster};
+use signpost_core::control::{
+    Action, Change, ChangeKind, Control, Environment, Event, NewSettings, PendingWork, RestoredCluster,
+};
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
@@ -174,6 +176,7 @@ impl Driver {
             self.handle(Event::Compile);
             tokio::task::yield_now().await;
         }
+        self.handle(Event::Stop);
         // Scrapes get these values until the driver runs again.
         self.publish_metrics();
         (self, updates)
@@ -192,6 +195,7 @@ impl Driver {
         let mut scrape = Scrape::default();
         signpost_core::control::write_metrics(&self.control, self.now(), &mut scrape);
         self.health_tasks.write_metrics(&mut scrape);
+        self.status.history.write_metrics(&mut scrape);
         if self.control.config().state_directory.is_some() {
             self.status.dirty_clusters.write_metrics(&mut scrape);
         }
@@ -247,6 +251,7 @@ impl Driver {
         self.resolver = hostname_resolver(&config);
         self.health_tasks.stop_writer();
         self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map })));
+        self.control.config().clusters_with_ids().for_each(|(id, _)| self.hand_over_objects(id));
         self.publish_clusters();
         self.control.publisher().geo_map_publisher()
     }
@@ -297,6 +302,16 @@ impl Driver {
         let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, health, waits };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
+        self.hand_over_objects(cluster);
+    }
+
+    /// Tells the next source of a cluster which kinds have objects, so that a refused list does not delete them.
+    fn hand_over_objects(&self, cluster: ClusterId) {
+        for kind in ObjectKind::ALL {
+            self.source(cluster).set_inherited(kind, self.control.index().count(cluster, kind) > 0);
+        }
+        let has_directives = self.control.directives().directives(cluster).next().is_some();
+        self.source(cluster).set_inherited(ObjectKind::Directive, has_directives);
     }
 
     fn handle(&mut self, event: Event) {
@@ -324,6 +339,10 @@ impl Driver {
             Action::CountExceededLimit(cluster) => self.source(cluster).count_skipped(Category::Limit),
             Action::Notify(Change { kind, cluster, service, text }) => {
                 self.status.changes.add(kind, cluster.as_ref().map(|name| name.as_str()), service.as_ref(), text);
+            }
+            Action::Record(event) => {
+                self.status.changes.add(ChangeKind::Health, Some(event.cluster.as_str()), None, event.predicate());
+                self.status.history.record(event);
             }
             Action::Publish(changed) => self.status.changed_services.update(|pending| {
                 pending.keys.extend(changed.keys);

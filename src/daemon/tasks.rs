@@ -32,11 +32,13 @@ pub enum TaskName {
     Source(Label),
     Snapshots,
     Driver,
+    History,
     LocationFiles,
     Keys,
     Certificates,
     Secrets,
     Acme,
+    Traffic,
     Admin,
 }
 
@@ -132,7 +134,7 @@ impl TaskName {
     }
 
     /// Returns the position in the shutdown. The query log and the last snapshots must cover the last answer, and the
-    /// snapshots need the driver.
+    /// snapshots need the driver. The history must get the driver's last event.
     fn stop_stage(&self) -> u8 {
         match self {
             TaskName::Listener(_) | TaskName::Publish => 0,
@@ -144,7 +146,9 @@ impl TaskName {
             | TaskName::Certificates
             | TaskName::Secrets
             | TaskName::Acme
+            | TaskName::Traffic
             | TaskName::Admin => 3,
+            TaskName::History => 4,
         }
     }
 }
@@ -158,11 +162,13 @@ impl fmt::Display for TaskName {
             TaskName::Source(cluster) => write!(f, "the source of {cluster}"),
             TaskName::Snapshots => f.write_str("the snapshot writer"),
             TaskName::Driver => f.write_str("the driver"),
+            TaskName::History => f.write_str("the history writer"),
             TaskName::LocationFiles => f.write_str("the watcher of the location files"),
             TaskName::Keys => f.write_str("the watcher of the DNSSEC keys"),
             TaskName::Certificates => f.write_str("the watcher of the certificates"),
             TaskName::Secrets => f.write_str("the watcher of the Secrets in clusterSecrets"),
             TaskName::Acme => f.write_str("the receiver of dynamic updates"),
+            TaskName::Traffic => f.write_str("the counter of answers by cluster"),
             TaskName::Admin => f.write_str("the admin server"),
         }
     }

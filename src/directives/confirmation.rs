@@ -15,7 +15,7 @@ use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
 use crate::report::ladder::DrainImpact;
-use crate::source::directive::DirectiveData;
+use crate::source::directive::{DirectiveData, start};
 use crate::source::directive_namespace;
 
 /// Pause between two requests that ask the running server whether it has applied the directive.
@@ -155,7 +155,7 @@ fn is_same(status: &DirectiveStatus, data: &DirectiveData) -> bool {
     let field = |key: &str| data.get(key).map(String::as_str);
     Some(status.action.as_str()) == field("action")
         && status.service.as_deref() == field("service")
-        && status.from.as_deref() == field("from")
+        && status.from.as_deref() == start(data)
         && status.until.as_deref() == field("until")
         && status.reason == field("reason").unwrap_or_default()
 }
@@ -172,7 +172,7 @@ mod tests {
         let status = |changes: serde_json::Value| -> ClusterDirectives {
             let mut directive = json!({
                 "name": "directive", "cluster": "a", "action": "drain", "phase": "active", "from": "2026-01-31T18:00:00Z",
-                "until": null, "reason": "", "service": null
+                "until": null, "reason": "", "author": "", "service": null
             });
             changes.as_object().unwrap().iter().for_each(|(key, value)| directive[key] = value.clone());
             serde_json::from_value(json!({

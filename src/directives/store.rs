@@ -5,8 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-use signpost_core::index::ObjectKind;
+use serde_json::{Value, json};
+use signpost_core::index::{DIRECTIVE_LABEL, ObjectKind};
 use signpost_core::model::{Label, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_kube::{ApiClient, ApiError, Collection};
@@ -48,6 +48,14 @@ impl DirectiveStore {
         Ok(DirectiveStore::ApiServer { runtime, api, namespace })
     }
 
+    /// Returns the name of the user who writes. An unknown name is no error, because it must not prevent a drain.
+    pub fn author(&self) -> Option<String> {
+        match self {
+            DirectiveStore::Manifests(_) => ["SUDO_USER", "USER"].into_iter().find_map(|name| std::env::var(name).ok()),
+            DirectiveStore::ApiServer { runtime, api, .. } => runtime.block_on(api.user_name()).ok().flatten(),
+        }
+    }
+
     /// Creates or replaces a directive.
     pub fn write(&self, name: &str, data: &DirectiveData) -> Result<(), String> {
         match self {
@@ -79,6 +87,9 @@ impl DirectiveStore {
                 match runtime.block_on(api.delete(config_maps(namespace), name)) {
                     Ok(()) => Ok(true),
                     Err(error) if error.code() == Some(404) => Ok(false),
+                    Err(error) if error.code() == Some(403) => {
+                        runtime.block_on(clear_directive(api, namespace, name)).map_err(describe_failure)
+                    }
                     Err(error) => Err(describe_failure(error)),
                 }
             }
@@ -117,6 +128,19 @@ async fn write_directive(api: &ApiClient, namespace: &Label, name: &str, data: &
         merge["data"][*key] = Value::Null;
     }
     api.create_or_patch(config_maps(namespace), name, &merge, &new).await
+}
+
+/// Ends a directive without the right to delete, which the pods lack. Returns whether there was one.
+///
+/// Instances watch only ConfigMaps with the label, so they see its removal as a deletion.
+async fn clear_directive(api: &ApiClient, namespace: &Label, name: &str) -> Result<bool, ApiError> {
+    let stored = api.find(config_maps(namespace), name).await?;
+    let stored: Value = stored.and_then(|stored| serde_json::from_slice(stored.bytes()).ok()).unwrap_or_default();
+    if stored["metadata"]["labels"][DIRECTIVE_LABEL].is_null() {
+        return Ok(false);
+    }
+    let empty = json!({"metadata": {"labels": {DIRECTIVE_LABEL: null}}, "data": null});
+    api.patch(config_maps(namespace), name, &empty).await.map(|()| true)
 }
 
 pub(super) fn config_maps(namespace: &Label) -> Collection<'_> {

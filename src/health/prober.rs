@@ -16,14 +16,14 @@ use attempt::{ProbeOutcome, TlsConnectors, probe_once};
 use futures::stream::{FuturesUnordered, StreamExt};
 use limits::{Delay, MAX_PROBES_PER_SECOND, ProbeLimit, ProbeLimits, Requester};
 use signpost_core::health::{
-    Handshake, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeTimeouts, ProbeUpdate, ProberCommand,
+    Handshake, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeState, ProbeTimeouts, ProbeUpdate, ProberCommand,
     default_probe_interval, may_be_probed,
 };
 use signpost_core::metrics::Scrape;
 use signpost_core::model::Moment;
 use signpost_core::random::Random;
 use signpost_core::settings::{HealthConfig, MAX_CLUSTERS};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::files::open_files;
 use crate::mailbox::Mailbox;
@@ -81,7 +81,8 @@ pub type ProbeFn = Box<dyn Fn(Probe, ProbeTimeouts) -> Pin<Box<dyn Future<Output
 /// Returns the function that probes over the network.
 pub fn network_probes() -> ProbeFn {
     let connectors = TlsConnectors::new();
-    Box::new(move |probe, timeouts| Box::pin(probe_once(connectors.clone(), probe, timeouts)))
+    let spare_sockets = Arc::new(Semaphore::new(max_open_connections() / 4));
+    Box::new(move |probe, timeouts| Box::pin(probe_once(connectors.clone(), spare_sockets.clone(), probe, timeouts)))
 }
 
 /// Returns the number of simultaneous probes that the limit of open files allows.
@@ -104,6 +105,8 @@ struct FinishedProbe {
 #[derive(Default)]
 struct ScheduledProbe {
     history: ProbeHistory,
+    /// Reason in the last update.
+    failure: Option<ProbeFailure>,
     /// Time at which the target's next probe is due; `None` while a probe is running.
     next_start: Option<Instant>,
     /// Clusters that have an address at this probe's target.
@@ -321,7 +324,7 @@ impl Prober {
         }
     }
 
-    /// Records the result of a probe and schedules the next one. Returns an update if the target's state has changed.
+    /// Records the result of a probe and schedules the next one. Returns an update if the target has a new state or reason.
     fn finish_probe(&mut self, finished: FinishedProbe) -> Option<ProbeUpdate> {
         let FinishedProbe { probe, requester, outcome: (connection, result), start, duration } = finished;
         self.limits.finish(&probe, &requester);
@@ -342,10 +345,17 @@ impl Prober {
         if state.next_start.is_some() {
             return None;
         }
+        let failure = result.err();
         let result = ProbeResult { success: result.is_ok(), connection };
         let start = Moment(start - self.started);
         let changed = state.history.record(result, start..start + duration, rules.thresholds);
-        let update = changed.map(|state| ProbeUpdate { probe: probe.clone(), state });
+        let has_new_reason = failure.is_some() && failure != state.failure;
+        let reported = changed.or(state.history.state().filter(|known| *known != ProbeState::Up && has_new_reason));
+        let update = reported.map(|reported| {
+            state.failure = failure;
+            let failure = failure.map(|failure| failure.describe(connection).into());
+            ProbeUpdate { probe: probe.clone(), state: reported, failure }
+        });
         self.schedule_probe(probe, rules);
         update
     }
@@ -355,7 +365,6 @@ impl Prober {
 mod tests {
     use std::num::{NonZeroU8, NonZeroU16};
 
-    use signpost_core::health::ProbeState;
     use signpost_core::model::Label;
     use signpost_core::model::probe_spec::ProbeSpec;
     use signpost_core::settings::ProbeThresholds;
@@ -377,7 +386,7 @@ mod tests {
         };
         Box::pin(std::future::ready(match last % 2 {
             0 => (Handshake::Established(Duration::ZERO), Ok(())),
-            _ => (Handshake::Refused, Err(ProbeFailure::Unreachable)),
+            _ => (Handshake::Refused, Err(ProbeFailure::Unreachable(libc::ECONNREFUSED))),
         }))
     }
 
@@ -421,7 +430,7 @@ mod tests {
             HashMap::from(states),
             HashMap::from([(reachable, ProbeState::Up), (unreachable, ProbeState::Rejected)])
         );
-        let failed = counters.failed.counter(ProbeFailure::Unreachable).load(Relaxed);
+        let failed = counters.failed.counter(ProbeFailure::Unreachable(libc::ECONNREFUSED)).load(Relaxed);
         assert!(counters.succeeded.load(Relaxed) >= 2 && failed >= 3);
     }
 
@@ -443,7 +452,8 @@ mod tests {
         assert_eq!(Some(prober.rules(&default).timeout), CONFIG.interval, "the timeout is at most the interval");
         assert_eq!(thresholds, ProbeThresholds { fall: NonZeroU8::MIN, ..CONFIG.thresholds });
         commands.send(start(default.clone())).unwrap();
-        assert_eq!(next(&mut updates).await, ProbeUpdate { probe: default, state: ProbeState::Rejected });
+        let failure = Some("connection refused".into());
+        assert_eq!(next(&mut updates).await, ProbeUpdate { probe: default, state: ProbeState::Rejected, failure });
     }
 
     #[test]

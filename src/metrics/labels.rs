@@ -134,7 +134,7 @@ macro_rules! label_set {
             type Array = [std::sync::atomic::AtomicU64; [$($label),+].len()];
             fn index(self) -> usize {
                 enum LabelIndex { $($variant),+ }
-                match self { $($set::$variant => LabelIndex::$variant as usize),+ }
+                match self { $($set::$variant { .. } => LabelIndex::$variant as usize),+ }
             }
         }
     };

@@ -11,7 +11,7 @@ use signpost_core::dns::wire::batch::{BATCH, DatagramBatch};
 use signpost_core::model::ListenerPolicy;
 use signpost_core::table::{PinnedTable, TableReader};
 
-use crate::metrics::{LabelSet, UdpCounters};
+use crate::metrics::{AnswerSampler, LabelSet, UdpCounters};
 use crate::net::proxy_protocol::{DatagramProxies, Proxies};
 use crate::net::rate_limit::RateLimiter;
 use crate::net::unix_time;
@@ -25,6 +25,8 @@ pub struct AnswerHandler {
     /// Response rate limiter; `None` on listeners with an internal view (for clients inside a cluster).
     limiter: Option<RateLimiter>,
     pub(super) counters: UdpCounters,
+    /// Sampler for the count of answers by cluster.
+    traffic: AnswerSampler,
     /// Sampler of the query log; `None`: off.
     sampler: Option<Sampler>,
     /// Trusted proxies, whose datagrams start with a PROXY protocol header; `None`: the listener has no proxies.
@@ -35,7 +37,8 @@ impl AnswerHandler {
     pub fn new(policy: ListenerPolicy, reader: TableReader, seed: u64, counters: UdpCounters) -> AnswerHandler {
         let responder = Responder::with_slots(seed, BATCH);
         let limiter = (!policy.view.is_internal()).then(|| RateLimiter::for_process(seed));
-        AnswerHandler { policy, reader, responder, limiter, counters, sampler: None, proxies: None }
+        let traffic = AnswerSampler::new(seed);
+        AnswerHandler { policy, reader, responder, limiter, counters, traffic, sampler: None, proxies: None }
     }
 
     /// Enables the query log, unless `sampler` is `None`.
@@ -50,13 +53,14 @@ impl AnswerHandler {
 
     /// Writes each answer over its query and queues it. Queries cause no allocation, lock or system call.
     pub fn answer(&mut self, batch: &mut impl DatagramBatch) {
-        let AnswerHandler { policy, reader, responder, limiter, counters, sampler, proxies } = self;
+        let AnswerHandler { policy, reader, responder, limiter, counters, traffic, sampler, proxies } = self;
         if let Some(proxies) = proxies {
             proxies.remove_headers(batch, counters);
         }
         let is_logged = sampler.as_ref().is_some_and(Sampler::is_enabled);
         let now = unix_time();
         responder.set_time(now);
+        traffic.set_time(now);
         // The table is released before sending, because a reader must not delay updates while it waits for
         // the kernel.
         reader.with(|table| {
@@ -76,6 +80,10 @@ impl AnswerHandler {
                     ResponseAction::Send { length, outcome } => {
                         let length = usize::from(length);
                         counters.count_answer(outcome, responder.zone_label(index));
+                        if let Some(weight) = traffic.select() {
+                            let (client, answer) = (*responder.client_address(index), &batch.buffer(index)[..length]);
+                            counters.answer_samples().add(weight, client, policy.view, outcome, answer);
+                        }
                         if is_logged
                             && let Some(sampler) = sampler
                             && sampler.is_sampled()

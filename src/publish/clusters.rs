@@ -10,6 +10,9 @@ use signpost_core::settings::{ClusterConfig, ExportRule};
 
 use crate::report::Inspector;
 
+/// Time after the start from which a cluster's snapshot is used for the kinds that cannot be listed.
+const MAX_WAIT_FOR_FAILING_LISTS: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// Gaps in the data of this instance.
 pub struct Knowledge {
     /// Reasons why this instance must write nothing, such as `berlin: not synced`.
@@ -31,8 +34,12 @@ impl Knowledge {
             let knows_drains = tracked.has_listed_directives || !ObjectKind::Directive.is_read_from(cluster);
             let is_listed = tracked.is_synced && tracked.snapshot_time().is_none() && knows_drains;
             let is_lost = control.is_absent(id) || tracked.is_unresponsive;
+            // A kind that stays refused keeps its restored objects. It must not stop the failover of all names.
+            let is_stuck = tracked.snapshot_time().is_some()
+                && state.now.0 >= MAX_WAIT_FOR_FAILING_LISTS
+                && state.source(id).conditions().errors().next().is_some();
             // With weight 0, the operator has declared that the cluster's addresses are not wanted.
-            match (is_listed || cluster.weight == 0, is_lost) {
+            match (is_listed || cluster.weight == 0, is_lost || is_stuck) {
                 (false, false) => knowledge.pauses.push(format!("{}: not synced", cluster.name)),
                 (false, true) if !tracked.is_synced => knowledge.unsynced.push(cluster.name.clone()),
                 // A snapshot may be older than the objects, so it only counts once the API server seems to be down.

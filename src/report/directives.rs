@@ -90,6 +90,8 @@ pub struct DirectiveStatus {
     pub from: Option<String>,
     pub until: Option<String>,
     pub reason: String,
+    /// User who wrote the directive; empty if unknown.
+    pub author: String,
 }
 
 impl DirectiveStatus {
@@ -103,13 +105,14 @@ impl DirectiveStatus {
             from: directive.from.as_ref().map(ToString::to_string),
             until: directive.until.as_ref().map(ToString::to_string),
             reason: directive.reason.to_string(),
+            author: directive.author.to_string(),
         }
     }
 }
 
 impl fmt::Display for DirectiveStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let DirectiveStatus { cluster, service, action, phase, from, until, reason } = self;
+        let DirectiveStatus { cluster, service, action, phase, from, until, reason, author } = self;
         write!(f, "{action} {cluster}")?;
         if let Some(service) = service {
             write!(f, "/{service}")?;
@@ -120,8 +123,11 @@ impl fmt::Display for DirectiveStatus {
                 write!(f, " {word} {time}")?;
             }
         }
-        // The reason is free text from an operator. Keep it short and on one line.
-        let reason = clip(&reason.replace(char::is_control, " "), 200);
+        // Both are free text from an operator. Keep them short and on one line.
+        let [author, reason] = [author, reason].map(|text| clip(&text.replace(char::is_control, " "), 200));
+        if !author.is_empty() {
+            write!(f, " by {author}")?;
+        }
         if reason.is_empty() { Ok(()) } else { write!(f, " ({reason})") }
     }
 }

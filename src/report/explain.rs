@@ -376,14 +376,14 @@ fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<S
 }
 
 /// Returns the key of the service for a name that ends in `SERVICE.NAMESPACE` and then `suffix`.
-fn service_key(name: &str, suffix: &str) -> Option<FederatedKey> {
+pub(super) fn service_key(name: &str, suffix: &str) -> Option<FederatedKey> {
     let mut labels = name.strip_suffix(suffix)?.rsplit('.').map(|label| Label::parse(label).ok());
     Some(ServiceKey { namespace: labels.next()??, name: labels.next()?? }.into())
 }
 
 /// Returns the host names under which a route could serve `name`, best match first: `a.b` and `*.b` for `_443._https.a.b`.
 /// If `is_missing` (nothing serves the name), `*` is added. Problems of routes without a host name are stored under it.
-fn claimable_names(name: &str, is_missing: bool) -> impl Iterator<Item = FederatedKey> {
+pub(super) fn claimable_names(name: &str, is_missing: bool) -> impl Iterator<Item = FederatedKey> {
     let suffixes = |name| successors(Some(name), |name: &&str| Some(name.split_once('.')?.1));
     let name = suffixes(name).find(|name| !name.starts_with('_')).unwrap_or_default();
     let own = if name == "*." { Some(HostName::unnamed()) } else { HostName::parse(name).ok() };

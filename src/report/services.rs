@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use signpost_core::control::backend_shedding;
+use signpost_core::history::NameState;
 use signpost_core::index::ObjectKey;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{
@@ -28,12 +29,14 @@ const MAX_POD_ADDRESSES: usize = 16;
 
 /// Search terms for services. Each one that is set must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ServiceFilter {
     /// Part of `SERVICE.NAMESPACE` or of a host name.
     #[serde(default)]
     pub search: String,
     /// Name of a [`ServiceState`], or `unhealthy` for all states that are worse than healthy.
     pub state: Option<String>,
+    pub name_state: Option<NameState>,
     /// Cluster that has the service.
     pub cluster: Option<String>,
     /// Number of matching services to skip.
@@ -109,7 +112,8 @@ impl StateFilter {
     }
 }
 
-/// Page of the matching services, sorted by namespace and name. Host names come after them.
+/// Page of the matching services, the worst [`NameState`] first. Within a state, services are sorted by namespace and name, and
+/// host names come after them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServicePage {
     /// Services in the federation.
@@ -122,6 +126,7 @@ pub struct ServicePage {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ServiceSummary {
     /// Namespace of the service. `None`: `name` is a host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,6 +135,8 @@ pub struct ServiceSummary {
     /// For a host name: one sentence for each case in which the zone file replaces or occludes its records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omissions: Vec<String>,
+    /// State of the name as a whole. `None`: no cluster publishes it.
+    pub name_state: Option<NameState>,
     /// Worst state among the clusters.
     pub state: ServiceState,
     pub clusters: Vec<BackendSummary>,
@@ -191,7 +198,7 @@ pub enum ServiceScope {
 impl ServicePage {
     /// Returns the page of services that `filter` asks for.
     pub async fn find(filter: &ServiceFilter, client: &InspectorClient) -> Result<ServicePage, ServiceFilterError> {
-        let list_keys = |scope| client.inspect(move |state| service_keys(state, scope));
+        let list_keys = |scope| client.inspect(move |state| worst_first(state, service_keys(state, scope)));
         let summarize = |keys: Vec<FederatedKey>| client.inspect(move |state| summaries(state, &keys));
         ServicePage::search(filter, list_keys, summarize).await
     }
@@ -219,7 +226,7 @@ impl ServicePage {
         let matches_search = |key: &FederatedKey| search.is_empty() || contains(key, &search);
         let found: Vec<FederatedKey> = keys.into_iter().filter(matches_search).collect();
         let cluster = filter.cluster.as_deref().filter(|name| !name.is_empty());
-        if state == StateFilter::Any && cluster.is_none() {
+        if state == StateFilter::Any && cluster.is_none() && filter.name_state.is_none() {
             // Without these filters, only the services of this page need a summary.
             let matching = found.len();
             let page = found.into_iter().skip(filter.offset).take(limit).collect();
@@ -238,7 +245,8 @@ impl ServicePage {
             }
             for service in summarize(keys.to_vec()).await.unwrap_or_default() {
                 let is_in = |name| service.clusters.iter().any(|backend| backend.cluster == name);
-                if !state.matches(&service) || !cluster.is_none_or(is_in) {
+                let has_name_state = filter.name_state.is_none() || filter.name_state == service.name_state;
+                if !state.matches(&service) || !has_name_state || !cluster.is_none_or(is_in) {
                     continue;
                 }
                 if page.matching >= filter.offset && page.services.len() < limit {
@@ -249,6 +257,11 @@ impl ServicePage {
         }
         Ok(page)
     }
+}
+
+fn worst_first(state: &Inspector<'_>, mut keys: Vec<FederatedKey>) -> Vec<FederatedKey> {
+    keys.sort_by_cached_key(|key| state.control.publisher().name_state(key).unwrap_or(NameState::Serving));
+    keys
 }
 
 /// Reports whether `SERVICE.NAMESPACE` or the host name contains `part`, which is in lower case.
@@ -343,6 +356,7 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
         namespace,
         name,
         omissions,
+        name_state: state.control.publisher().name_state(key),
         state: clusters.iter().map(|backend| backend.state).min()?,
         clusters,
     })

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
+use signpost_core::history::NameState;
 use signpost_core::index::ObjectKind;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::health::ProbedAddress;
@@ -17,6 +18,7 @@ use signpost_kube::Expiry;
 pub use self::control_plane::ControlPlaneStatus;
 use super::directives::DirectiveStatus;
 use super::{Inspector, age, ago, columns, describe_address, describe_view, notes, strings};
+use crate::health::instance_name;
 
 const ROUTE_KINDS: [ObjectKind; 4] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
@@ -26,6 +28,8 @@ const ROUTE_KINDS: [ObjectKind; 4] =
 #[serde(rename_all = "camelCase")]
 pub struct ServerStatus {
     pub version: String,
+    /// Name of the pod or of the machine.
+    pub instance: String,
     pub uptime_seconds: u64,
     /// Reasons why the server is not ready. Empty: it is ready.
     pub not_ready: Vec<String>,
@@ -39,6 +43,8 @@ pub struct ServerStatus {
     pub problems: Vec<String>,
     /// Services, namespaces and host names with records in the table, summed over all zones.
     pub names: u64,
+    /// Number of services and host names in each state.
+    pub name_states: BTreeMap<NameState, usize>,
     pub clusters: Vec<ClusterStatus>,
     /// Summary of the health probes. `None`: probes are off.
     pub health: Option<HealthSummary>,
@@ -83,6 +89,8 @@ pub struct ClusterStatus {
     /// True if all probed addresses of the cluster fail. Answers may still contain them; `problems` then gives the reason.
     #[serde(default)]
     pub failed: bool,
+    /// Number of probed addresses that are suspect or down.
+    pub failing_addresses: usize,
     /// True if the cluster missed the deadline for its first sync. Until that deadline, unknown names get SERVFAIL, because
     /// the cluster might have them. Afterwards they get NXDOMAIN.
     #[serde(default)]
@@ -159,19 +167,23 @@ impl ServerStatus {
         };
         let clusters = config.clusters_with_ids().zip(notes::claim_problems(state));
         let directives = state.control.directives().tracked(now);
+        let unresolved = match state.control.hostnames().unresolved_count() {
+            0 => None,
+            1 => Some("a load balancer's host name cannot be resolved".to_owned()),
+            count => Some(format!("{count} host names of load balancers cannot be resolved")),
+        };
+        let names_in = |wanted| (wanted, state.control.publisher().census().count(|name| name.state() == Some(wanted)));
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            instance: instance_name(),
             uptime_seconds: now.0.as_secs(),
             not_ready: Vec::new(),
             warnings: if config.is_publishing { Vec::new() } else { strings(config.location_warnings()) },
             zones: config.zones.iter().map(zone).collect(),
             listeners: config.listeners.iter().map(listener).collect(),
-            problems: match state.control.hostnames().unresolved_count() {
-                0 => Vec::new(),
-                1 => vec!["a load balancer's host name cannot be resolved".to_owned()],
-                count => vec![format!("{count} host names of load balancers cannot be resolved")],
-            },
+            problems: unresolved.into_iter().chain(state.control.health().and_then(misconfigured_probes)).collect(),
             names: state.control.publisher().name_count() as u64,
+            name_states: NameState::ALL.map(names_in).into(),
             clusters: clusters.map(|((id, _), claims)| ClusterStatus::new(state, id, &voters, claims)).collect(),
             health: state.control.health().map(HealthSummary::new),
             directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
@@ -274,6 +286,7 @@ impl ClusterStatus {
             snapshot_time: from_snapshot.map(|written| written.to_string()),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
             failed: has_failed,
+            failing_addresses: state.control.health().map_or(0, |health| health.failing_count(&cluster.name)),
             absent: state.control.is_absent(id),
             unresponsive: state.control.cluster(id).is_unresponsive,
             region: cluster.region.as_ref().map(|region| region.0.to_string()),
@@ -365,6 +378,29 @@ impl fmt::Display for HealthSummary {
     }
 }
 
+/// Description of a probe for which [`HealthMonitor::is_misconfigured`] holds.
+pub(super) const MISCONFIGURED: &str = "has never succeeded in any cluster, and is probably misconfigured";
+
+/// Describes the first misconfigured probe, and counts the others.
+fn misconfigured_probes(health: &HealthMonitor) -> Option<String> {
+    let mut all = health.addresses().filter(|(address, state)| health.is_misconfigured(address, state));
+    let (address, state) = all.next()?;
+    let others = match all.count() {
+        0 => String::new(),
+        count => format!(" (like {})", count_of(count, "other probe")),
+    };
+    Some(format!(
+        "the probe `{}` of {address} {MISCONFIGURED}{others}{}",
+        state.describe_probe(),
+        failure_suffix(state)
+    ))
+}
+
+/// Returns the end of a sentence about a failing address. It is empty if this instance knows no reason.
+fn failure_suffix(state: &AddressState) -> String {
+    state.failure.as_ref().map(|reason| format!("; reason: {reason}")).unwrap_or_default()
+}
+
 /// Results of the probes of one cluster.
 #[derive(Debug, Default)]
 struct ClusterFailures {
@@ -405,6 +441,7 @@ impl ClusterFailures {
                 Some(KeptReason::TooFewVotes { .. }) => " (step 4)",
                 Some(KeptReason::NeverReached | KeptReason::Reached) => "",
             };
+            let failure = health.state(first).map(failure_suffix).unwrap_or_default();
             let first = first.host_port();
             let down = format!(
                 "down, so only names without a better cluster still get {}",
@@ -414,7 +451,7 @@ impl ClusterFailures {
                 1 => format!("{first} fails and is"),
                 _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
             };
-            format!("{subject} {}{step}", reason.map_or(down, KeptReason::describe))
+            format!("{subject} {}{step}{failure}", reason.map_or(down, KeptReason::describe))
         };
         let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
         ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }

@@ -325,6 +325,8 @@ impl Plan {
         }
         plan.record.clusters.retain(|cluster| !removed.contains(cluster));
         let is_last = plan.record.clusters.is_empty();
+        let history = crate::history::HISTORY_FILES.map(|name| plan.paths.state.join(name));
+        plan.last_files.extend(history.into_iter().filter(|_| is_last).filter_map(FileChange::deletion));
         // Without its kubeconfig, the cluster is skipped like the others.
         if let Some(known) = earlier.publish.as_ref().filter(|known| is_last && plan.paths.kubeconfig(known).exists()) {
             let file = plan.paths.kubeconfig(known);

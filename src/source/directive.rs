@@ -5,10 +5,11 @@
 //!   name: directive.shop.cart
 //!   labels: {signpost.dev/directive: ""}
 //! data: {action: drain, service: shop/cart, from: 2026-01-31T18:00:00Z, until: 2026-01-31T20:00:00Z,
-//!        over: 10m, reason: a new rack}
+//!        over: 10m, reason: a new rack, author: alice}
 //! ```
 //!
 //! `service` can also be a host name, such as `shop.example.com` or `*.apps.example.com`.
+//! A directive that is not scheduled has `started` instead of `from`, and does not wait for the reader's clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use super::problem::Fault;
 pub type DirectiveData = BTreeMap<String, String>;
 
 /// Keys that a directive's ConfigMap may have.
-pub const KEYS: [&str; 6] = ["action", "service", "from", "until", "over", "reason"];
+pub const KEYS: [&str; 8] = ["action", "service", "from", "started", "until", "over", "reason", "author"];
 
 /// Returns the ConfigMap with the directive. Without a namespace, it is suitable for a manifest file.
 pub fn config_map(namespace: Option<&Label>, name: &str, data: &DirectiveData) -> Value {
@@ -37,6 +38,11 @@ pub fn config_map(namespace: Option<&Label>, name: &str, data: &DirectiveData) -
         metadata["namespace"] = json!(namespace.as_str());
     }
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
+}
+
+/// Returns the start time in `data`, whether it is scheduled or not.
+pub fn start(data: &DirectiveData) -> Option<&str> {
+    data.get("from").or(data.get("started")).map(String::as_str)
 }
 
 /// Parses the ConfigMap's `data`. A single invalid key makes the whole directive invalid.
@@ -54,7 +60,8 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
             time.map(Some).ok_or_else(|| field(key, Fault::NOT_A_TIME))
         }
     };
-    let (from, until) = (time("from")?, time("until")?);
+    let (scheduled, started, until) = (time("from")?, time("started")?, time("until")?);
+    let (from, has_started) = (scheduled.or(started), scheduled.is_none() && started.is_some());
     if let (Some(from), Some(until)) = (from, until)
         && until <= from
     {
@@ -85,5 +92,6 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
         None => None,
         Some(text) => Some(text.parse().map_err(|_| field("service", Fault::NOT_A_SERVICE))?),
     };
-    Ok(Directive { service, action, from, until, reason: text("reason").unwrap_or_default().into() })
+    let [reason, author] = ["reason", "author"].map(|key| text(key).unwrap_or_default().into());
+    Ok(Directive { service, action, from, has_started, until, reason, author })
 }

@@ -296,8 +296,8 @@ fn the_documented_roles_are_sufficient_and_minimal() {
         let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|e| e.to_string())?;
         if metrics.contains("\nsignpost_health_own_ballot_counted 1\n") { Ok(()) } else { Err(metrics) }
     });
-    // The test has only one voter.
-    let log = signpost.log().replace("WARN too few clusters vote", "");
+    // The test has only one voter, and no load balancers.
+    let log = signpost.log().replace("WARN too few clusters vote", "").replace("WARN probe has never succeeded", "");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
     signpost.stop();
 

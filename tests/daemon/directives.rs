@@ -246,7 +246,7 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
     let missing = test_bed.signpost.run_command(&["undrain", "cluster-2"]).expect_err("another directive exists");
     assert!(missing.contains("there is no directive to delete, only for cluster-2/n/web"), "{missing}");
     let good = fs::read_to_string(&file).expect("the command wrote it");
-    fs::write(&file, good.replace("\"from\"", "\"form\"")).expect("the directory is writable");
+    fs::write(&file, good.replace("\"started\"", "\"form\"")).expect("the directory is writable");
     wait_for("the warning", EFFECT_TIMEOUT, || match test_bed.signpost.log() {
         log if log.contains("signpost.directive.n.web.json") && log.contains("data.form") => Ok(()),
         log => Err(log),
@@ -281,6 +281,29 @@ fn a_directive_without_a_server_needs_an_option() {
     let words = ["drain", "cluster-3", "--timeout", "1s"];
     let error = test_bed.signpost.run_command(&words).expect_err("the server does not read the directive");
     assert!(error.contains("has not confirmed it within 1s: it has not read the change yet"), "{error}");
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn only_a_scheduled_directive_waits_for_the_clock() {
+    let test_bed = DirectiveTestBed::new();
+    // Writes a drain of cluster-N as a command does whose clock is a thousand years ahead.
+    let drain_ahead = |n: u8, options: &[&str]| {
+        test_bed.run_command(&[&["drain", &format!("cluster-{n}")], options].concat());
+        let file = test_bed.directory.path().join(format!("cluster-{n}/signpost.directive.json"));
+        let written = fs::read_to_string(&file).expect("the command wrote it");
+        test_bed.run_command(&["undrain", &format!("cluster-{n}")]);
+        fs::write(&file, written.replace(":\"20", ":\"30")).expect("the directory is writable");
+    };
+    drain_ahead(1, &["--from", "0s"]);
+    drain_ahead(2, &[]);
+    drain_ahead(3, &["--over", "1s"]);
+    test_bed.expect_clusters("web", &[1]);
+    let status = test_bed.signpost.run_command(&["status"]).expect("a status");
+    assert!(
+        status.contains("cluster-1: scheduled from 30") && status.contains("cluster-3: active from 30"),
+        "{status}"
+    );
 }
 
 #[test]

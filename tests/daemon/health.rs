@@ -74,6 +74,11 @@ impl HealthTestBed {
     /// Starts three clusters with the service `web` and its backends. `healthy_ports` are the ports of
     /// further services in each cluster whose backends always run.
     fn new(sections: &str, healthy_ports: &[u16]) -> HealthTestBed {
+        HealthTestBed::with_prefix(sections, healthy_ports, &[])
+    }
+
+    /// Starts Signpost through the command `prefix`.
+    fn with_prefix(sections: &str, healthy_ports: &[u16], prefix: &[&str]) -> HealthTestBed {
         let namespace = NetworkNamespace::new();
         let directory = tempfile::tempdir().expect("a temporary folder");
         let source = |cluster: usize| {
@@ -88,6 +93,7 @@ impl HealthTestBed {
         };
         let mut setup = Setup::new([1, 2, 3].map(source).into());
         setup.sections = sections.to_owned();
+        setup.command_prefix = prefix.iter().map(ToString::to_string).collect();
         for cluster in 1..=3 {
             namespace.run(&format!("ip address add {}/32 dev lo", address(cluster)));
         }
@@ -119,6 +125,15 @@ impl HealthTestBed {
     /// Returns the clusters in the answer to an external client.
     fn answered_clusters(&self) -> Result<BTreeSet<u8>, String> {
         Ok(third_octets(&self.dig(self.signpost.ports.external, "web.n")?))
+    }
+
+    /// Waits until the status, the explanation of a service and the log all contain `text`.
+    fn expect_reported(&self, service: &str, text: &str) {
+        wait_for(text, REMOVAL_TIMEOUT, || {
+            let get = |path: &str| self.signpost.http_get_in(&self.namespace, path);
+            let reports = [get("/status")?, get(&format!("/explain?name={service}.{ZONE}"))?, self.signpost.log()];
+            reports.into_iter().find(|report| !report.contains(text)).map_or(Ok(()), Err)
+        });
     }
 
     fn expect_clusters(&self, description: &str, deadline: Duration, clusters: &[u8]) {
@@ -206,7 +221,13 @@ fn services_behind_one_address_can_have_their_own_probes() {
     });
     let metrics = test_bed.signpost.http_get_in(&test_bed.namespace, "/metrics").expect("metrics");
     assert!(metric(&metrics, "signpost_probes_total{result=\"status\"}").is_some_and(|n| n >= 2.0), "{metrics}");
+    test_bed.expect_reported("shop.n", "HTTP status 503");
+    set(2, "shop", "502 Bad Gateway");
+    test_bed.expect_reported("shop.n", "HTTP status 502");
     set(2, "shop", "200 OK");
+    let typo = service_with("typo", 1, HTTP, "http host=typo.example.com");
+    fs::write(test_bed.directory.path().join("cluster-1/typo.yaml"), typo).expect("the folder is ours");
+    ["misconfigured", "HTTP status 404"].into_iter().for_each(|text| test_bed.expect_reported("typo.n", text));
     expect("the second cluster returns", RETURN_TIMEOUT, "shop.n", &[1, 2, 3]);
 }
 
@@ -268,4 +289,20 @@ fn an_instance_without_ipv6_omits_the_ipv6_address_of_a_dead_cluster() {
     });
     test_bed.kill(2);
     wait_for("the second cluster is omitted", REMOVAL_TIMEOUT, || check(&test_bed, &[1, 3]));
+}
+
+#[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
+fn a_log_that_cannot_be_written_stops_neither_failover_nor_shutdown() {
+    let full_pipe = "mkfifo pipe; exec 3<>pipe; dd if=/dev/zero of=pipe oflag=nonblock; exec \"$@\" 2>&3 3>&-";
+    for (script, drops_lines) in [(full_pipe, false), ("exec \"$@\" 2>/dev/full", true)] {
+        let prefix = ["/bin/sh", "-c", script, "sh"];
+        let mut test_bed = HealthTestBed::with_prefix("health: {quorum: local}\n", &[], &prefix);
+        test_bed.expect_clusters("all clusters", START_TIMEOUT, &[1, 2, 3]);
+        test_bed.kill(2);
+        test_bed.expect_clusters("the second cluster is omitted", REMOVAL_TIMEOUT, &[1, 3]);
+        let metrics = test_bed.signpost.http_get_in(&test_bed.namespace, "/metrics").expect("metrics");
+        assert_eq!(metric(&metrics, "signpost_log_lines_dropped_total").map(|lines| lines > 0.0), Some(drops_lines));
+        test_bed.signpost.stop();
+    }
 }

@@ -1,10 +1,12 @@
 //! Host names as operators see them: `explain`, `check`, `dump`, the status, directives and probes.
 
+mod answer_counts;
 mod commands;
 mod dump;
 mod invalid_input;
 mod page;
 mod probes;
+mod refused_lists;
 
 use std::collections::BTreeSet;
 use std::fs;

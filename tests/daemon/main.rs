@@ -11,6 +11,7 @@ mod dnssec;
 mod dump;
 mod explain;
 mod health;
+mod history;
 mod hosts;
 mod hosts_clients;
 mod invalid_manifests;

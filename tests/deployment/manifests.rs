@@ -115,7 +115,8 @@ fn the_accounts_have_only_the_necessary_permissions() {
     let voter =
         ["configmaps [] [] [create patch list watch]", "leases.coordination.k8s.io [] [] [create patch list watch]"];
     let set = |lists: &[&[&str]]| lists.concat().into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
-    for account in ["signpost", "signpost-voter", "signpost-pod"] {
+    let events = ["events [] [] [create]"];
+    for account in ["signpost", "signpost-voter"] {
         assert_eq!(rights(&cluster, account, "default"), set(&[&reads]), "{account}");
     }
     let sorted = |rights: BTreeSet<String>| {
@@ -126,12 +127,12 @@ fn the_accounts_have_only_the_necessary_permissions() {
     };
     assert_eq!(sorted(rights(&cluster, "signpost", "signpost")), set(&[&reads, &own]));
     assert_eq!(sorted(rights(&cluster, "signpost-voter", "signpost")), set(&[&reads, &voter]));
-    assert_eq!(sorted(rights(&cluster, "signpost-pod", "signpost")), set(&[&reads, &voter]));
+    assert_eq!(sorted(rights(&cluster, "signpost-pod", "signpost")), set(&[&reads, &events, &voter]));
     // Secrets are readable only in the namespace for registrations, and only with this optional role.
     cluster.kubectl(&["apply", "-k", root().join("config/rbac/registration").to_str().expect("UTF-8")]);
     let secrets = ["secrets [] [] [list watch]"];
-    assert_eq!(rights(&cluster, "signpost-pod", "signpost-clusters"), set(&[&reads, &secrets]));
-    assert_eq!(rights(&cluster, "signpost-pod", "default"), set(&[&reads]));
+    assert_eq!(rights(&cluster, "signpost-pod", "signpost-clusters"), set(&[&reads, &events, &secrets]));
+    assert_eq!(rights(&cluster, "signpost-pod", "default"), set(&[&reads, &events]));
     assert_eq!(rights(&cluster, "signpost-registration", "signpost-clusters"), set(&[&secrets]));
     assert_eq!(rights(&cluster, "signpost-registration", "signpost"), set(&[]));
     // Instances in other clusters use these accounts.

@@ -304,6 +304,8 @@ const OPERATIONS: &[Step] = &[
     Step::command("kubectl --kubeconfig FILE get --raw /readyz")
         .run_as("kubectl --kubeconfig berlin.kubeconfig get --raw /readyz")
         .check_output(|_, output| check_equal(output.trim(), "ok")),
+    Step::command("signpost history NAME")
+        .run_as("SIGNPOST_CONFIG=/etc/signpost/signpost.yaml signpost history cart.shop.my-federation.my-domain.com"),
     Step::command("signpost explain NAME")
         .run_as("SIGNPOST_CONFIG=/etc/signpost/signpost.yaml signpost explain cart.shop.my-federation.my-domain.com"),
     // The demo's clusters are directories, so this command needs no further permission.

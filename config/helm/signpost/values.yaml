@@ -73,6 +73,8 @@ rbac:
   # Creates Secrets with tokens that do not expire, for instances that run outside of this cluster. A token from
   # `kubectl create token` is safer.
   tokens: false
+  # Lets the Pods create Events about failovers in all namespaces. `signpost history` works without them.
+  events: true
 
 # Renders the namespace, which enforces the Pod Security Standard `restricted`. Use it only with
 # `helm template`, because a release cannot create the namespace in which Helm stores it.

@@ -14,6 +14,7 @@ mod balancer_names;
 mod clusters;
 mod compilation;
 mod event;
+mod failovers;
 mod load_reports;
 mod metrics;
 mod notes;
@@ -39,6 +40,7 @@ use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
 pub use self::event::{Action, Change, ChangeKind, Event, NewSettings, RestoredCluster};
+use self::failovers::OpenEvent;
 use self::load_reports::LoadReportChanges;
 pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
@@ -60,7 +62,7 @@ use crate::model::{
 };
 use crate::pacing::{dedup_paced, paced, sort_paced, sorted_unique_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
-use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher, Standing};
+use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
 
 /// Maximum number of different warnings about clusters or services that exceed a size limit.
 const MAX_LIMIT_WARNINGS: usize = 100;
@@ -82,6 +84,8 @@ pub struct Control {
     latency: LatencyTracker,
     compilation: Compilation,
     publisher: Publisher,
+    /// Failovers and recoveries that are not reported yet.
+    open_events: Vec<OpenEvent>,
     /// Size limits that a cluster has exceeded and that were already logged, so that each warning appears once.
     limit_warnings: BTreeSet<(ClusterId, LimitExceeded)>,
     /// Actions that the current event has caused so far.
@@ -118,6 +122,7 @@ impl Control {
             latency: LatencyTracker::new(config.clone()),
             compilation: Compilation::default(),
             publisher,
+            open_events: Vec::new(),
             limit_warnings: BTreeSet::new(),
             actions: Vec::new(),
         };
@@ -156,9 +161,11 @@ impl Control {
                 self.compile_turn();
                 self.start_due_work();
             }
+            Event::Stop => self.close_events(|_| true),
         }
         self.apply_health_effects();
         self.apply_wait_effects();
+        self.record_failovers();
         self.actions.extend(self.publisher.take_changes().map(Action::Publish));
         std::mem::take(&mut self.actions)
     }
@@ -177,6 +184,7 @@ impl Control {
             self.unsynced.next_deadline(),
             self.next_relist(),
             self.latency.next_deadline(),
+            self.open_events.iter().map(|open| open.closes).min(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -510,32 +518,14 @@ impl Control {
                     changed_services.extend(hosts.map(FederatedKey::Host));
                     changed_services.insert(key);
                 }
-                LoadSubject::Cluster(cluster) => self.apply_cluster_directive(cluster),
+                LoadSubject::Cluster(cluster) => {
+                    self.overrides.publish_cluster(&mut self.publisher, cluster);
+                    self.queue_all_sets();
+                }
             }
         }
-        let (services, mut failing_open) = (Vec::from_iter(changed_services), Vec::new());
-        self.index.services(&services, |key, service| {
-            failing_open.extend(service.filter(|own| self.overrides.directives.drains_all_backends(own)).map(|_| key));
-        });
-        if let Some(first) = failing_open.first() {
-            warn!(service = %first, services = failing_open.len(), "all clusters drained, failing open");
-        }
-        self.queue_services(if has_forced_cluster { self.index.keys() } else { services }, None);
-    }
-
-    /// Writes the drain of a whole cluster to the table, and warns if this leaves names with only drained clusters.
-    fn apply_cluster_directive(&mut self, cluster: ClusterId) {
-        self.overrides.publish_cluster(&mut self.publisher, cluster);
-        self.queue_all_sets();
-        let is_drained = |cluster| self.overrides.directives.effect(&LoadSubject::Cluster(cluster)).drained;
-        let fails_open = |(standings, _): &(&[Standing], usize)| {
-            let ready = || standings.iter().filter(|own| own.is_ready);
-            ready().any(|own| own.cluster == cluster) && ready().all(|own| own.is_drained || is_drained(own.cluster))
-        };
-        let services: usize = self.publisher.census().counts().filter(fails_open).map(|(_, names)| names).sum();
-        if services > 0 && is_drained(cluster) {
-            warn!(cluster = %self.cluster_name(cluster), services, "all clusters drained, failing open");
-        }
+        let services = if has_forced_cluster { self.index.keys() } else { Vec::from_iter(changed_services) };
+        self.queue_services(services, None);
     }
 
     fn log_directive_effect(&mut self, subject: &LoadSubject) {
@@ -842,6 +832,9 @@ impl Control {
         // Pending work and actions refer to clusters by their old IDs. The snapshots of all clusters are written again,
         // because the rules of a cluster may have changed.
         self.compile_all();
+        self.record_failovers();
+        self.close_events(|_| true);
+        let served_names = self.served_names();
         self.actions.retain(|action| !matches!(action, Action::SaveSnapshot(_)));
         self.compilation.dirty_clusters.clear();
         self.actions.extend(config.clusters_with_ids().map(|(id, _)| Action::SaveSnapshot(id)));
@@ -867,6 +860,7 @@ impl Control {
         self.apply_health_effects();
         self.compile_all();
         self.forget_hostnames();
+        self.record_reconfiguration(&served_names);
         let text = "a new configuration is in use".to_owned();
         self.actions.push(Action::Notify(Change {
             kind: ChangeKind::Configuration,

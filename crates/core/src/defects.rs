@@ -55,7 +55,9 @@ pub enum Defect {
     VotesDoNotHurry,
     /// Each probe waits for the whole configured timeout, instead of a shorter one based on the measured round trip.
     TimeoutIgnoresRoundTrip,
-    /// A probe with a short timeout makes only one connection attempt.
+    /// The first probe of an outage does not wait for the whole timeout.
+    LateHandshakeFails,
+    /// A probe makes only one connection attempt.
     LostPacketFailsProbe,
     /// A target that is Down keeps its short probe timeout, so that it never returns if it has only become slow.
     SlowStaysDown,

@@ -133,6 +133,7 @@ impl ScheduledDirective {
         let convert = |time: Timestamp| now + time.duration_since(clock).as_secs_f64();
         // Without a start time, the directive has always been active, and its drain is not gradual.
         let from = directive.from.map_or(f64::NEG_INFINITY, convert);
+        let from = if directive.has_started { from.min(now) } else { from };
         let until = directive.until.map(convert);
         ScheduledDirective { from, until, directive }
     }
@@ -178,7 +179,7 @@ impl ScheduledDirective {
         let none = DirectiveEffect::default();
         match (phase, self.directive.action) {
             (DirectivePhase::Over, _) | (DirectivePhase::Active, DirectiveAction::Undrain { .. }) => (none, None),
-            // The clock of this instance may be behind that of the command.
+            // An undrain replaces a drain, which lasts until the undrain starts.
             (DirectivePhase::Scheduled, DirectiveAction::Undrain { .. }) => {
                 (DirectiveEffect { drained: true, ..none }, next)
             }

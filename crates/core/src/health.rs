@@ -3,6 +3,7 @@
 //! docs/reference/health.md has the rules. The server and the simulator run the same code, because it does no I/O.
 
 mod ballot;
+mod failure_log;
 mod monitor;
 mod probe;
 mod targets;

@@ -12,6 +12,7 @@
 //! | [`text`] | shortens texts for messages |
 //! | [`metrics`] | collects the values of metrics |
 //! | [`model`] | defines the types that all modules share |
+//! | [`history`] | defines failovers and the states of names |
 //! | [`dns`] | defines domain names, messages, zone files and DNSSEC |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
@@ -40,6 +41,7 @@ pub mod defects;
 pub mod directives;
 pub mod dns;
 pub mod health;
+pub mod history;
 pub mod index;
 pub mod latency;
 pub mod load;

@@ -394,6 +394,13 @@ impl ApiClient {
         Ok(self.create(reviews, &review).await?["status"]["allowed"] == true)
     }
 
+    /// Asks for the name under which the API server knows these credentials. Needs Kubernetes 1.28.
+    pub async fn user_name(&self) -> Result<Option<String>, ApiError> {
+        let reviews = Collection::new("authentication.k8s.io/v1", "SelfSubjectReview", "selfsubjectreviews");
+        let review = self.create(reviews, &json!({"apiVersion": reviews.api_version, "kind": reviews.kind})).await?;
+        Ok(review["status"]["userInfo"]["username"].as_str().map(str::to_owned))
+    }
+
     async fn exchange_json(&self, request: BuiltRequest) -> Result<Value, ApiError> {
         let object =
             self.send(request, ACCEPT_JSON, "an object", self.timing.request_timeout).await?.into_object().await?;

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::acme::StoredUpdates;
 use crate::daemon::snapshot_writer::DirtyClusters;
+use crate::history::History;
 use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
 use crate::report::changes::ChangeLog;
@@ -27,6 +28,7 @@ pub struct DriverStatus {
     /// Notifies when a cluster has synced.
     pub synced: Notify,
     pub changes: Arc<ChangeLog>,
+    pub history: Arc<History>,
     pub dirty_clusters: Arc<DirtyClusters>,
     /// Services whose DNSEndpoint objects `signpost publish` has to compare.
     pub changed_services: Arc<Mailbox<ChangedServices>>,

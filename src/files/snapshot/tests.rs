@@ -90,6 +90,8 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         from: None,
         until: Some("2026-11-30T00:00:00Z".parse().unwrap()),
         reason: "a \"new\" rack\n".into(),
+        author: "".into(),
+        has_started: false,
     };
     let name = ObjectKey { namespace: "signpost".into(), name: "drain-x".into() };
     (services, ServiceExport { key: key("n/full"), created_at: 20_261_129_050_000 }, import, name, directive)

@@ -4,9 +4,10 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Empty};
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Uri, Version};
@@ -16,7 +17,8 @@ use signpost_core::health::{Handshake, Probe, ProbeTimeouts};
 use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -32,8 +34,8 @@ const AGENT: &str = concat!("signpost/", env!("CARGO_PKG_VERSION"));
 /// Reason why a probe failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeFailure {
-    /// The connection was refused, or there is no route.
-    Unreachable,
+    /// The connection was refused, or there is no route. The value is the error number of the operating system.
+    Unreachable(i32),
     /// The probe did not finish within the timeout.
     Timeout,
     /// The TLS handshake failed.
@@ -42,8 +44,27 @@ pub enum ProbeFailure {
     InvalidResponse,
     /// The response is longer than [`MAX_RESPONSE_BYTES`].
     TooLong,
-    /// Unexpected HTTP status, or gRPC health status other than `SERVING`.
-    Status,
+    /// Unexpected HTTP status. `None`: a gRPC health status other than `SERVING`.
+    Status(Option<u16>),
+}
+
+impl ProbeFailure {
+    /// Describes the failure for operators. The text quotes nothing from the response except its status.
+    pub fn describe(self, connection: Handshake) -> String {
+        match self {
+            ProbeFailure::Unreachable(code) => {
+                let text = io::Error::from_raw_os_error(code).to_string().to_lowercase();
+                text.split(" (os error").next().unwrap_or_default().to_owned()
+            }
+            ProbeFailure::Timeout if connection == Handshake::NoResponse => "connection timed out".to_owned(),
+            ProbeFailure::Timeout => "connected, but the response timed out".to_owned(),
+            ProbeFailure::Tls => "TLS handshake failed".to_owned(),
+            ProbeFailure::InvalidResponse => "incomplete response, or another protocol".to_owned(),
+            ProbeFailure::TooLong => format!("response longer than {MAX_RESPONSE_BYTES} bytes"),
+            ProbeFailure::Status(Some(status)) => format!("HTTP status {status}"),
+            ProbeFailure::Status(None) => "gRPC service unknown or not serving".to_owned(),
+        }
+    }
 }
 
 label_set!(ProbeFailure {
@@ -86,33 +107,69 @@ impl TlsConnectors {
 /// Outcome of a health probe: the result of the connection attempt, and the result of the whole probe.
 pub type ProbeOutcome = (Handshake, Result<(), ProbeFailure>);
 
-/// Probes once, within the timeouts.
-pub async fn probe_once(connectors: TlsConnectors, probe: Probe, timeouts: ProbeTimeouts) -> ProbeOutcome {
+/// Probes once, within the timeouts. Each further connection attempt needs one of the `spare_sockets`.
+pub async fn probe_once(
+    connectors: TlsConnectors,
+    spare_sockets: Arc<Semaphore>,
+    probe: Probe,
+    timeouts: ProbeTimeouts,
+) -> ProbeOutcome {
     let (address, start) = (SocketAddr::new(probe.address, probe.port.get()), Instant::now());
-    for limit in timeouts.first_attempt.into_iter().chain([timeouts.last_attempt]) {
-        let attempt_start = Instant::now();
-        let stream = match timeout(limit, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                return (Handshake::Refused, Err(ProbeFailure::Unreachable));
+    let (stream, connection) = match timeout(timeouts.connection, connect(address, &timeouts, &spare_sockets)).await {
+        Ok(Ok((stream, time))) => (stream, Handshake::Established(time)),
+        Ok(Err(error)) => {
+            let connection = if is_refusal(&error) { Handshake::Refused } else { Handshake::NoResponse };
+            return (connection, Err(ProbeFailure::Unreachable(error.raw_os_error().unwrap_or_default())));
+        }
+        Err(_) => return (Handshake::NoResponse, Err(ProbeFailure::Timeout)),
+    };
+    // Closing with a reset avoids the TIME_WAIT state, in which hundreds of thousands of connections would stay.
+    let _ = stream.set_zero_linger();
+    let Some(ProbeMethod::Request(request)) = probe.spec.as_ref().map(|spec| &spec.method) else {
+        return (connection, Ok(()));
+    };
+    // The round-trip time says nothing about the time that an application needs, so it gets the whole timeout.
+    let remaining = timeouts.total.saturating_sub(start.elapsed());
+    // Boxed to keep the future small, because tens of thousands of probes only connect.
+    let result = Box::pin(timeout(remaining, check_over_tls(&connectors, stream, address, request))).await;
+    (connection, result.unwrap_or(Err(ProbeFailure::Timeout)))
+}
+
+/// Returns the connection of the first attempt that gets a response, with the duration of its handshake.
+async fn connect(
+    address: SocketAddr,
+    timeouts: &ProbeTimeouts,
+    spare_sockets: &Semaphore,
+) -> io::Result<(TcpStream, Duration)> {
+    let attempt = || async {
+        let start = Instant::now();
+        TcpStream::connect(address).await.map(|stream| (stream, start.elapsed()))
+    };
+    let retry = |time| async move {
+        sleep(time - timeouts.first_retry).await;
+        let _socket = spare_sockets.try_acquire().ok()?;
+        // A local error, such as a lack of files, must not end the other attempts.
+        Some(attempt().await).filter(|result| result.as_ref().err().is_none_or(is_refusal))
+    };
+    let retries = async {
+        // Most probes end during this wait, and allocate nothing.
+        sleep(timeouts.first_retry).await;
+        let mut running = FuturesUnordered::from_iter(timeouts.retry_times().map(retry));
+        loop {
+            if let Some(result) = running.next().await? {
+                return Some(result);
             }
-            Ok(Err(_)) => return (Handshake::NoResponse, Err(ProbeFailure::Unreachable)),
-            Err(_) => continue,
-        };
-        let connection = Handshake::Established(attempt_start.elapsed());
-        // Closing with a reset avoids the TIME_WAIT state, in which hundreds of thousands of connections would
-        // stay.
-        let _ = stream.set_zero_linger();
-        let Some(ProbeMethod::Request(request)) = probe.spec.as_ref().map(|spec| &spec.method) else {
-            return (connection, Ok(()));
-        };
-        // The round-trip time says nothing about the time that an application needs, so it gets the whole timeout.
-        let remaining = timeouts.total.saturating_sub(start.elapsed());
-        // Boxed to keep the future small, because tens of thousands of probes only connect.
-        let result = Box::pin(timeout(remaining, check_over_tls(&connectors, stream, address, request))).await;
-        return (connection, result.unwrap_or(Err(ProbeFailure::Timeout)));
+        }
+    };
+    tokio::select! {
+        biased;
+        result = attempt() => result,
+        Some(result) = retries => result,
     }
-    (Handshake::NoResponse, Err(ProbeFailure::Timeout))
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ConnectionRefused
 }
 
 /// Sends the request, after a TLS handshake if the request needs one.
@@ -189,7 +246,7 @@ async fn check_http<S: AsyncRead + AsyncWrite + Send + Unpin>(
         while let Some(frame) = body.frame().await {
             frame.map_err(invalid)?;
         }
-        if (first..=last).contains(&status) { Ok(()) } else { Err(ProbeFailure::Status) }
+        if (first..=last).contains(&status) { Ok(()) } else { Err(ProbeFailure::Status(Some(status))) }
     };
     drive(connection, exchange).await
 }
@@ -243,12 +300,12 @@ async fn check_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
         sending.send_data(encode_health_request(service), true).map_err(invalid)?;
         let response = response.await.map_err(invalid)?;
         if response.status() != 200 {
-            return Err(ProbeFailure::Status);
+            return Err(ProbeFailure::Status(Some(response.status().as_u16())));
         }
         let is_ok = |headers: &hyper::HeaderMap| headers.get("grpc-status").map(|status| status == "0");
         // The response to a failed call may consist of headers only.
         if is_ok(response.headers()) == Some(false) {
-            return Err(ProbeFailure::Status);
+            return Err(ProbeFailure::Status(None));
         }
         let mut body = response.into_body();
         let mut octets = Vec::new();
@@ -260,7 +317,7 @@ async fn check_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
         let trailers = body.trailers().await.map_err(invalid)?;
         match trailers.as_ref().and_then(is_ok) {
             Some(true) if is_serving(&octets) => Ok(()),
-            Some(_) => Err(ProbeFailure::Status),
+            Some(_) => Err(ProbeFailure::Status(None)),
             None => Err(ProbeFailure::InvalidResponse),
         }
     };

@@ -10,8 +10,9 @@ use signpost_core::settings::Protocol;
 use signpost_core::table::TableReader;
 
 use super::TcpService;
-use crate::metrics::LabelSet;
+use crate::metrics::{AnswerSampler, LabelSet};
 use crate::net::encrypted::records;
+use crate::net::unix_time;
 use crate::query_log::{QueryLog, Sampler};
 
 /// Pool of responders, which answer queries, with their buffers. It has only as many responders as threads
@@ -32,6 +33,7 @@ pub(in crate::net) struct PooledResponder {
     pub responder: Responder,
     pub buffer: Box<[u8; MAX_TCP_MESSAGE]>,
     pub sampler: Option<Sampler>,
+    traffic: AnswerSampler,
 }
 
 impl PooledResponder {
@@ -44,7 +46,7 @@ impl PooledResponder {
         cluster: Option<&Label>,
         message: &[u8],
     ) -> ResponseAction {
-        let PooledResponder { reader, responder, buffer, sampler } = self;
+        let PooledResponder { reader, responder, buffer, sampler, traffic } = self;
         let keepalive = u16::try_from(service.timing.idle.as_millis() / 100).unwrap_or(u16::MAX);
         let mut client = Client { address: peer.ip(), policy: service.policy, transport: Transport::Tcp, keepalive };
         buffer[..message.len()].copy_from_slice(message);
@@ -57,6 +59,11 @@ impl PooledResponder {
         match &mut action {
             ResponseAction::Send { length, outcome } => {
                 service.metrics.tcp().count_answer(service.protocol, *outcome, responder.zone_label(0));
+                traffic.set_time(unix_time());
+                if let Some(weight) = traffic.select() {
+                    let answer = &buffer[..usize::from(*length)];
+                    service.metrics.answer_samples.add(weight, client.address, client.policy.view, *outcome, answer);
+                }
                 if let Some(sampler) = sampler.as_mut().filter(|sampler| sampler.is_enabled())
                     && sampler.is_sampled()
                 {
@@ -97,6 +104,7 @@ impl ResponderPool {
             responder: Responder::new(state.seed),
             buffer: vec![0; MAX_TCP_MESSAGE].try_into().expect("the vector has the array's length"),
             sampler: state.query_log.as_ref().map(|log| log.sampler(state.seed)),
+            traffic: AnswerSampler::new(state.seed),
         }
     }
 

@@ -71,6 +71,12 @@ pub struct AddressHealth {
     pub probe: String,
     /// `up`, `suspect` or `down`.
     pub health: String,
+    /// Reason why the probes of this instance fail, such as `HTTP status 503`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// True if the probe has never succeeded in any cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub misconfigured: bool,
     /// Sentence that says how answers rank this failing address and why they still contain it. `None`: it works or is
     /// removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,7 +175,9 @@ fn address_health(health: &HealthMonitor, service: &FederatedKey, state: &Inspec
     let describe = |(address, state): (&ProbedAddress, &AddressState)| AddressHealth {
         cluster: address.cluster.to_string(),
         address: address.host_port(),
-        probe: state.probes.iter().find_map(|probe| probe.spec.as_ref()).map_or("tcp".to_owned(), ToString::to_string),
+        probe: state.describe_probe(),
+        failure: state.failure.as_deref().map(str::to_owned),
+        misconfigured: health.is_misconfigured(address, state),
         health: state.health().label().to_owned(),
         effect: KeptReason::of(state, health).map(KeptReason::describe),
         votes: health.votes(address).into_iter().enumerate().map(vote_status).collect(),

@@ -8,6 +8,7 @@ use super::details::{AddressHealth, ClusterContact, PublishedLoad, ServiceDetail
 use super::{
     AnswerText, CandidateOrigin, ClientLocation, ExplainedCandidate, ExplainedService, Explanation, UnexportedBackend,
 };
+use crate::report::status::MISCONFIGURED;
 use crate::report::{age, ago, columns};
 
 impl fmt::Display for Explanation {
@@ -139,9 +140,13 @@ impl fmt::Display for ExplainedService {
         for directive in directives {
             writeln!(f, "directive  {directive}")?;
         }
-        for AddressHealth { cluster, address, probe, health, effect, votes } in health {
+        for AddressHealth { cluster, address, probe, health, failure, misconfigured, effect, votes } in health {
             let votes: Vec<String> = votes.iter().map(ToString::to_string).collect();
             writeln!(f, "health     {cluster} {address}: {health} (probe {probe}; votes: {})", votes.join(", "))?;
+            failure.iter().try_for_each(|reason| writeln!(f, "           the probe fails: {reason}"))?;
+            if *misconfigured {
+                writeln!(f, "           the probe {MISCONFIGURED}")?;
+            }
             effect.iter().try_for_each(|effect| writeln!(f, "           {effect}"))?;
         }
         writeln!(f)

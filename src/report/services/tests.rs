@@ -19,6 +19,7 @@ fn service(key: &FederatedKey) -> ServiceSummary {
         namespace: Some(key.namespace.to_string()),
         name: key.name.to_string(),
         omissions: vec![],
+        name_state: Some(if n.is_multiple_of(10) { NameState::FailedOver } else { NameState::Serving }),
         state,
         clusters,
     }
@@ -46,6 +47,7 @@ async fn services_are_found_by_name_state_and_cluster() {
         search: search.to_owned(),
         state: state.map(str::to_owned),
         cluster: cluster.map(str::to_owned),
+        name_state: None,
         offset,
         limit,
     };
@@ -62,6 +64,8 @@ async fn services_are_found_by_name_state_and_cluster() {
     assert_eq!(find(filter("web", None, None, 0, Some(1))).await.matching, 500);
     let unhealthy = find(filter("", Some("unhealthy"), None, 0, None)).await;
     assert_eq!((unhealthy.matching, unhealthy.services.len()), (100, 100));
+    let serving = ServiceFilter { name_state: Some(NameState::Serving), ..ServiceFilter::default() };
+    assert_eq!(find(serving).await.matching, 900);
     // A service with one cluster down and one drained matches both states.
     assert_eq!(find(filter("", Some("drained"), None, 0, None)).await.matching, 100);
     assert_eq!(find(filter("", Some("down"), None, 0, None)).await.matching, 10);

@@ -100,6 +100,7 @@ fn the_table_shows_clusters_and_problems() {
         longitude: Some(-77.4),
         drained: state == SyncState::FromSnapshot,
         failed: state == SyncState::Synced,
+        failing_addresses: 0,
         absent: false,
         unresponsive: false,
         services: 3,
@@ -115,12 +116,14 @@ fn the_table_shows_clusters_and_problems() {
     };
     let mut status = ServerStatus {
         version: "1".to_owned(),
+        instance: "signpost-0".to_owned(),
         uptime_seconds: 7_200,
         not_ready: vec![],
         warnings: vec!["the distance to a is unknown".to_owned()],
         zones: vec![ZoneStatus { name: "z.".to_owned(), schema: "federation".to_owned() }],
         listeners: vec![ListenerStatus { address: "127.0.0.1:53".to_owned(), view: "external".to_owned() }],
         names: 4,
+        name_states: BTreeMap::new(),
         clusters: vec![
             cluster("a", SyncState::Synced, None),
             cluster("bb", SyncState::FromSnapshot, Some("2026-01-01T00:00:00Z")),

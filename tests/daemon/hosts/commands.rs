@@ -76,7 +76,7 @@ fn lists_have_host_names_but_not_their_backend_services() {
             &format!("    cluster-2: external 104.16.2.1, not ready: {NOT_PROGRAMMED}\n{objects}"),
         ],
     );
-    let hosts = ["*.apps.example.com notReady", "shop.example.com notReady", "wiki.example.com withheld"];
+    let hosts = ["wiki.example.com withheld", "*.apps.example.com notReady", "shop.example.com notReady"];
     assert_eq!(listed(&signpost, ""), hosts);
     assert_eq!(listed(&signpost, "search=web"), ["web notExported"]);
     let clusters = &get_json(&signpost, "/services?search=shop.ex")["services"][0]["clusters"];

@@ -81,6 +81,9 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     for name in ["x.apps.example.com", "plain.example.com"] {
         assert_eq!(answered(name), Ok(vec![1, 2, 3]), "{name}");
     }
+    let metrics = signpost.http_get_in(&namespace, "/metrics").expect("metrics");
+    let failing = |n| metric(&metrics, &format!("signpost_cluster_failing_addresses{{cluster=\"cluster-{n}\"}}"));
+    assert_eq!([1, 2, 3].map(failing), [0.0, 1.0, 0.0].map(Some));
     let explained = signpost.http_get_in(&namespace, "/explain?name=shop.example.com").expect("an explanation");
     assert_contains(
         &explained,

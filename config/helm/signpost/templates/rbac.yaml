@@ -153,7 +153,7 @@ subjects:
     name: signpost-pod
     namespace: {{ .Release.Namespace }}
 ---
-# Write access to votes. Only instances that vote for this cluster need it. It also permits directives for this cluster.
+# Write access to votes and the history, for this cluster's own instances. It also permits directives for this cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -187,6 +187,35 @@ subjects:
   - kind: ServiceAccount
     name: signpost-pod
     namespace: {{ .Release.Namespace }}
+{{- if .Values.rbac.events }}
+---
+# Optional: Events about failovers, which `kubectl describe` shows. They lie in the namespaces of the applications.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: signpost-events
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: signpost-events
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: signpost-events
+subjects:
+  - kind: ServiceAccount
+    name: signpost-pod
+    namespace: {{ .Release.Namespace }}
+{{- end }}
 ---
 # Permission with which `signpost drain` and the other commands identify the cluster. Bind this role to the operators.
 apiVersion: rbac.authorization.k8s.io/v1

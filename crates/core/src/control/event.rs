@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Lookup, LookupResult, ResolvedHostnames};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{ProbeUpdate, ProberCommand, SavedHealth, SavedWait};
+use crate::history::TrafficEvent;
 use crate::index::{Object, Update};
 use crate::model::health::Ballot;
 use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
@@ -39,6 +40,8 @@ pub enum Event {
     Timeout,
     /// Request to write changed services to the record table. One such event writes a few hundred of them at most.
     Compile,
+    /// No further event may follow, so failovers must not wait for related ones.
+    Stop,
 }
 
 /// I/O that the state machine `Control` asks its caller to perform. A caller without a network can ignore all actions.
@@ -61,6 +64,8 @@ pub enum Action {
     CountExceededLimit(ClusterId),
     /// Show a change on the status page.
     Notify(Change),
+    /// Add a failover or recovery to the history. It is already logged.
+    Record(TrafficEvent),
     /// Update the DNSEndpoint objects of these services. Only `signpost publish` gets this action.
     Publish(ChangedServices),
     /// Verify and apply the dynamic updates that other instances have stored in a cluster.

@@ -4,14 +4,23 @@ use strum::VariantArray;
 
 use super::Control;
 use crate::directives::TrackedDirective;
+use crate::history::NameState;
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
+use crate::table::Standings;
 
 /// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     let help = "Number of DNS names that are served for services and namespaces.";
     scrape.gauge("signpost_table_names", help, &[], control.publisher.name_count());
+    let census = control.publisher.census();
+    for state in NameState::ALL {
+        let count = census.count(|name| name.state() == Some(state));
+        scrape.gauge("signpost_names", "Services and host names by state.", &[("state", state.label())], count);
+    }
+    let help = "Names with several clusters, of which only one works.";
+    scrape.gauge("signpost_names_on_last_cluster", help, &[], census.count(Standings::is_on_last_cluster));
     for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
         let help = "Names and addresses of services omitted from answers, by reason.";
         scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));
@@ -61,6 +70,10 @@ fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
         let help = "1 while a cluster's API server has sent no event or bookmark for 60 s; equally near \
             clusters are preferred.";
         scrape.gauge("signpost_cluster_unresponsive", help, labels, state.is_unresponsive);
+        if let Some(health) = control.health() {
+            let help = "Probed addresses of a cluster that are suspect or down.";
+            scrape.gauge("signpost_cluster_failing_addresses", help, labels, health.failing_count(&cluster.name));
+        }
         let help = "Unready services that count as ready, because most services of the cluster became unready at once.";
         scrape.gauge("signpost_cluster_held_readiness", help, labels, control.index.held_readiness(id));
         let help = "Load balancer hostnames that are not resolved, because the cluster has too many.";

@@ -1,6 +1,7 @@
 //! Tests of metrics, of actions, and of answers while long lists are compiled.
 
 mod actions;
+mod failovers;
 mod latency;
 mod sets;
 mod traffic;

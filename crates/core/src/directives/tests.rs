@@ -21,7 +21,15 @@ fn key() -> FederatedKey {
 }
 
 fn directive(action: DirectiveAction, from: Option<i64>, until: Option<i64>) -> Directive {
-    Directive { service: None, action, from: from.map(clock), until: until.map(clock), reason: "".into() }
+    Directive {
+        service: None,
+        action,
+        from: from.map(clock),
+        until: until.map(clock),
+        reason: "".into(),
+        author: "".into(),
+        has_started: false,
+    }
 }
 
 fn named(name: &str, directive: Directive) -> Object {

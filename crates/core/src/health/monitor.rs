@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::ballot::{BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes};
+use super::failure_log::FailureLog;
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
 use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probes_of};
 use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
@@ -47,6 +48,7 @@ pub struct HealthMonitor {
     failing: usize,
     /// Number of changes to each value of [`Health`].
     transitions: [u64; 3],
+    failure_log: FailureLog,
     effects: HealthEffects,
 }
 
@@ -57,8 +59,12 @@ pub struct AddressState {
     pub probes: Vec<Probe>,
     /// Last conclusion from these probes.
     pub result: Option<ProbeState>,
+    /// Reason why the probes of this instance fail, such as "connection refused".
+    pub failure: Option<Arc<str>>,
     /// True if that conclusion has ever been up, in this process or according to a snapshot.
     pub was_reached: bool,
+    /// True if the settings of the probe have changed since its last success.
+    has_untried_settings: bool,
     /// Vote of this instance.
     pub vote: Vote,
     pub tally: VoteTally,
@@ -70,6 +76,11 @@ pub struct AddressState {
 impl AddressState {
     pub fn health(&self) -> Health {
         self.verdict.health
+    }
+
+    /// Returns the probe in the syntax of the annotation `signpost.dev/probe`.
+    pub fn describe_probe(&self) -> String {
+        self.probes.iter().find_map(|probe| probe.spec.as_ref()).map_or("tcp".to_owned(), ToString::to_string)
     }
 
     /// Reports whether the probes of this instance fail.
@@ -144,6 +155,7 @@ impl HealthMonitor {
             refused_addresses: BTreeSet::new(),
             failing: 0,
             transitions: [0; 3],
+            failure_log: FailureLog::default(),
             effects: HealthEffects::default(),
         };
         monitor.reconfigure(config, health);
@@ -257,6 +269,7 @@ impl HealthMonitor {
             return;
         }
         self.targets.replace(address, &state.probes, &probes, &mut self.effects.commands);
+        state.has_untried_settings |= state.probes.iter().zip(&probes).any(|(old, new)| old.spec != new.spec);
         state.probes = probes;
         if let Some(SavedHealth { reached, health, failure, .. }) = self.saved.remove(address) {
             (state.was_reached, state.verdict.health, state.result) = (reached, health, failure);
@@ -306,6 +319,29 @@ impl HealthMonitor {
     pub fn apply_probe_update(&mut self, update: &ProbeUpdate, now: Moment) {
         for address in self.targets.record(update, &mut self.effects.commands) {
             self.evaluate(&address, now);
+        }
+    }
+
+    /// Stores and logs the reason why the probes of an address fail, after its result was derived.
+    fn update_failure(&mut self, address: &ProbedAddress, now: Moment) {
+        let Some(state) = self.addresses.get_mut(address) else { return };
+        state.has_untried_settings &= state.result != Some(ProbeState::Up);
+        let failure = state.fails_here().then(|| self.targets.failure(&state.probes)).flatten();
+        let is_new = std::mem::replace(&mut state.failure, failure.clone()) != failure;
+        let Some(reason) = failure.filter(|_| is_new) else { return };
+        let (cluster, state) = (&address.cluster, &self.addresses[address]);
+        if self.failure_log.admit(Some(cluster), &reason, now) {
+            let (address, probe) = (address.to_string(), state.describe_probe());
+            info!(%cluster, address, probe, reason = &*reason, "probe fails");
+        }
+        if self.is_misconfigured(address, state) && self.failure_log.admit(None, &reason, now) {
+            let (address, probe) = (address.to_string(), state.describe_probe());
+            warn!(
+                address,
+                probe,
+                reason = &*reason,
+                "probe has never succeeded in any cluster, probably misconfigured"
+            );
         }
     }
 
@@ -433,6 +469,7 @@ impl HealthMonitor {
         for probe in state.probes.iter().filter(|probe| !is_own && self.targets.is_up(probe)) {
             self.working_families[usize::from(probe.address.is_ipv6())] = true;
         }
+        self.update_failure(address, now);
         if self.working_families != families {
             self.evaluate_where(|_| true, now);
         }
@@ -499,6 +536,21 @@ impl HealthMonitor {
         state.is_some_and(|state| state.health() == Health::Up && state.is_reachable())
     }
 
+    /// Reports whether the probe of an address fails, and is not known to have succeeded in any cluster of its services.
+    /// Silence of a private address does not count, because this instance may have no route to it.
+    pub fn is_misconfigured(&self, address: &ProbedAddress, state: &AddressState) -> bool {
+        let may_work = |state: &AddressState| {
+            state.tally.up > 0
+                || state.was_reached && !state.has_untried_settings
+                || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
+        };
+        let may_lack_route = state.result == Some(ProbeState::Silent)
+            && state.probes.iter().all(|probe| is_special_purpose(probe.address));
+        let others = state.services.iter().flat_map(|service| self.addresses_of(service));
+        let mut alike = others.filter(|(other, _)| other.service == address.service);
+        state.fails_here() && !may_lack_route && !alike.any(|(_, other)| may_work(other))
+    }
+
     pub fn state(&self, address: &ProbedAddress) -> Option<&AddressState> {
         self.addresses.get(address)
     }
@@ -521,6 +573,11 @@ impl HealthMonitor {
     /// Returns the number of addresses for each value of [`Health`].
     pub fn counts(&self) -> [usize; 3] {
         Health::ALL.map(|health| self.addresses.values().filter(|state| state.health() == health).count())
+    }
+
+    /// Returns the number of a cluster's addresses that are suspect or down.
+    pub fn failing_count(&self, cluster: &Label) -> usize {
+        self.addresses().filter(|(address, state)| state.health() != Health::Up && address.cluster == *cluster).count()
     }
 
     /// Reports whether addresses fail and none works. The network of this instance is then the likely cause.

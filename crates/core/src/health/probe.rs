@@ -22,8 +22,16 @@ const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const FAST_PROBES_PER_SECOND: u32 = 250;
 /// Minimum time from a first failed probe to the probe that makes the vote Down, so that a 1 s outage is ignored.
 const MIN_OUTAGE: Duration = Duration::from_millis(1400);
-/// Shortest time for which a connection attempt waits, however short the round-trip time is.
-const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
+/// Time beyond the round-trip time after which a probe starts further connection attempts.
+const RETRY_MARGIN: Duration = Duration::from_millis(100);
+/// Latest start of the first further attempt. A target with a longer round-trip time is *slow*.
+const LATEST_FIRST_RETRY: Duration = Duration::from_millis(400);
+/// Time within which all attempts start, so that each can complete with a delay of 1.5 s.
+const RETRY_PERIOD: Duration = Duration::from_millis(500);
+/// Number of further attempts. With 1 % packet loss, three probes in a billion lose all five handshakes.
+const RETRIES: u32 = 4;
+/// Shortest and longest wait of a probe that confirms silence, unless the round-trip time needs more.
+const CONFIRMATION_WAITS: Range<Duration> = Duration::from_millis(150)..Duration::from_millis(900);
 /// Number of latest probe results that the failure rate covers, as a multiple of [`ProbeThresholds::fall`]. At
 /// most 64 results are stored.
 const RATE_WINDOW: u32 = 6;
@@ -55,7 +63,7 @@ impl Probe {
         let timeout = spec.and_then(|spec| spec.timeout).or(config.timeout);
         ProbeRules {
             interval: interval.unwrap_or(default_interval),
-            timeout: timeout.unwrap_or(DEFAULT_PROBE_TIMEOUT).min(interval.unwrap_or(MAX_DEFAULT_INTERVAL)),
+            timeout: timeout.map_or(DEFAULT_PROBE_TIMEOUT, |time| time.min(interval.unwrap_or(MAX_DEFAULT_INTERVAL))),
             adapts_timeout: timeout.is_none(),
             thresholds: ProbeThresholds {
                 fall: spec.and_then(|spec| spec.fall).unwrap_or(config.thresholds.fall),
@@ -76,11 +84,13 @@ pub enum ProberCommand {
     Configure(HealthConfig),
 }
 
-/// Changed state of a probed target.
+/// Changed state of a probed target, or a new reason for its failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeUpdate {
     pub probe: Probe,
     pub state: ProbeState,
+    /// Reason why the probes fail, such as "connection refused".
+    pub failure: Option<Arc<str>>,
 }
 
 /// Reports whether an address may be probed. Services could otherwise make Signpost connect to itself, to
@@ -139,13 +149,27 @@ pub fn default_probe_interval(targets: usize, with_same_address: usize) -> Durat
 /// Time limits of one probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeTimeouts {
-    /// Time after which a first connection attempt is abandoned, because a packet was probably lost. The kernel would
-    /// repeat the packet only after a second. `None`: there is only one attempt.
-    pub first_attempt: Option<Duration>,
-    /// Time for the last connection attempt.
-    pub last_attempt: Duration,
+    /// Time without a response after which further connection attempts start, because a packet was probably lost. The
+    /// kernel would repeat the packet only after a second. Earlier attempts stay open, because they may only be late.
+    pub first_retry: Duration,
+    /// Number of further attempts.
+    pub retries: u32,
+    /// Time in which one of the attempts must complete.
+    pub connection: Duration,
     /// Time for the whole probe, including its request and response.
     pub total: Duration,
+}
+
+impl ProbeTimeouts {
+    /// Returns the limits of a probe with one connection attempt.
+    pub fn single_attempt(total: Duration) -> ProbeTimeouts {
+        ProbeTimeouts { first_retry: total, retries: 0, connection: total, total }
+    }
+
+    /// Returns the times after the start of the probe at which the further attempts start.
+    pub fn retry_times(self) -> impl Iterator<Item = Duration> {
+        (0..self.retries).map(move |n| self.first_retry + RETRY_PERIOD.saturating_sub(self.first_retry) * n / RETRIES)
+    }
 }
 
 /// Result of one probe.
@@ -186,6 +210,8 @@ pub struct ProbeHistory {
     state: Option<ProbeState>,
     /// True if the last probe failed.
     is_failing: bool,
+    /// True if the connection attempts of the last probe got no response.
+    is_silent: bool,
     /// Number of consecutive results that equal the last one.
     run: u8,
     /// Bit history of the probe results since the last outage: 1 is a failure, and the lowest bit is the newest result.
@@ -195,7 +221,7 @@ pub struct ProbeHistory {
     /// Time when the current series of consecutive successes or failures began. It is the start of the series' first probe,
     /// or the end of that probe if it connected. An outage may have begun only while the probe waited for the response.
     run_start: Moment,
-    /// Estimated round-trip time. It rises at once to a longer measurement, and falls slowly after shorter ones.
+    /// Duration of the last successful handshake.
     round_trip: Option<Duration>,
     /// True if the next probe is the immediate retry after a first failure. The retry does not count for the failure rate.
     is_repetition: bool,
@@ -206,29 +232,42 @@ pub struct ProbeHistory {
 impl ProbeHistory {
     /// Returns the time limits of the next probe.
     ///
-    /// The wait for a connection is based on the measured round-trip time. It grows with each failure, in case the network
-    /// has only become slower. For the same reason, a target that is Down gets the whole configured timeout.
+    /// A probe waits for the whole timeout. If that has passed in silence, the next probes only confirm the outage, and wait
+    /// briefly. A target that is Down gets the whole timeout again, in case it returns with a slower route.
     pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
         let total = rules.timeout;
         let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
         let round_trip = self.round_trip.filter(|_| adapts && (!self.is_down() || defect!(SlowStaysDown)));
-        let first = round_trip.map(|time| (2 * time).max(MIN_ATTEMPT_TIMEOUT)).filter(|first| 2 * *first <= total);
-        let Some(first) = first else { return ProbeTimeouts { first_attempt: None, last_attempt: total, total } };
-        let failures = if self.is_failing { self.run } else { 0 };
-        let margin = Duration::from_millis(match rules.thresholds.fall.get().saturating_sub(failures) {
-            0 | 1 => 700,
-            2 => 300,
-            3.. => 100,
-        });
-        let first_attempt = Some(first).filter(|_| !defect!(LostPacketFailsProbe));
-        ProbeTimeouts { first_attempt, last_attempt: (first + margin).min(total - first), total }
+        let Some(round_trip) = round_trip else { return ProbeTimeouts::single_attempt(total) };
+        if round_trip > LATEST_FIRST_RETRY {
+            // Each probe of a slow target makes all its attempts, so there are only two.
+            return ProbeTimeouts { first_retry: LATEST_FIRST_RETRY, retries: 1, connection: total, total };
+        }
+        let Range { start: shortest, end: longest } = CONFIRMATION_WAITS;
+        let wait = match self.run {
+            _ if !self.is_silent && !defect!(LateHandshakeFails) => total,
+            0 | 1 => shortest,
+            // The third probe makes up for the time by which the first two have delayed it.
+            2 => longest.saturating_sub((total + shortest).saturating_sub(self.interval(rules).max(MIN_OUTAGE))),
+            3.. => longest,
+        };
+        ProbeTimeouts {
+            first_retry: (round_trip + RETRY_MARGIN).min(LATEST_FIRST_RETRY),
+            retries: if defect!(LostPacketFailsProbe) { 0 } else { RETRIES },
+            connection: wait.max(2 * round_trip),
+            total,
+        }
+    }
+
+    fn interval(&self, rules: ProbeRules) -> Duration {
+        if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval }
     }
 
     /// Returns the start time of the next probe, which may be in the past.
     ///
     /// After a first failure, the second probe starts at once. The third starts one probe interval after the first failure.
     pub fn schedule(&mut self, rules: ProbeRules, random: &mut Random) -> Moment {
-        let interval = if self.is_urgent { rules.interval.min(MIN_PROBE_INTERVAL) } else { rules.interval };
+        let interval = self.interval(rules);
         // The time from start to start varies by a tenth, so that the probes spread evenly.
         let varied = interval * 9 / 10 + interval / 5 * random.below(1024) / 1024;
         let regular = self.last_start + varied.max(interval.min(MIN_PROBE_INTERVAL));
@@ -256,7 +295,7 @@ impl ProbeHistory {
     ) -> Option<ProbeState> {
         let (ProbeResult { success, connection }, before) = (result, self.state);
         if let Handshake::Established(sample) = connection {
-            self.round_trip = Some(self.round_trip.map_or(sample, |known| sample.max((7 * known + sample) / 8)));
+            self.round_trip = Some(sample);
         }
         if self.is_failing == success || self.run == 0 {
             // An outage can begin while a probe waits for a slow response.
@@ -281,9 +320,14 @@ impl ProbeHistory {
         if is_outage {
             self.failures = 0;
         }
-        self.is_failing = !success;
+        (self.is_failing, self.is_silent) = (!success, connection == Handshake::NoResponse);
         self.is_urgent &= !success && !self.is_down();
         self.state.filter(|_| self.state != before)
+    }
+
+    /// Returns the conclusion from the latest probes, or `None` until enough of them agree.
+    pub fn state(&self) -> Option<ProbeState> {
+        self.state
     }
 
     fn is_down(&self) -> bool {
@@ -373,22 +417,24 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_follow_the_round_trip_time_and_grow_with_each_failure() {
+    fn only_probes_that_confirm_silence_have_short_waits() {
         let timeouts = |round_trip: u64, rules: ProbeRules| {
             let mut history = ProbeHistory::default();
-            assert_eq!(history.timeouts(rules).first_attempt, None, "the round-trip time is unknown");
+            assert_eq!(history.timeouts(rules).retries, 0, "the round-trip time is unknown");
             let connection = Handshake::Established(Duration::from_millis(round_trip));
             history.record(ProbeResult { success: true, connection }, Range::default(), THRESHOLDS);
             [(); 4].map(|()| {
-                let ProbeTimeouts { first_attempt, last_attempt, .. } = history.timeouts(rules);
+                let ProbeTimeouts { retries, connection, .. } = history.timeouts(rules);
                 let silence = ProbeResult { success: false, connection: Handshake::NoResponse };
                 history.record(silence, Range::default(), THRESHOLDS);
-                (first_attempt.unwrap_or_default().as_millis(), last_attempt.as_millis())
+                (retries, connection.as_millis())
             })
         };
-        assert_eq!(timeouts(1, RULES), [(100, 200), (100, 400), (100, 800), (0, 2000)]);
-        assert_eq!(timeouts(150, RULES), [(300, 400), (300, 600), (300, 1000), (0, 2000)]);
-        assert_eq!(timeouts(600, RULES), [(0, 2000); 4]);
+        assert_eq!(timeouts(1, RULES), [(4, 2000), (4, 150), (4, 150), (0, 2000)]);
+        assert_eq!(timeouts(150, RULES), [(4, 2000), (4, 300), (4, 300), (0, 2000)]);
+        assert_eq!(timeouts(600, RULES), [(1, 2000), (1, 2000), (1, 2000), (0, 2000)]);
+        let rarely = ProbeRules { interval: MAX_DEFAULT_INTERVAL, ..RULES };
+        assert_eq!(timeouts(1, rarely), [(4, 2000), (4, 150), (4, 900), (0, 2000)]);
         assert_eq!(timeouts(1, ProbeRules { adapts_timeout: false, ..RULES }), [(0, 2000); 4]);
     }
 

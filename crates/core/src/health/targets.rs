@@ -30,6 +30,8 @@ struct TargetState {
     is_running: bool,
     /// Result since the probe was last started.
     result: Option<ProbeState>,
+    /// Reason of the last reported failure.
+    failure: Option<Arc<str>>,
     /// Addresses that need the probe. Boxed, because most sets have one element.
     addresses: BTreeSet<Box<ProbedAddress>>,
 }
@@ -68,7 +70,11 @@ impl ProbeTargets {
         let Some(target) = self.targets.get_mut(&update.probe).filter(|target| target.is_running && counts) else {
             return Vec::new();
         };
-        target.result = Some(update.state);
+        target.failure.clone_from(&update.failure);
+        // A new reason alone does not concern the probes that depend on this one.
+        if target.result.replace(update.state) == Some(update.state) {
+            return target.addresses.iter().map(|address| (**address).clone()).collect();
+        }
         self.take_turn(&update.probe, &update.probe, commands)
     }
 
@@ -121,6 +127,16 @@ impl ProbeTargets {
         let is_decided = running.clone().all(|target| target.result.is_some());
         let best = running.filter_map(|target| target.result).min();
         best.filter(|best| is_decided || *best == ProbeState::Up).or(previous.filter(|state| *state != ProbeState::Up))
+    }
+
+    /// Returns the reason why one of these probes fails.
+    pub fn failure(&self, probes: &[Probe]) -> Option<Arc<str>> {
+        probes.iter().find_map(|probe| self.targets.get(probe)?.failure.clone())
+    }
+
+    /// Reports whether a probe runs, but has no result yet.
+    pub fn is_undecided(&self, probe: &Probe) -> bool {
+        self.targets.get(probe).is_some_and(|target| target.is_running && target.result.is_none())
     }
 
     pub fn is_up(&self, probe: &Probe) -> bool {

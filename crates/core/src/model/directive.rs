@@ -23,11 +23,17 @@ pub struct Directive {
     pub action: DirectiveAction,
     /// Time from which the directive applies; `None`: immediately.
     pub from: Option<Timestamp>,
+    /// True if `from` is the time of writing. The directive then applies at once, even if the reader's clock is behind.
+    #[serde(default)]
+    pub has_started: bool,
     /// Time until which the directive applies; `None`: until somebody deletes the object.
     pub until: Option<Timestamp>,
     /// Explanation for people; can be empty.
     #[serde(with = "super::text")]
     pub reason: Arc<str>,
+    /// User who wrote the directive, as the directive itself states; empty if unknown.
+    #[serde(default, with = "super::text")]
+    pub author: Arc<str>,
 }
 
 /// Action that an operator's directive (manual override) requests for a cluster or service.

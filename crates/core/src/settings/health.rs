@@ -14,7 +14,7 @@ pub const MAX_DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 pub struct HealthConfig {
     /// Time between two probes of an address; it varies by a tenth. `None`: the default interval applies.
     pub interval: Option<Duration>,
-    /// Time after which a probe without an answer has failed; at most `interval`. `None`: it depends on the round-trip time.
+    /// Time after which a probe without an answer has failed; at most `interval`. `None`: 2 s.
     pub timeout: Option<Duration>,
     pub thresholds: ProbeThresholds,
     pub quorum: QuorumConfig,

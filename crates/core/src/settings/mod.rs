@@ -101,6 +101,8 @@ pub struct Config {
     pub health: Option<HealthConfig>,
     /// Cluster in which this instance runs.
     pub own_cluster: Option<ClusterId>,
+    /// Namespace of Signpost's own objects in all clusters.
+    pub namespace: Label,
     /// Directory of the clusters' snapshots, which the next process reads at its start; `None`: no snapshots.
     pub state_directory: Option<PathBuf>,
     /// Settings of the query log; `None`: disabled.
@@ -320,6 +322,7 @@ impl Config {
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
             health,
             own_cluster: own,
+            namespace,
             state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
             query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
             cookie_secrets: read_cookie_secrets(&at.key("cookies")),

@@ -411,30 +411,57 @@ fn long_interval(seed: u64) -> Outcome {
     federation.expect_health(1, Health::Down)
 }
 
-/// The round-trip time jumps from 20 ms to 700 ms, which moves nobody, and later to 1.9 s, which is just within the timeout.
+/// Every 40 s, the round-trip time rises for three seconds, as on a link with a full queue. No verdict changes, and an
+/// address that falls silent soon afterwards leaves as fast as ever.
+fn short_delays(seed: u64) -> Outcome {
+    for settings in [LOCAL, MAJORITY, InstanceSettings { interval: Some(Duration::from_secs(1)), ..LOCAL }] {
+        let mut federation = Federation::start(seed, 3, settings, &[Latency { round_trip: 19 }])?;
+        for round_trip in [700, 1000, 1000, 1500, 1900] {
+            federation.run(34 * SECOND)?;
+            federation.fail(Latency { round_trip });
+            federation.run(3 * SECOND)?;
+            federation.repair(Latency { round_trip });
+            federation.run(3 * SECOND)?;
+        }
+        if let Some(verdict) = federation.simulation.verdicts.first() {
+            return Err(format!("a delay has changed a verdict: {verdict:?}"));
+        }
+        federation.fail(AddressSilent { target: 1 });
+        federation.run(4 * SECOND)?;
+        federation.expect_health(1, Health::Down)?;
+    }
+    Ok(())
+}
+
+/// A silent address returns with a round-trip time of 1.9 s, which is just within the timeout.
 fn rising_latency(seed: u64) -> Outcome {
-    let mut federation = Federation::start(seed, 3, LOCAL, &[Latency { round_trip: 19 }])?;
-    federation.fail(Latency { round_trip: 700 });
-    federation.expect_right_answers(MINUTE)?;
-    federation.fail(Latency { round_trip: 19 });
+    let mut federation = cause("A load balancer stops responding", seed, 3, LOCAL)?;
     federation.run(MINUTE)?;
+    federation.repair(AddressSilent { target: 1 });
     federation.fail(Latency { round_trip: 1900 });
     federation.run(MINUTE)?;
     (0..3).try_for_each(|target| federation.expect_health(target, Health::Up))
 }
 
-/// One instance probes 1,000 addresses for a day, with round-trip times of 1 to 300 ms and 1 % packet loss. Without a
-/// vote for Down, no quorum removes an address or makes it suspect.
-fn a_day_with_packet_loss(seed: u64) -> Outcome {
-    const ADDRESSES: usize = 1_000;
+/// One instance probes 250 addresses every second for a day, with round-trip times of 1 to 300 ms and 1 % packet loss. Delays
+/// raise these times to at most 1.5 s. Without a vote for Down, no quorum removes an address or makes it suspect.
+fn a_day_with_delays_and_packet_loss(seed: u64) -> Outcome {
+    const ADDRESSES: usize = 250;
     const DAY: Moment = Moment(Duration::from_secs(86_400));
     let config = HealthConfig { interval: None, timeout: None, thresholds: THRESHOLDS, quorum: QuorumConfig::Local };
     let probe = crate::health::Probe { address: [104, 16, 0, 1].into(), port: super::SERVICE_PORT, spec: None };
     let (rules, mut random) = (probe.rules(&config, default_probe_interval(ADDRESSES, 1)), Random::new(seed));
     for address in 0..ADDRESSES as u64 {
-        let path = NetworkPath { responds: true, accepts: true, round_trip: 1 + address % 300, loses_packets: true };
         let (mut history, mut start) = (ProbeHistory::default(), Moment::default());
         while start < DAY {
+            // Short delays, long delays, another delay for each probe, or none.
+            let round_trip = match (address % 4, start.0.as_secs()) {
+                (0, second) if second % 40 >= 37 => 1500,
+                (1, second) if second % 600 >= 300 => 1500,
+                (2, _) => 1 + u64::from(random.below(1500)),
+                _ => 1 + address * 6 / 5,
+            };
+            let path = NetworkPath { responds: true, accepts: true, round_trip, loses_packets: true };
             let (result, duration) = path.probe(history.timeouts(rules), &mut random);
             let end = start + Duration::from_millis(duration);
             if history.record(result, start..end, THRESHOLDS).is_some_and(|state| state != ProbeState::Up) {
@@ -449,7 +476,7 @@ fn a_day_with_packet_loss(seed: u64) -> Outcome {
 type Scenario = fn(u64) -> Outcome;
 
 /// Scenarios by the defect that they find, with their numbers of seeds.
-const SCENARIOS: [(Defect, Scenario, u64); 20] = [
+const SCENARIOS: [(Defect, Scenario, u64); 21] = [
     (Defect::StaleBallotCounted, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
     (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
     (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
@@ -469,7 +496,8 @@ const SCENARIOS: [(Defect, Scenario, u64); 20] = [
     (Defect::VotesDoNotHurry, long_interval, SEEDS),
     (Defect::TimeoutIgnoresRoundTrip, |seed| check_row("A load balancer stops", 3, seed), SEEDS),
     (Defect::SlowStaysDown, rising_latency, SEEDS),
-    (Defect::LostPacketFailsProbe, a_day_with_packet_loss, 1),
+    (Defect::LateHandshakeFails, short_delays, SEEDS),
+    (Defect::LostPacketFailsProbe, a_day_with_delays_and_packet_loss, 1),
 ];
 
 #[test]

@@ -40,22 +40,20 @@ pub struct NetworkPath {
 impl NetworkPath {
     /// Returns the result and the duration of a TCP probe.
     pub fn probe(self, timeouts: ProbeTimeouts, random: &mut Random) -> (ProbeResult, Millis) {
-        let mut elapsed = 0;
-        for limit in
-            timeouts.first_attempt.into_iter().chain([timeouts.last_attempt]).map(|limit| limit.as_millis() as u64)
-        {
-            for time in SYN_TIMES.map(|sent| sent + self.round_trip).into_iter().filter(|time| *time < limit) {
-                // Both the packet and its response have to arrive.
-                let is_lost = self.loses_packets && (random.below(100) == 0 || random.below(100) == 0);
-                if self.responds && !is_lost {
-                    let established = Handshake::Established(Duration::from_millis(time));
-                    let connection = if self.accepts { established } else { Handshake::Refused };
-                    return (ProbeResult { success: self.accepts, connection }, elapsed + time);
-                }
+        let (mut end, mut connection) = (timeouts.connection.as_millis() as u64, Handshake::NoResponse);
+        for start in [0].into_iter().chain(timeouts.retry_times().map(|time| time.as_millis() as u64)) {
+            if !self.responds || start + self.round_trip >= end {
+                break;
             }
-            elapsed += limit;
+            // Both the packet and its response have to arrive.
+            let mut is_lost = || self.loses_packets && (random.below(100) == 0 || random.below(100) == 0);
+            let times = SYN_TIMES.map(|sent| sent + self.round_trip);
+            if let Some(time) = times.into_iter().find(|time| start + time < end && !is_lost()) {
+                let established = Handshake::Established(Duration::from_millis(time));
+                (end, connection) = (start + time, if self.accepts { established } else { Handshake::Refused });
+            }
         }
-        (ProbeResult { success: false, connection: Handshake::NoResponse }, elapsed)
+        (ProbeResult { success: matches!(connection, Handshake::Established(_)), connection }, end)
     }
 }
 
@@ -180,6 +178,6 @@ impl Simulation {
         }
         let Some(state) = changed else { return Ok(()) };
         let probe = self.targets[target].2.clone();
-        self.handle(instance, Event::ProbeResults(vec![ProbeUpdate { probe, state }]))
+        self.handle(instance, Event::ProbeResults(vec![ProbeUpdate { probe, state, failure: None }]))
     }
 }

@@ -1,57 +1,260 @@
-//! Numbers of names by the states of their clusters. Few combinations occur, so a question about all names costs the same
-//! for any number of names.
+//! Numbers of names by the states of their clusters, and the changes of these states. Few combinations occur, so a question
+//! about all names costs the same for any number of names.
 
 use std::collections::BTreeMap;
 
 use super::ServiceEntry;
-use super::entry::{CandidateEntry, flag};
-use crate::model::ClusterId;
+use super::entry::{CandidateEntry, UNLISTED, flag, routing_flag};
+use crate::history::NameState;
+use crate::model::{ClusterId, FederatedKey};
 
 /// Number of names for each combination of states. A Service counts once for each of its zones.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Census {
-    counts: BTreeMap<Vec<Standing>, usize>,
+    /// Combinations as the entries have them, without the states of whole clusters.
+    counts: BTreeMap<Standings, usize>,
+    clusters: Vec<WholeCluster>,
+    /// Changes that nobody has taken yet; `None`: they are not recorded.
+    pub(super) changes: Option<Vec<ServingChange>>,
+    /// Buffers for the old and the new entry of a name.
+    buffers: [Standings; 2],
 }
 
-/// State of one cluster for a name, without the states of the whole cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Standing {
-    pub cluster: ClusterId,
-    pub is_ready: bool,
-    /// True if the weight is 0.
+/// State that a cluster has for all its names.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct WholeCluster {
+    /// False during the cluster's first list, whose names are no changes.
+    pub is_synced: bool,
     pub is_drained: bool,
+    pub is_mass_unready: bool,
+}
+
+/// States of the clusters of one name, sorted by cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Standings(Vec<Standing>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Standing {
+    cluster: ClusterId,
+    fitness: Fitness,
+    group: u16,
+}
+
+/// State of one cluster for one name, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fitness {
+    Working,
+    /// Below `min-ready`, or waiting to return.
+    Reserve,
+    /// Most services of the cluster became unready at once.
+    MassUnready,
+    /// The weight is 0. This is the last state in which the cluster could serve.
+    Drained,
+    /// All addresses are suspect or down.
+    Failing,
+    Unready,
+    WithoutAddress,
+    /// The cluster does not have the name.
+    Absent,
+}
+
+/// Change in which a cluster stops or starts serving some names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServingChange {
+    pub cluster: ClusterId,
+    pub is_recovery: bool,
+    /// State that begins, or that a recovery ends. `Working`: only the order has changed.
+    pub fault: Fitness,
+    /// Name or candidate set; `None`: the state of the whole cluster has changed.
+    pub key: Option<FederatedKey>,
+    pub names: usize,
+    /// True if the cluster gets no traffic before and after the change.
+    pub is_standby: bool,
+    /// True if the names are down afterwards.
+    pub is_down: bool,
 }
 
 impl Census {
-    /// Returns each combination that occurs, with its number of names.
-    pub fn counts(&self) -> impl Iterator<Item = (&[Standing], usize)> {
-        self.counts.iter().map(|(standings, names)| (&standings[..], *names))
+    pub(super) fn new(clusters: usize) -> Census {
+        let clusters = vec![WholeCluster::default(); clusters];
+        Census { counts: BTreeMap::new(), clusters, changes: None, buffers: Default::default() }
     }
 
-    /// Records that the entry of a number of `names` changes. `None`: they have no entry.
-    pub(super) fn record(&mut self, old: Option<ServiceEntry<'_>>, new: Option<ServiceEntry<'_>>, names: usize) {
-        let [old, new] = [old, new].map(|entry| entry.map(standings));
+    /// Returns the number of names whose clusters meet a condition.
+    pub fn count(&self, condition: impl Fn(&Standings) -> bool) -> usize {
+        let matching = self.counts.iter().filter(|(standings, _)| condition(&standings.within(&self.clusters)));
+        matching.map(|(_, names)| names).sum()
+    }
+
+    pub(super) fn standings(&self, entry: ServiceEntry<'_>) -> Standings {
+        let mut standings = Standings::default();
+        standings.read(Some(entry));
+        standings.within(&self.clusters)
+    }
+
+    /// Records that a number of `names` change from the first entry to the second. `None`: they have no entry.
+    pub(super) fn record(
+        &mut self,
+        entries: [Option<ServiceEntry<'_>>; 2],
+        names: usize,
+        key: impl Fn() -> Option<FederatedKey>,
+    ) {
+        let Census { counts, clusters, changes, buffers: [old, new] } = self;
+        old.read(entries[0]);
+        new.read(entries[1]);
         if old == new || names == 0 {
             return;
         }
-        if let Some(old) = old {
-            let count = self.counts.get_mut(&old).expect("the old entry was recorded");
-            *count -= names;
-            if *count == 0 {
-                self.counts.remove(&old);
-            }
+        match counts.get_mut(old) {
+            Some(count) if *count > names => *count -= names,
+            Some(_) | None => drop(counts.remove(old)),
         }
-        if let Some(new) = new {
-            *self.counts.entry(new).or_default() += names;
+        match counts.get_mut(new) {
+            Some(count) => *count += names,
+            None => counts.extend((!new.0.is_empty()).then(|| (new.clone(), names))),
+        }
+        let Some(changes) = changes else { return };
+        old.apply(clusters);
+        new.apply(clusters);
+        let found = old.changes_to(new, names).filter(|change| clusters[change.cluster.index()].is_synced);
+        changes.extend(found.map(|change| ServingChange { key: key(), ..change }));
+    }
+
+    /// Changes the state of a whole cluster.
+    pub(super) fn update_cluster(&mut self, cluster: ClusterId, update: impl FnOnce(&mut WholeCluster)) {
+        let before = self.clusters.clone();
+        update(&mut self.clusters[cluster.index()]);
+        let is_reported = before[cluster.index()].is_synced && before != self.clusters;
+        let Some(changes) = self.changes.as_mut().filter(|_| is_reported) else { return };
+        for (standings, names) in &self.counts {
+            changes.extend(standings.within(&before).changes_to(&standings.within(&self.clusters), *names));
         }
     }
 }
 
-fn standings(entry: ServiceEntry<'_>) -> Vec<Standing> {
-    let standing = |c: CandidateEntry| Standing {
-        cluster: c.cluster(),
-        is_ready: c.has(flag::READY),
-        is_drained: c.weight() == 0,
+impl Standings {
+    /// Returns the state of the name, or `None` if no cluster has it.
+    pub fn state(&self) -> Option<NameState> {
+        let (best, group) = self.active()?;
+        let has_moved = self.0.iter().any(|own| own.group <= group && own.fitness > best);
+        Some(match best.can_serve() {
+            false => NameState::Down,
+            true if has_moved => NameState::FailedOver,
+            true => NameState::Serving,
+        })
+    }
+
+    /// Reports whether only one of several clusters could serve the name.
+    pub fn is_on_last_cluster(&self) -> bool {
+        self.0.len() > 1 && self.0.iter().filter(|own| own.fitness.can_serve()).count() == 1
+    }
+
+    /// Reports whether a cluster gets traffic and can serve it.
+    pub fn is_served_by(&self, cluster: ClusterId) -> bool {
+        self.get(cluster).is_some_and(|own| own.fitness.can_serve() && self.active() == Some((own.fitness, own.group)))
+    }
+
+    pub fn fitness(&self, cluster: ClusterId) -> Fitness {
+        self.get(cluster).map_or(Fitness::Absent, |own| own.fitness)
+    }
+
+    fn get(&self, cluster: ClusterId) -> Option<&Standing> {
+        self.0.binary_search_by_key(&cluster, |own| own.cluster).ok().map(|index| &self.0[index])
+    }
+
+    /// Returns the state and the group of the clusters that get the traffic.
+    fn active(&self) -> Option<(Fitness, u16)> {
+        self.0.iter().map(|own| (own.fitness, own.group)).min()
+    }
+
+    /// Returns the changes without their key. A cluster that takes over from a failed one is no change of its own.
+    fn changes_to<'a>(&'a self, new: &'a Standings, names: usize) -> impl Iterator<Item = ServingChange> {
+        let added = new.0.iter().filter(|own| self.get(own.cluster).is_none());
+        let states = |own: &Standing| (own.cluster, own.fitness);
+        let is_reordered = self.0.iter().map(states).eq(new.0.iter().map(states));
+        self.0.iter().chain(added).filter_map(move |&Standing { cluster, .. }| {
+            let (before, after) = (self.fitness(cluster), new.fitness(cluster));
+            if before == after && !is_reordered {
+                return None;
+            }
+            let (served, serves) = (self.is_served_by(cluster), new.is_served_by(cluster));
+            (served != serves || before != after && before.min(after) == Fitness::Working).then(|| ServingChange {
+                cluster,
+                is_recovery: if is_reordered { serves } else { after < before },
+                fault: if is_reordered { Fitness::Working } else { before.max(after) },
+                key: None,
+                names,
+                is_standby: !served && !serves,
+                is_down: new.state() == Some(NameState::Down),
+            })
+        })
+    }
+
+    /// Replaces the content by the clusters of `entry`. Those without a load balancer count only if no cluster has one, and a
+    /// maintenance page only if it is alone.
+    fn read(&mut self, entry: Option<ServiceEntry<'_>>) {
+        self.0.clear();
+        let Some(entry) = entry.map(ServiceEntry::complete) else { return };
+        let is_listed = |c: &CandidateEntry| c.group() != UNLISTED || entry.has_client_rules();
+        let mut best_class = (true, true);
+        for candidate in entry.candidates().filter(|c| !c.has(flag::IMPORT)).filter(is_listed) {
+            let class = (candidate.has_routing_flag(routing_flag::LAST_RESORT), !candidate.has(flag::EXPOSED));
+            if class < best_class {
+                best_class = class;
+                self.0.clear();
+            }
+            let own = Standing { cluster: candidate.cluster(), fitness: fitness(candidate), group: candidate.group() };
+            match self.0.last_mut().filter(|last| last.cluster == own.cluster) {
+                _ if class > best_class => {}
+                None => self.0.push(own),
+                // Clients inside and outside get different addresses. The worse ones count, if they exist.
+                Some(last) if last.fitness.max(own.fitness) == Fitness::WithoutAddress => *last = own.min(*last),
+                Some(last) => *last = own.max(*last),
+            }
+        }
+    }
+
+    fn within(&self, clusters: &[WholeCluster]) -> Standings {
+        let mut standings = self.clone();
+        standings.apply(clusters);
+        standings
+    }
+
+    fn apply(&mut self, clusters: &[WholeCluster]) {
+        for own in &mut self.0 {
+            own.fitness = own.fitness.max(match clusters[own.cluster.index()] {
+                WholeCluster { is_drained: true, .. } => Fitness::Drained,
+                WholeCluster { is_mass_unready: true, .. } => Fitness::MassUnready,
+                WholeCluster { .. } => Fitness::Working,
+            });
+        }
+    }
+}
+
+impl Fitness {
+    fn can_serve(self) -> bool {
+        self <= Fitness::Drained
+    }
+}
+
+fn fitness(candidate: CandidateEntry) -> Fitness {
+    let addresses = candidate.ingress();
+    let has_address = addresses.v4.count + addresses.v6.count > 0;
+    let fails = |v4: bool| {
+        let health = candidate.health();
+        health.down.has(v4) || u32::from(health.suspect[usize::from(!v4)]) == addresses.family(v4).count
     };
-    entry.complete().candidates().filter(|c| !c.has(flag::IMPORT)).map(standing).collect()
+    if candidate.has(flag::EXPOSED) && !has_address && candidate.aliases_at().is_none() {
+        Fitness::WithoutAddress
+    } else if !candidate.has(flag::READY | flag::PODS) {
+        Fitness::Unready
+    } else if has_address && candidate.has_ingress_details() && fails(true) && fails(false) {
+        Fitness::Failing
+    } else if candidate.weight() == 0 {
+        Fitness::Drained
+    } else if candidate.has_routing_flag(routing_flag::RESERVE) {
+        Fitness::Reserve
+    } else {
+        Fitness::Working
+    }
 }

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
-pub use census::{Census, Standing};
+pub use census::{Census, Fitness, ServingChange, Standings};
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;

@@ -12,7 +12,7 @@ use super::map::NameKey;
 use super::sets::{CandidateSets, SetId, encode_reference, resolve};
 use super::{AnswerTable, Census, ServiceEntry, hash_key, map};
 use crate::dns::names::NameLabels;
-use crate::model::{HostName, NameProfile};
+use crate::model::{FederatedKey, HostName, NameProfile};
 
 /// Writer of the hash map from DNS names to services and namespaces. It also counts the services of each namespace.
 pub(super) struct NameWriter {
@@ -35,7 +35,8 @@ impl NameWriter {
         }
         let (old_set, old) = (old.and_then(SetId::of), old.map(|old| resolve(&self.map, old)));
         let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
-        self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(resolve(&self.map, new_entry)), 1);
+        let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(resolve(&self.map, new_entry))];
+        self.census.record(entries, 1, || table.service_key(key));
         // The namespace must exist before its first service and until its last one is removed.
         self.update_parents(table, key, after, &before, 1);
         self.map.insert(hash, new_entry);
@@ -55,7 +56,8 @@ impl NameWriter {
         let [hash, set_hash] = [key, set_key].map(|key| hash_key(&table.hasher, key));
         let old = self.map.get(set_hash, set_key);
         if old != Some(set_entry) {
-            self.census.record(old.and_then(ServiceEntry::new), ServiceEntry::new(set_entry), set.members.len());
+            let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(set_entry)];
+            self.census.record(entries, set.members.len(), || Some(set.key.clone()));
             // A gateway is visible in all views, so the parents of the other members stay the same.
             self.map.insert(set_hash, set_entry);
         }
@@ -75,7 +77,7 @@ impl NameWriter {
         let Some(entry) = self.map.get(hash, key).filter(|entry| ServiceEntry::new(entry).is_some()) else { return };
         let (set, entry) = (SetId::of(entry), resolve(&self.map, entry));
         let before = table.visible_in(entry);
-        self.census.record(ServiceEntry::new(entry), None, 1);
+        self.census.record([ServiceEntry::new(entry), None], 1, || table.service_key(key));
         self.map.remove(hash, key);
         self.update_parents(table, key, &before, &ViewSet::default(), -1);
         self.leave_set(table, set, hash, key.zone);
@@ -149,6 +151,11 @@ fn parent_of(key: NameKey<'_>) -> NameKey<'_> {
 }
 
 impl AnswerTable {
+    /// Returns the Service or host name whose entry has this key.
+    pub(super) fn service_key(&self, key: NameKey<'_>) -> Option<FederatedKey> {
+        self.zones[usize::from(key.zone)].service_key(key.name)
+    }
+
     /// Returns the views (groups of clients) in which the service with this table `entry` exists. An exposed service exists
     /// in all views. Any other exists only for clusters that run it or can reach its pods.
     ///

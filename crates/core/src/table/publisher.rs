@@ -14,15 +14,16 @@ use super::entry::RuntimeState;
 use super::exports::{Exports, in_zone};
 use super::map::NameKey;
 use super::namespaces::NameWriter;
-use super::sets::{CandidateSet, CandidateSets, SetId};
+use super::sets::{CandidateSet, CandidateSets, SetId, resolve};
 use super::static_names::{NameSource, name_sources};
 use super::{
-    AnswerTable, Census, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, TableReader,
-    Zone, hash_key, map,
+    AnswerTable, Census, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, ServingChange,
+    TableReader, Zone, hash_key, map,
 };
 use crate::dns::dnssec::Signatures;
 use crate::dns::names::{Name, NameError, write_service_name};
 use crate::dns::zonefile::ZoneData;
+use crate::history::NameState;
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::settings::Config;
@@ -79,7 +80,8 @@ impl Publisher {
         reader: TableReader,
     ) -> Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
-        let names = NameWriter { map: names, census: Census::default(), sets: CandidateSets::default(), namespaces };
+        let census = Census::new(config.clusters.len());
+        let names = NameWriter { map: names, census, sets: CandidateSets::default(), namespaces };
         let (compiler, name, entry_buffer) = (Compiler::new(&config), Vec::new(), Vec::new());
         let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
@@ -226,7 +228,7 @@ impl Publisher {
             let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
             entry.write_with_states(entry_buffer, &change);
             if *entry_buffer != *entry.octets() {
-                names.census.record(Some(entry), ServiceEntry::new(entry_buffer), 1);
+                names.census.record([Some(entry), ServiceEntry::new(entry_buffer)], 1, || table.service_key(key));
                 names.map.insert(hash, entry_buffer);
             }
         }
@@ -235,6 +237,7 @@ impl Publisher {
     /// Stops waiting for a cluster, because it has synced or has missed its deadline. Until this call, unknown names that
     /// the cluster might have get SERVFAIL instead of NXDOMAIN.
     pub fn set_synced(&mut self, cluster: ClusterId) {
+        self.names.census.update_cluster(cluster, |state| state.is_synced = true);
         let cluster_state = &self.table.cluster_states[cluster.index()];
         if !cluster_state.synced.swap(true, Ordering::AcqRel) {
             self.table.unsynced.fetch_sub(1, Ordering::Release);
@@ -280,6 +283,7 @@ impl Publisher {
     /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. This is a
     /// single write, whatever the number of services.
     pub fn set_drained(&mut self, cluster: ClusterId, drained: bool, short_ttl: bool) {
+        self.names.census.update_cluster(cluster, |state| state.is_drained = drained);
         self.count_full_path_reason(self.table.cluster_states[cluster.index()].has_short_ttl(), short_ttl);
         let bits = (u16::from(drained) * DRAINED) | (u16::from(short_ttl) * SHORT_TTL);
         self.set_impairments(cluster, DRAINED | SHORT_TTL, bits);
@@ -294,6 +298,7 @@ impl Publisher {
     /// Sets whether most services of a cluster became unready at once. Answers then list it behind all other clusters. This
     /// is a single write, whatever the number of services.
     pub fn set_mass_unready(&mut self, cluster: ClusterId, unready: bool) {
+        self.names.census.update_cluster(cluster, |state| state.is_mass_unready = unready);
         self.set_impairments(cluster, MASS_UNREADY, if unready { MASS_UNREADY } else { 0 });
     }
 
@@ -409,6 +414,23 @@ impl Publisher {
         &self.names.census
     }
 
+    /// Returns the worst state of a service or host name in its zones, or `None` if no cluster publishes it.
+    pub fn name_state(&self, key: &FederatedKey) -> Option<NameState> {
+        let (NameWriter { map, census, .. }, mut wire) = (&self.names, Vec::new());
+        let state_in = |zone: &Zone| {
+            write_owner(&mut wire, key, zone).ok()?;
+            let entry = map.get(hash_key(&self.table.hasher, zone.key(&wire)), zone.key(&wire))?;
+            census.standings(ServiceEntry::new(resolve(map, entry))?).state()
+        };
+        self.table.zones_of(key).filter_map(state_in).min()
+    }
+
+    /// Returns the clusters that have stopped or started serving names since the last call. The first call for a table starts
+    /// their recording.
+    pub fn take_serving_changes(&mut self) -> Vec<ServingChange> {
+        self.names.census.changes.replace(Vec::new()).unwrap_or_default()
+    }
+
     pub fn reader(&self) -> &TableReader {
         &self.reader
     }
@@ -443,10 +465,10 @@ impl Publisher {
 
     /// Returns the members of the set with this key in no particular order.
     pub fn members(&self, set: &FederatedKey) -> impl Iterator<Item = FederatedKey> {
-        self.set(set).into_iter().flat_map(|set| &set.members).filter_map(|hash| {
-            let key = self.names.map.key_with_hash(*hash)?;
-            self.table.zones[usize::from(key.zone)].service_key(key.name)
-        })
+        self.set(set)
+            .into_iter()
+            .flat_map(|set| &set.members)
+            .filter_map(|hash| self.table.service_key(self.names.map.key_with_hash(*hash)?))
     }
 }
 

@@ -14,6 +14,7 @@ use super::*;
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of probes that the server never answers.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
+const REFUSED: ProbeFailure = ProbeFailure::Unreachable(libc::ECONNREFUSED);
 
 /// Behaviour of a test server on each connection.
 trait Serve: Send + Sync + 'static {
@@ -38,13 +39,18 @@ async fn probe(address: SocketAddr, spec: &str, timeout: Duration) -> Result<(),
     let number = NonZeroU16::new(address.port()).unwrap();
     let ports = [Port { name: None, protocol: Protocol::Tcp, number }];
     let spec = Some(Arc::new(ProbeSpec::parse(spec, &ports).unwrap()));
-    probe_once(TlsConnectors::new(), Probe { address: address.ip(), port: number, spec }, single_attempt(timeout))
-        .await
-        .1
+    probe_once(
+        TlsConnectors::new(),
+        sockets(0),
+        Probe { address: address.ip(), port: number, spec },
+        ProbeTimeouts::single_attempt(timeout),
+    )
+    .await
+    .1
 }
 
-fn single_attempt(timeout: Duration) -> ProbeTimeouts {
-    ProbeTimeouts { first_attempt: None, last_attempt: timeout, total: timeout }
+fn sockets(count: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(count))
 }
 
 /// Reads the headers of a request.
@@ -173,12 +179,12 @@ async fn a_tcp_probe_succeeds_if_the_port_accepts_connections() {
     let address = listener.local_addr().unwrap();
     assert_eq!(probe(address, "tcp", LONG_TIMEOUT).await, Ok(()));
     drop(listener);
-    assert_eq!(probe(address, "tcp", LONG_TIMEOUT).await, Err(ProbeFailure::Unreachable));
-    assert_eq!(probe(address, "http", LONG_TIMEOUT).await, Err(ProbeFailure::Unreachable));
+    assert_eq!(probe(address, "tcp", LONG_TIMEOUT).await, Err(REFUSED));
+    assert_eq!(probe(address, "http", LONG_TIMEOUT).await, Err(REFUSED));
 }
 
 #[tokio::test]
-async fn a_second_attempt_follows_an_unanswered_one() {
+async fn further_attempts_run_beside_an_unanswered_one() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(0).unwrap();
@@ -186,25 +192,30 @@ async fn a_second_attempt_follows_an_unanswered_one() {
     // The kernel ignores further connections while this one is not accepted.
     let _waiting = TcpStream::connect(address).await.unwrap();
     let target = Probe { address: address.ip(), port: NonZeroU16::new(address.port()).unwrap(), spec: None };
-    let probe = |last_attempt| {
-        let timeouts = ProbeTimeouts { first_attempt: Some(Duration::ZERO), last_attempt, total: LONG_TIMEOUT };
-        probe_once(TlsConnectors::new(), target.clone(), timeouts)
+    let probe = |connection, spare_sockets| {
+        let timeouts = ProbeTimeouts { first_retry: SHORT_TIMEOUT, retries: 4, connection, total: LONG_TIMEOUT };
+        probe_once(TlsConnectors::new(), sockets(spare_sockets), target.clone(), timeouts)
     };
-    assert_eq!(probe(Duration::from_millis(10)).await, (Handshake::NoResponse, Err(ProbeFailure::Timeout)));
-    let accept_later = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        listener.accept().await
-    };
-    let (outcome, _) = tokio::join!(probe(LONG_TIMEOUT), accept_later);
-    assert!(matches!(outcome, (Handshake::Established(_), Ok(()))), "{outcome:?}");
+    assert_eq!(probe(Duration::from_millis(10), 4).await, (Handshake::NoResponse, Err(ProbeFailure::Timeout)));
+    // Without spare sockets, the first attempt succeeds when the kernel repeats its packet after a second.
+    for (spare_sockets, is_late) in [(0, true), (4, false)] {
+        let accept_later = async {
+            sleep(Duration::from_millis(50)).await;
+            listener.accept().await
+        };
+        let (outcome, _) = tokio::join!(probe(LONG_TIMEOUT, spare_sockets), accept_later);
+        let (Handshake::Established(time), Ok(())) = outcome else { panic!("{outcome:?}") };
+        assert_eq!(time > Duration::from_millis(900), is_late, "{time:?}");
+    }
     drop(listener);
-    assert_eq!(probe(LONG_TIMEOUT).await, (Handshake::Refused, Err(ProbeFailure::Unreachable)));
+    assert_eq!(probe(LONG_TIMEOUT, 4).await, (Handshake::Refused, Err(REFUSED)));
 }
 
 #[tokio::test]
 async fn a_tcp_probe_needs_less_than_one_kilobyte() {
     let probe = Probe { address: "127.0.0.1".parse().unwrap(), port: NonZeroU16::MIN, spec: None };
-    let bytes = size_of_val(&probe_once(TlsConnectors::new(), probe, single_attempt(LONG_TIMEOUT)));
+    let bytes =
+        size_of_val(&probe_once(TlsConnectors::new(), sockets(0), probe, ProbeTimeouts::single_attempt(LONG_TIMEOUT)));
     assert!(bytes < 1_024, "{bytes} bytes for each of tens of thousands of probes");
 }
 
@@ -216,11 +227,15 @@ async fn an_http_probe_checks_the_status() {
         ("HTTP/1.0 200 OK\r\n\r\nuntil the end", "http", Ok(())),
         ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "http", Ok(())),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", "http", Ok(())),
-        (OK, "http status=204", Err(ProbeFailure::Status)),
-        ("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n", "http", Err(ProbeFailure::Status)),
+        (OK, "http status=204", Err(ProbeFailure::Status(Some(200)))),
+        ("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n", "http", Err(ProbeFailure::Status(Some(503)))),
         ("HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n", "http status=401", Ok(())),
         // Redirects are not followed.
-        ("HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "http", Err(ProbeFailure::Status)),
+        (
+            "HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n",
+            "http",
+            Err(ProbeFailure::Status(Some(302))),
+        ),
         ("HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "http status=200-399", Ok(())),
         ("", "http", Err(ProbeFailure::InvalidResponse)),
         ("SSH-2.0-OpenSSH_9.2\r\n", "http", Err(ProbeFailure::InvalidResponse)),
@@ -286,7 +301,7 @@ async fn an_https_probe_accepts_any_certificate() {
     let address = serve(TlsServer::new(b"http/1.1", respond_once(OK))).await;
     assert_eq!(probe(address, "https", LONG_TIMEOUT).await, Ok(()));
     assert_eq!(probe(address, "https host=another.example", LONG_TIMEOUT).await, Ok(()), "the name does not match");
-    assert_eq!(probe(address, "https status=500", LONG_TIMEOUT).await, Err(ProbeFailure::Status));
+    assert_eq!(probe(address, "https status=500", LONG_TIMEOUT).await, Err(ProbeFailure::Status(Some(200))));
     assert!(probe(address, "http", LONG_TIMEOUT).await.is_err(), "the server expects TLS");
     let plain = serve(GrpcServer { services: Vec::new() }).await;
     assert_eq!(probe(plain, "https", LONG_TIMEOUT).await, Err(ProbeFailure::Tls));
@@ -305,8 +320,8 @@ async fn a_grpc_probe_checks_the_status_of_the_service() {
         ("", Ok(())),
         (" service=shop.v1.Search", Ok(())),
         (" service=shop.v1.Search host=shop.example.com", Ok(())),
-        (" service=shop.v1.Cart", Err(ProbeFailure::Status)),
-        (" service=shop.v1.Unknown", Err(ProbeFailure::Status)),
+        (" service=shop.v1.Cart", Err(ProbeFailure::Status(None))),
+        (" service=shop.v1.Unknown", Err(ProbeFailure::Status(None))),
     ] {
         assert_eq!(probe(plain, &format!("grpc{spec}"), LONG_TIMEOUT).await, result, "{spec}");
         assert_eq!(probe(secure, &format!("grpcs{spec}"), LONG_TIMEOUT).await, result, "{spec}");

@@ -73,7 +73,7 @@ fn probes_start_and_stop_with_the_configuration() {
     for command in commands {
         let ProberCommand::Start(probe, _) = command else { continue };
         let state = if probe.address == Ipv4Addr::from(B) { ProbeState::Rejected } else { ProbeState::Up };
-        control.send(Event::ProbeResults(vec![ProbeUpdate { probe, state }]));
+        control.send(Event::ProbeResults(vec![ProbeUpdate { probe, state, failure: None }]));
     }
     control.send(Event::Compile);
     assert_eq!(answer(), [A]);
@@ -93,6 +93,8 @@ fn a_directive_ends_by_the_wall_clock() {
         from: None,
         until: Some(time(1_100)),
         reason: "".into(),
+        author: "".into(),
+        has_started: false,
     };
     let key = ObjectKey { namespace: "signpost".into(), name: "drain".into() };
     control.apply_all(1, Update::Apply(Object::Directive(key, drain)));
@@ -107,7 +109,15 @@ fn force_up_keeps_an_address_that_is_down_until_the_directive_is_deleted() {
     let (mut control, answer) = synced();
     control.send(Event::WallClock(Timestamp::UNIX_EPOCH));
     control.assume_health(B.into(), crate::model::Health::Down);
-    let up = Directive { service: None, action: DirectiveAction::ForceUp, from: None, until: None, reason: "".into() };
+    let up = Directive {
+        service: None,
+        action: DirectiveAction::ForceUp,
+        from: None,
+        until: None,
+        reason: "".into(),
+        author: "".into(),
+        has_started: false,
+    };
     let key = ObjectKey { namespace: "signpost".into(), name: "up".into() };
     control.apply_all(1, Update::Apply(Object::Directive(key.clone(), up)));
     assert_eq!(answer(), [A, B]);

@@ -55,7 +55,7 @@ impl Gateways {
         all
     }
 
-    fn route(&self, number: usize) -> Route {
+    pub fn route(&self, number: usize) -> Route {
         let mut route = route(&format!("r{number}"), 1, &[], GatewayKind::Gateway);
         route.rules[0].hosts.extend(name(number).as_host().cloned());
         route.rules[0].backends[0].service = format!("ns/s{}", 1 + number % 2).parse().unwrap();
@@ -63,7 +63,7 @@ impl Gateways {
         route
     }
 
-    fn put(&mut self, cluster: u16, object: Object) {
+    pub fn put(&mut self, cluster: u16, object: Object) {
         self.control.send(Event::ClusterUpdate(ClusterId(cluster), Update::Apply(object)));
     }
 
@@ -87,7 +87,8 @@ impl Gateways {
         let cluster = self.control.cluster_name(ClusterId(cluster));
         let addresses = self.control.health().unwrap().addresses();
         let addresses = addresses.filter(|(address, _)| address.cluster == *cluster && address.service == name);
-        let updates = addresses.flat_map(|(_, own)| own.probes.clone()).map(|probe| ProbeUpdate { probe, state });
+        let updates =
+            addresses.flat_map(|(_, own)| own.probes.clone()).map(|probe| ProbeUpdate { probe, state, failure: None });
         self.control.send(Event::ProbeResults(updates.collect()));
     }
 
@@ -95,7 +96,21 @@ impl Gateways {
         let key = ObjectKey { namespace: "ns".into(), name: format!("{service:?}").into() };
         let action = DirectiveAction::Drain { duration: Duration::ZERO };
         let until = (!is_drained).then_some(Timestamp::MIN);
-        self.put(cluster, Object::Directive(key, Directive { service, action, from: None, until, reason: "".into() }));
+        self.put(
+            cluster,
+            Object::Directive(
+                key,
+                Directive {
+                    service,
+                    action,
+                    from: None,
+                    until,
+                    reason: "new\nrack".into(),
+                    author: "alice".into(),
+                    has_started: false,
+                },
+            ),
+        );
     }
 
     pub fn finish(&mut self) {
@@ -118,7 +133,7 @@ impl Gateways {
         }
     }
 
-    fn change(&mut self, random: &mut Random) {
+    pub fn change(&mut self, random: &mut Random) {
         let (cluster, number, on) = (random.below(2) as u16, random.below(4) as usize, random.below(2) == 0);
         let state = if on { ProbeState::Up } else { ProbeState::Rejected };
         let mut route = self.route(number);
@@ -211,7 +226,7 @@ fn sharing_changes_no_answer_probe_or_note() {
             }
             let [one, other] = [&shared.control, &single.control];
             assert_eq!(one.health().unwrap().counts(), other.health().unwrap().counts(), "seed {seed}, step {step}");
-            assert!(one.publisher.census().counts().eq(other.publisher.census().counts()));
+            assert_eq!(one.served_names(), other.served_names(), "seed {seed}, step {step}");
         }
     }
 }

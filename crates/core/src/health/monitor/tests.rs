@@ -102,7 +102,8 @@ impl TestMonitor {
 
     /// Reports the result of a running probe, and returns the services that need new answers.
     fn report(&mut self, probe: &str, state: ProbeState) -> Vec<String> {
-        self.inner.apply_probe_update(&ProbeUpdate { probe: self.running[probe].0.clone(), state }, self.now);
+        let failure = (state != Up).then(|| format!("{state:?}").into());
+        self.inner.apply_probe_update(&ProbeUpdate { probe: self.running[probe].0.clone(), state, failure }, self.now);
         self.effects().services.iter().map(ToString::to_string).collect()
     }
 
@@ -310,4 +311,36 @@ fn a_new_probe_of_a_service_knows_that_its_port_was_reached() {
     monitor.set_service("web", &[with_probe("tcp fall=2", backend(1, &[IP]))]);
     monitor.report("104.16.1.1 tcp fall=2", Silent);
     assert_eq!(monitor.health("web"), [Health::Down]);
+}
+
+#[test]
+fn a_probe_that_has_never_succeeded_in_any_cluster_is_misconfigured() {
+    const OTHER: &str = "104.16.2.1";
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let backends = |probe| [backend(1, &[IP]), backend(2, &[OTHER])].map(|backend| with_probe(probe, backend));
+    let misconfigured_after = |monitor: &mut TestMonitor, probe: &str, state| {
+        monitor.report(probe, state);
+        assert!(monitor.inner.addresses().all(|(_, state)| state.failure.is_some() == state.fails_here()));
+        monitor.inner.addresses().filter(|(address, state)| monitor.inner.is_misconfigured(address, state)).count()
+    };
+    monitor.set_service("web", &backends("http"));
+    monitor.set_service("private", &[backend(1, &["10.0.0.1"])]);
+    let other_http = &*HTTP.replace(IP, OTHER);
+    for (probe, state, expected, why) in [
+        ("10.0.0.1", Silent, 0, "there may be no route"),
+        (IP, Rejected, 0, "the other cluster is undecided"),
+        (OTHER, Silent, 2, "the port works nowhere"),
+        (IP, Up, 0, "it works in one cluster"),
+        (HTTP, Rejected, 1, "the request fails wherever it can be sent"),
+        (OTHER, Up, 0, "the other cluster is undecided"),
+        (other_http, Up, 0, "the request works in one cluster"),
+        (other_http, Rejected, 0, "it has worked, so this is an outage"),
+        (other_http, Up, 0, "it works again"),
+        (HTTP, Up, 0, "it works everywhere"),
+    ] {
+        assert_eq!(misconfigured_after(&mut monitor, probe, state), expected, "{why}");
+    }
+    monitor.set_service("web", &backends("http path=/typo"));
+    let edited = [HTTP, other_http].map(|probe| probe.replace('/', "/typo"));
+    assert_eq!(edited.map(|probe| misconfigured_after(&mut monitor, &probe, Rejected)), [0, 2]);
 }

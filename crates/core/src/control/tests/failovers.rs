@@ -1,0 +1,131 @@
+//! Events of the history, and the states of names.
+
+use super::sets::{Gateways, name};
+use super::*;
+use crate::health::ProbeState;
+use crate::history::NameState;
+use crate::model::Condition;
+
+fn sentences(actions: Vec<Action>) -> Vec<String> {
+    let sentence = |action| if let Action::Record(event) = action { Some(event.to_string()) } else { None };
+    actions.into_iter().filter_map(sentence).collect()
+}
+
+fn start(names: usize, shares: bool, return_after: u64) -> Gateways {
+    let mut all = Gateways::new(names, shares, None, return_after);
+    for _ in 0..2 {
+        all.control.wait(100);
+        all.finish();
+    }
+    all
+}
+
+/// Checks the events, and the numbers of names that are down, failed over and on their last cluster.
+#[track_caller]
+fn expect(all: &mut Gateways, events: &[&str], counts: [usize; 3]) {
+    all.finish();
+    assert_eq!(sentences(all.control.wait(1)), events);
+    let census = all.control.publisher.census();
+    let [down, failed_over, _] = NameState::ALL.map(|state| census.count(|name| name.state() == Some(state)));
+    assert_eq!([down, failed_over, census.count(|name| name.is_on_last_cluster())], counts);
+}
+
+#[test]
+fn each_cause_is_one_event_for_any_number_of_names() {
+    for shares in [true, false] {
+        let all = &mut start(600, shares, 0);
+        all.set_pods(0, 1, false);
+        expect(all, &["a stops serving 300 names: no ready pod"], [0, 300, 300]);
+        all.probe(1, None, ProbeState::Rejected);
+        let outage =
+            "b stops serving 600 names: 104.1.0.1:443 fails its probe; no working cluster is left for 300 of them";
+        expect(all, &[outage], [300, 300, 300]);
+        assert_eq!(all.control.publisher.name_state(&name(0)), Some(NameState::Down));
+        all.set_pods(0, 1, true);
+        expect(all, &["a starts serving 300 names: ready"], [0, 600, 600]);
+        all.probe(1, None, ProbeState::Up);
+        all.control.wait(10);
+        expect(all, &["b starts serving 600 names: 104.1.0.1:443 passes its probe"], [0; 3]);
+        for (target, names) in [(None, 600), ("ns/s1".parse().ok(), 300)] {
+            all.drain(0, target.clone(), true);
+            expect(all, &[&format!("a stops serving {names} names: drained by alice: new rack")], [0, names, 0]);
+            all.drain(0, target, false);
+            expect(all, &[&format!("a starts serving {names} names: no longer drained")], [0; 3]);
+        }
+        all.set_pods(0, 0, false);
+        let cause = "the gateway is down: its Service ns/s0 has no ready endpoint for port 443";
+        expect(all, &[&format!("a stops serving 600 names: {cause}")], [0, 600, 600]);
+    }
+}
+
+#[test]
+fn priorities_standbys_and_deletions_are_recorded() {
+    let all = &mut start(2, true, 0);
+    let mut route = all.route(0);
+    route.annotations.overrides.priority = Some(1);
+    all.put(1, Object::Route(route.clone()));
+    expect(all, &["b stops serving n0.z.example: priorities have changed"], [0; 3]);
+    all.set_pods(1, 1, false);
+    expect(all, &["b stops serving n0.z.example as a standby: no ready pod"], [0, 0, 1]);
+    all.set_pods(1, 1, true);
+    expect(all, &["b starts serving n0.z.example as a standby: ready"], [0; 3]);
+    let mut refused = all.route(0);
+    refused.parents[0].resolved_refs = Condition::False("InvalidKind".into());
+    all.put(0, Object::Route(refused));
+    let cause = "HTTPRoute ns/r0 has unresolved references (reason: InvalidKind)";
+    expect(all, &[&format!("a stops serving n0.z.example: {cause}")], [0, 1, 1]);
+    all.control.apply_all(1, Update::Delete(ObjectKind::HttpRoute, Object::Route(route).key()));
+    expect(
+        all,
+        &["b stops serving n0.z.example: deleted, or no longer published; no working cluster is left"],
+        [1, 0, 0],
+    );
+}
+
+#[test]
+fn a_cluster_that_waits_recovers_when_the_traffic_returns() {
+    let all = &mut start(1, true, 30);
+    all.set_pods(0, 1, false);
+    expect(all, &["a stops serving n0.z.example: no ready pod"], [0, 1, 1]);
+    all.set_pods(0, 1, true);
+    expect(all, &[], [0, 1, 0]);
+    all.control.wait(30);
+    expect(all, &["a starts serving n0.z.example: min-ready and returnAfter are met"], [0; 3]);
+}
+
+#[test]
+fn flapping_and_reloads_are_recorded_but_not_the_first_list() {
+    let (mut control, mut actions) = (control_with_zone(Schema::Federation).0, Vec::new());
+    for cluster in 0..2 {
+        actions.extend(control.apply_all(cluster, slices(600, true)));
+        actions.extend(control.apply_all(cluster, load_balancers(cluster as u8, 0..600)));
+    }
+    for first in [1, 0, 1] {
+        actions.extend(control.apply_all(0, load_balancers(0, first..600)));
+    }
+    let mut config = Config::clone(control.config());
+    config.clusters.reverse();
+    actions.extend(control.reload(Arc::new(config.clone())));
+    config.clusters[1].weight = 0;
+    actions.extend(control.reload(Arc::new(config)));
+    actions.extend(control.send(Event::Stop));
+    let deleted = "a stops serving ns/s0: deleted, or no longer published";
+    let expected = [deleted, "a starts serving ns/s0: added", deleted, "a stops serving 599 names: new configuration"];
+    assert_eq!(sentences(actions), expected);
+}
+
+#[test]
+fn the_serving_clusters_are_those_of_the_answers() {
+    let (mut all, mut random) = (start(4, true, 30), crate::random::Random::new(1));
+    let mut compared = 0;
+    for step in 0..2_000 {
+        all.change(&mut random);
+        let table = &all.control.publisher;
+        let is_up = |number: &usize| table.name_state(&name(*number)) > Some(NameState::Down);
+        let answers = (0..4).filter(is_up).map(|n| query_addresses(table.reader(), View::External, &format!("n{n}")));
+        let served: usize = all.control.served_names().values().sum();
+        assert_eq!(answers.flatten().count(), served, "step {step}");
+        compared += served;
+    }
+    assert!(compared > 1_000, "{compared}");
+}
