@@ -10,6 +10,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer its scrapes."
           runbook: docs/operations.md#signpostdown
+      - alert: SignpostNamesDown
+        expr: signpost_names{state="down"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no working cluster for {{ $value }} of its names."
+          runbook: docs/operations.md#signpostnamesdown
+      - alert: SignpostNamesOnLastCluster
+        expr: signpost_names_on_last_cluster > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only one working cluster left for {{ $value }} of its names."
+          runbook: docs/operations.md#signpostnamesonlastcluster
       - alert: SignpostServerFailures
         expr: >-
           sum by (instance) (rate(signpost_queries_total{rcode="SERVFAIL"}[5m]))

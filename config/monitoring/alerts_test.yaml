@@ -209,3 +209,29 @@ tests:
             exp_annotations:
               summary: The instances have different DNSSEC keys for z.
               runbook: docs/operations.md#signpostkeysdiffer
+  # A short failure, a long one, and the recovery.
+  - interval: 1m
+    input_series:
+      - {series: 'signpost_names{instance="a", state="down"}', values: 0 1 1 0x6 2x14 0x5}
+      - {series: 'signpost_names{instance="a", state="failed_over"}', values: 7x30}
+      - {series: 'signpost_names{instance="a", state="serving"}', values: 50x30}
+      - {series: 'signpost_names_on_last_cluster{instance="a"}', values: 3x7 0 0 3x14 0x5}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: SignpostNamesDown, exp_alerts: []}
+      - {eval_time: 7m, alertname: SignpostNamesOnLastCluster, exp_alerts: []}
+      - eval_time: 12m
+        alertname: SignpostNamesDown
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, state: down}
+            exp_annotations:
+              summary: a has no working cluster for 2 of its names.
+              runbook: docs/operations.md#signpostnamesdown
+      - eval_time: 20m
+        alertname: SignpostNamesOnLastCluster
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has only one working cluster left for 3 of its names.
+              runbook: docs/operations.md#signpostnamesonlastcluster
+      - {eval_time: 25m, alertname: SignpostNamesDown, exp_alerts: []}
+      - {eval_time: 25m, alertname: SignpostNamesOnLastCluster, exp_alerts: []}
