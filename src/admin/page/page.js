@@ -3,7 +3,7 @@
 // All data from the server is inserted as text, never as markup, because clusters control names and reasons.
 
 /** Shortest time between a response and the next request, in milliseconds. */
-const REFRESH_INTERVALS = { status: 2000, changes: 2000, services: 10000, explanation: 10000 };
+const REFRESH_INTERVALS = { status: 2000, changes: 2000, traffic: 5000, services: 10000, explanation: 10000 };
 /** Pause after a response, as a multiple of the response time. The page uses at most a twentieth of the server's time. */
 const REST_FACTOR = 20;
 /** Longest such pause in milliseconds, so that one slow response does not make the page outdated. */
@@ -15,12 +15,21 @@ const SEARCH_DELAY = 120;
 const PAGE_SIZE = matchMedia('(max-width: 40rem)').matches ? 30 : 100;
 const INITIAL_CHANGES = 6;
 const MAX_CHANGES = 500;
+const INITIAL_EVENTS = 4;
+const HISTORY_HOURS = 24;
+/** Lengths of the plot's time axis in seconds. The plot uses the shortest one that covers the data of the last hour. */
+const PLOT_SPANS = [300, 600, 1200, 1800, 3600];
+const MAX_PLOT_COLUMNS = 60;
+/** Period of the percentages beside the plot, in seconds. */
+const CURRENT_PERIOD = 60;
 /** Shortest time between two announcements to screen readers, in milliseconds. */
 const ANNOUNCE_INTERVAL = 4000;
 
 /** Name and meaning of each state of a service or a cluster. */
 const STATES = {
-    down: ['down', 'All external addresses failed their probes.'],
+    serving: ['serving', 'All clusters that should get the traffic of the name work.'],
+    failed_over: ['failed over', 'A cluster that would get traffic has failed or is drained, and another one has taken over.'],
+    down: ['down', 'A name has no working cluster. In one cluster: all external addresses failed their probes.'],
     notReady: ['not ready', 'No endpoint is ready, the gateway of a host name is not ready, or there is no address.'],
     suspect: ['suspect', 'Some external addresses are down or reported down, or most services of the cluster became unready at once.'],
     overloaded: ['overloaded', 'Listed after all clusters that are not overloaded.'],
@@ -32,6 +41,7 @@ const STATES = {
     notExported: ['not exported', 'The cluster has the service but does not export it, or the host name is in no zone.'],
     fromSnapshot: ['from snapshot', 'Restored from disk at the start, and not yet confirmed by the API server.'],
     unresponsive: ['unresponsive', 'The API server has sent nothing for 60 s. The last known addresses stay in the answers, last in their bands.'],
+    failing: ['failing', 'Some probed addresses of the cluster are suspect or down.'],
     failed: ['failed', 'No probed address of the cluster works.'],
     notSynced: ['not synced', 'No data yet. Names that only this cluster could have are answered with SERVFAIL, and with NXDOMAIN if this takes longer.'],
     synced: ['synced', 'All objects were read, and changes are watched.'],
@@ -65,7 +75,17 @@ function svg(tag, attributes, ...children) {
 
 /** States with a symbol of their own in body.html. */
 const SYMBOLS = ['healthy', 'down', 'notReady', 'suspect', 'overloaded', 'drained', 'shedding', 'notExported', 'fromSnapshot', 'client'];
-const SHARED_SYMBOLS = { withheld: 'notExported', rejected: 'notExported', notSynced: 'down', failed: 'down', synced: 'healthy', unresponsive: 'fromSnapshot' };
+const SHARED_SYMBOLS = {
+    serving: 'healthy',
+    failed_over: 'failedOver',
+    withheld: 'notExported',
+    rejected: 'notExported',
+    notSynced: 'down',
+    failing: 'suspect',
+    failed: 'down',
+    synced: 'healthy',
+    unresponsive: 'fromSnapshot',
+};
 const symbolOf = state => SHARED_SYMBOLS[state] ?? (SYMBOLS.includes(state) ? state : 'unknown');
 const mark = state => svg('svg', { class: 'mark', 'aria-hidden': 'true' }, svg('use', { href: `#m-${symbolOf(state)}` }));
 const stateName = state => STATES[state]?.[0] ?? String(state);
@@ -198,8 +218,9 @@ function announce(text) {
 
 // ---- state of the page in the URL, so that it can be bookmarked and shared
 
-/** `offset` and the keys before it belong to the list; `serviceView` and `serviceType` to the open service; the rest to the explain form. */
-const URL_KEYS = ['search', 'state', 'cluster', 'offset', 'service', 'serviceView', 'serviceType', 'name', 'type', 'view', 'client', 'subnet'];
+const LIST_KEYS = ['search', 'nameState', 'state', 'cluster', 'offset'];
+/** `serviceView` and `serviceType` belong to the open service, and the keys after them to the explain form. */
+const URL_KEYS = [...LIST_KEYS, 'service', 'serviceView', 'serviceType', 'name', 'type', 'view', 'client', 'subnet'];
 let urlState = readUrl();
 
 function readUrl() {
@@ -351,6 +372,7 @@ statusPoller.rejected = message => patchChildren($('notices'), [el('li.s-down', 
 function clusterState(cluster) {
     if (cluster.state === 'notSynced') return 'notSynced';
     if (cluster.failed) return 'failed';
+    if (cluster.failingAddresses) return 'failing';
     if (cluster.drained) return 'drained';
     if (cluster.state === 'fromSnapshot') return 'fromSnapshot';
     if (cluster.unresponsive) return 'unresponsive';
@@ -365,8 +387,11 @@ const clusterDirectives = name =>
 const CLUSTER_COLUMNS = ['Cluster', 'State', 'Last contact', 'Location', 'Services', 'Voters', 'Problems'];
 
 function clusterCells(cluster) {
-    // The objects of a failed cluster may still be synced, but it must not look healthy.
-    const states = cluster.failed ? [badge('failed'), el('small', {}, stateName(cluster.state))] : [badge(cluster.state)];
+    const states = [];
+    if (cluster.failed) states.push(badge('failed'));
+    else if (cluster.failingAddresses) states.push(badge('failing', plural(cluster.failingAddresses, 'address fails', 'addresses fail')));
+    // The objects of an impaired cluster may still be synced, but it must not look healthy.
+    states.push(cluster.state === 'synced' && clusterState(cluster) !== 'synced' ? el('small', {}, 'synced') : badge(cluster.state));
     if (cluster.snapshotTime && cluster.state !== 'synced') states.push(el('small', {}, 'of ', time(cluster.snapshotTime)));
     if (cluster.unresponsive) states.push(badge('unresponsive'));
     if (cluster.drained) states.push(badge('drained'));
@@ -374,7 +399,6 @@ function clusterCells(cluster) {
         if (directive.phase === 'shifting') states.push(badge('shedding', 'draining'));
         else if (directive.phase === 'scheduled') states.push(el('small', {}, `${directive.action} is scheduled`));
     }
-    states.push(...(cluster.notes ?? []).map(note => el('small', {}, note)));
     const voter = cluster.voter;
     return [
         el(
@@ -409,33 +433,42 @@ function showLatency(clusters) {
     patchChildren($('latency'), measuring.length ? nodes : []);
 }
 
+/** Returns the badge of the worst state that occurs, and a text with the other counts. Each part is `[state, count, word]`, worst first. */
+function worstCount(parts) {
+    const worst = parts.find(([, n]) => n > 0) ?? parts.at(-1);
+    const text = ([state, n, word]) => `${count(n)} ${word ?? stateName(state)}`;
+    const others = parts.filter(part => part !== worst);
+    return [badge(worst[1] ? worst[0] : 'unknown', text(worst)), others.map(text).join(', ')];
+}
+
 function showStatus() {
     const { clusters, health, directives } = status;
     // The server becomes ready after a while, even if no cluster has synced.
     const hasData = clusters.length === 0 || clusters.some(cluster => cluster.state !== 'notSynced');
     const isReady = status.notReady.length === 0 && hasData;
     const synced = clusters.filter(cluster => cluster.state === 'synced').length;
-    const failed = clusters.filter(cluster => cluster.failed);
+    const failing = clusters.filter(cluster => cluster.failed || cluster.failingAddresses);
+    const failure = failing.every(cluster => cluster.failed) ? 'failed' : 'failing';
     const syncedText = `${synced} of ${clusters.length} synced`;
+    const verdicts = health && [
+        ['down', health.down],
+        ['suspect', health.suspect],
+        ['healthy', health.up, 'up'],
+    ];
     const facts = [
-        ['Server', badge(isReady ? 'healthy' : 'down', isReady ? 'ready' : hasData ? 'not ready' : 'no data'), `up ${age(status.uptimeSeconds)}`],
+        ['Names', ...worstCount(['down', 'failed_over', 'serving'].map(state => [state, status.nameStates[state]]))],
         [
             'Clusters',
-            failed.length
-                ? badge('failed', `${failed.length} of ${clusters.length} failed`)
+            failing.length
+                ? badge(failure, `${failing.length} of ${clusters.length} ${failure}`)
                 : badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', syncedText),
-            failed.length ? `${syncedText}, ${drainedClusters(clusters)}` : drainedClusters(clusters),
+            failing.length ? `${syncedText}, ${drainedClusters(clusters)}` : drainedClusters(clusters),
         ],
-        ['Names', count(status.names), `${hostZones().length ? 'hosts, ' : ''}services and namespaces`],
-        health
-            ? [
-                  'Probed addresses',
-                  badge(health.down ? 'down' : health.suspect ? 'suspect' : 'healthy', `${count(health.up)} up`),
-                  `${count(health.down)} down, ${count(health.suspect)} suspect`,
-              ]
-            : ['Probed addresses', '–', 'probes are off'],
+        ['Probed addresses', ...(verdicts ? worstCount(verdicts) : ['–', 'probes are off'])],
+        ['Server', badge(isReady ? 'healthy' : 'down', isReady ? 'ready' : hasData ? 'not ready' : 'no data'), `up ${age(status.uptimeSeconds)}`],
     ].map(fact => el('div', {}, el('dt', {}, fact[0]), el('dd.big', {}, fact[1]), el('dd.more', {}, fact[2])));
     patchChildren($('facts'), facts);
+    patchChildren($('instance'), [document.createTextNode(status.instance)]);
 
     const notices = status.notReady.map(reason => ['down', `Not ready: ${reason}`]);
     if (health?.ownBallotCounted === false) notices.push(['suspect', 'Other instances do not get the votes of this one.']);
@@ -467,7 +500,12 @@ function showStatus() {
         },
     );
 
+    const notes = clusters.flatMap(cluster => (cluster.notes ?? []).map(note => el('li', {}, `${cluster.name}: ${note}`)));
+    $('cluster-notes').hidden = notes.length === 0;
+    patchChildren($('cluster-notes').lastChild, notes);
+
     showLatency(clusters);
+    drawTraffic();
 
     const current = directives.filter(directive => directive.phase !== 'over');
     const box = $('directives');
@@ -586,6 +624,92 @@ function options(select, list, chosen) {
     if (select.value !== chosen && document.activeElement !== select) select.value = chosen;
 }
 
+// ---- share of the answers, and history
+
+let traffic = null;
+let events = [];
+let eventsShown = INITIAL_EVENTS;
+
+const trafficPoller = new Poller(REFRESH_INTERVALS.traffic, async signal => {
+    // The events come first, so that none is later than the end of the time axis.
+    ({ events } = await request('/history', { since: `${HISTORY_HOURS}h` }, signal));
+    traffic = await request('/traffic', {}, signal);
+    showEvents();
+    drawTraffic();
+});
+trafficPoller.rejected = message => {
+    $('no-events').textContent = message;
+};
+
+const sum = numbers => numbers.reduce((total, n) => total + n, 0);
+const secondOf = event => Math.floor(Date.parse(event.time) / 1000);
+const eventState = event => (event.isRecovery ? 'healthy' : 'down');
+
+function showEvents() {
+    $('no-events').textContent = events.length ? '' : `No failover in the last ${HISTORY_HOURS} hours.`;
+    const item = event =>
+        el(
+            'li',
+            { title: event.examples.map(shortName).join(', ') || null },
+            el(`span.s-${eventState(event)}`, {}, mark(eventState(event))),
+            el('span.when', {}, ' ', time(event.time), ' '),
+            el('strong', {}, `${event.cluster} `),
+            event.text,
+        );
+    patchChildren($('event-list'), events.slice(-eventsShown).reverse().map(item));
+    $('more-events').hidden = events.length <= eventsShown;
+}
+
+/** Returns the answers of some steps: their `total`, and the `share` of a cluster from 0 to 1. */
+function sumSteps(steps) {
+    const total = sum(steps.flatMap(step => [...step.answers.values()]));
+    return { total, share: name => sum(steps.map(step => step.answers.get(name) ?? 0)) / total };
+}
+
+/** Draws one plot for each cluster. All times are those of the server, in seconds since 1970. */
+function drawTraffic() {
+    if (!status || !traffic) return;
+    const { now, stepSeconds } = traffic;
+    const steps = Object.entries(traffic.steps).map(([start, answers]) => ({ start: Number(start), answers: new Map(Object.entries(answers)) }));
+    const recent = events.filter(event => now - secondOf(event) < PLOT_SPANS.at(-1));
+    const needed = Math.max(status.uptimeSeconds, ...recent.map(event => now - secondOf(event)));
+    const span = PLOT_SPANS.find(span => span >= needed) ?? PLOT_SPANS.at(-1);
+    const [from, width] = [now - span, Math.max(stepSeconds, span / MAX_PLOT_COLUMNS)];
+    const columnOf = step => step.start - (step.start % width);
+    const columns = [...new Set(steps.map(columnOf))].map(start => ({ start, ...sumSteps(steps.filter(step => columnOf(step) === start)) }));
+    const current = sumSteps(steps.filter(step => step.start >= now - CURRENT_PERIOD));
+
+    const area = (name, height) =>
+        svg('path', { class: name, d: columns.map(column => `M${column.start - from} 1v${-height(column)}h${width}V1z`).join('') });
+    const marker = event => {
+        const title = `${time(event.time).textContent} ${event.cluster} ${event.text}`;
+        const node = el(`span.event.s-${eventState(event)}`, { title }, mark(eventState(event)));
+        node.style.left = `${Math.min(100, (100 * (secondOf(event) - from)) / span)}%`;
+        return node;
+    };
+    const lane = ({ name }) => {
+        const areas = [area('all', () => 1), area('share', column => column.share(name))];
+        return el(
+            'li',
+            { 'data-key': name },
+            el('span', {}, name),
+            el('strong', {}, current.total ? percent(current.share(name)) : '–'),
+            el(
+                'div.plot',
+                { 'aria-hidden': 'true' },
+                svg('svg', { viewBox: `0 0 ${span} 1`, preserveAspectRatio: 'none' }, ...areas),
+                recent.filter(event => event.cluster === name).map(marker),
+            ),
+        );
+    };
+    patchChildren($('lanes'), status.clusters.map(lane));
+    const label = second => el('span', {}, new Date(1000 * second).toLocaleTimeString([], { timeStyle: 'short' }));
+    patchChildren($('axis'), [from, from + span / 2, now].map(label));
+    $('traffic-text').textContent = steps.length
+        ? `Answers of this instance by their first cluster, over ${age(span)}. The numbers cover the last minute.`
+        : 'This instance has sent no answer with an address of a cluster in the last hour.';
+}
+
 // ---- the map
 
 /** Client location and returned clusters of the explanation in the form, or `null`. */
@@ -695,7 +819,7 @@ let services = null;
 let details = null;
 
 const servicesPoller = new Poller(REFRESH_INTERVALS.services, async signal => {
-    const filter = { search: urlState.search, state: urlState.state, cluster: urlState.cluster };
+    const filter = { search: urlState.search, nameState: urlState.nameState, state: urlState.state, cluster: urlState.cluster };
     const page = await request('/services', { ...filter, offset: urlState.offset, limit: PAGE_SIZE }, signal);
     if (page.services.length === 0 && page.matching > 0 && Number(urlState.offset) > 0) {
         updateUrl({ offset: '' });
@@ -730,7 +854,7 @@ function showServices() {
     const { total, matching, complete, filter } = services;
     const listed = services.services;
     const first = Number(urlState.offset) || 0;
-    const isFiltered = filter.search || filter.state || filter.cluster;
+    const isFiltered = Object.values(filter).some(Boolean);
     const found = `${complete ? '' : 'at least '}${plural(matching, hostZones().length ? 'name' : 'service')}`;
     const text = isFiltered ? `${found} of ${count(total)} ${matching === 1 ? 'matches' : 'match'}` : found;
     const note = complete ? '' : '; the search reached its time limit';
@@ -766,7 +890,7 @@ function serviceRow(service, before) {
         head.append(el('h3', {}, button), el('span'));
         backends.setAttribute('aria-label', `Clusters of ${shortName(keyOf(service))}`);
     }
-    head.lastChild.replaceWith(service.state === 'deleted' ? badge('unknown', 'does not exist') : badge(service.state));
+    head.lastChild.replaceWith(service.state === 'deleted' ? badge('unknown', 'does not exist') : badge(service.nameState ?? service.state));
     node.querySelector('.note')?.remove();
     const notes = [service.note, ...(service.omissions ?? [])].filter(Boolean);
     if (notes.length) head.after(el('p.note', {}, notes.join('; ')));
@@ -1163,7 +1287,7 @@ const changesPoller = new Poller(REFRESH_INTERVALS.changes, async signal => {
     lastChange = response.last;
     showChanges();
     if (!isNew) return;
-    [servicesPoller, explanationPoller, formPoller].forEach(poller => poller.soon());
+    [trafficPoller, servicesPoller, explanationPoller, formPoller].forEach(poller => poller.soon());
     if (response.changes.length === 1) announce(`Change: ${changeText(response.changes[0])}`);
     else if (response.changes.length) announce(`${plural(response.changes.length, 'change')}; the last: ${changeText(response.changes.at(-1))}`);
 });
@@ -1228,6 +1352,7 @@ function focusSection(id) {
 function fillInputs() {
     $('search').value = urlState.search;
     for (const [id, key] of [
+        ['nameState', 'nameState'],
         ['state', 'state'],
         ['cluster', 'cluster'],
         ['q-view', 'view'],
@@ -1252,7 +1377,7 @@ $('search').addEventListener('input', () => {
         servicesPoller.run();
     }, SEARCH_DELAY);
 });
-for (const id of ['state', 'cluster']) {
+for (const id of ['nameState', 'state', 'cluster']) {
     $(id).addEventListener('change', () => {
         updateUrl({ [id]: $(id).value, offset: '' });
         servicesPoller.run();
@@ -1261,7 +1386,7 @@ for (const id of ['state', 'cluster']) {
 $('filter').addEventListener('submit', event => event.preventDefault());
 $('filter').addEventListener('reset', event => {
     event.preventDefault();
-    updateUrl({ search: '', state: '', cluster: '', offset: '' });
+    updateUrl({ search: '', nameState: '', state: '', cluster: '', offset: '' });
     fillInputs();
     servicesPoller.run();
 });
@@ -1294,6 +1419,10 @@ $('clear-question').addEventListener('click', () => {
     explainFromForm(false);
     $('q-name').focus();
 });
+$('more-events').addEventListener('click', () => {
+    eventsShown += 50;
+    showEvents();
+});
 $('more-changes').addEventListener('click', () => {
     changesShown += 50;
     showChanges();
@@ -1323,7 +1452,7 @@ window.addEventListener('popstate', () => {
     if (before.service !== urlState.service) showOpenService();
     else if (urlState.service) explanationPoller.run();
     if (['name', 'type', 'view', 'client', 'subnet'].some(key => before[key] !== urlState[key])) explainFromForm(false);
-    if (['search', 'state', 'cluster', 'offset'].some(key => before[key] !== urlState[key])) servicesPoller.run();
+    if (LIST_KEYS.some(key => before[key] !== urlState[key])) servicesPoller.run();
 });
 
 // ---- colours
@@ -1355,7 +1484,7 @@ $('legend').append(
 fillInputs();
 new ResizeObserver(drawMap).observe($('map'));
 
-const pollers = [statusPoller, changesPoller, servicesPoller, explanationPoller, formPoller];
+const pollers = [statusPoller, changesPoller, trafficPoller, servicesPoller, explanationPoller, formPoller];
 const tick = () => {
     if (document.visibilityState !== 'visible') return;
     // During an outage, one request is enough to notice its end.
@@ -1372,3 +1501,4 @@ statusPoller.run().then(() => {
 });
 servicesPoller.run();
 changesPoller.run();
+trafficPoller.run();
