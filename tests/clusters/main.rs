@@ -6,6 +6,7 @@ mod hosts;
 mod identity;
 mod kube_source;
 mod mcs_conformance;
+mod night;
 mod publish;
 mod registration;
 mod setup;
