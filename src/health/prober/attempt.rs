@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
-use http_body_util::{BodyExt, Empty};
+use http_body_util::Empty;
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
-use hyper::{Method, Request, Uri, Version};
+use hyper::{HeaderMap, Method, Request, Response, Uri, Version};
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use signpost_core::health::{Handshake, Probe, ProbeTimeouts};
-use signpost_core::model::probe_spec::{ProbeMethod, ProbeRequest, RequestKind};
+use signpost_core::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeRequest, RequestKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -27,9 +27,22 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::metrics::label_set;
 
-/// Maximum size of a response, including its headers. Probes should request something short.
-const MAX_RESPONSE_BYTES: u64 = 4 << 10;
+/// Maximum number of bytes that a probe reads. The headers must fit, and those of login pages can have tens of KiB.
+const MAX_RESPONSE_BYTES: u64 = 64 << 10;
+/// Number of bytes of a body that an HTTP/2 server may send before the probe has read them.
+const HTTP2_WINDOW: u32 = 4 << 10;
+/// gRPC method that no application has, so that its call has no effect.
+const UNKNOWN_METHOD: &str = "SignpostProbe";
 const AGENT: &str = concat!("signpost/", env!("CARGO_PKG_VERSION"));
+
+/// Values of the header `grpc-status` (<https://grpc.io/docs/guides/status-codes/>).
+mod grpc_status {
+    pub const OK: u8 = 0;
+    pub const NOT_FOUND: u8 = 5;
+    pub const PERMISSION_DENIED: u8 = 7;
+    pub const UNIMPLEMENTED: u8 = 12;
+    pub const UNAUTHENTICATED: u8 = 16;
+}
 
 /// Reason why a probe failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,10 +55,12 @@ pub enum ProbeFailure {
     Tls,
     /// The server closed the connection early, or the response is not valid HTTP or gRPC.
     InvalidResponse,
-    /// The response is longer than [`MAX_RESPONSE_BYTES`].
+    /// The headers, or a gRPC response, are longer than [`MAX_RESPONSE_BYTES`].
     TooLong,
     /// Unexpected HTTP status. `None`: a gRPC health status other than `SERVING`.
     Status(Option<u16>),
+    /// Status of a gRPC call that has not reached a working application.
+    GrpcStatus(u8),
 }
 
 impl ProbeFailure {
@@ -60,8 +75,10 @@ impl ProbeFailure {
             ProbeFailure::Timeout => "connected, but the response timed out".to_owned(),
             ProbeFailure::Tls => "TLS handshake failed".to_owned(),
             ProbeFailure::InvalidResponse => "incomplete response, or another protocol".to_owned(),
-            ProbeFailure::TooLong => format!("response longer than {MAX_RESPONSE_BYTES} bytes"),
+            ProbeFailure::TooLong => format!("headers or gRPC response longer than {MAX_RESPONSE_BYTES} bytes"),
             ProbeFailure::Status(Some(status)) => format!("HTTP status {status}"),
+            ProbeFailure::GrpcStatus(grpc_status::UNIMPLEMENTED) => "gRPC status 12, probably no route".to_owned(),
+            ProbeFailure::GrpcStatus(status) => format!("gRPC status {status}"),
             ProbeFailure::Status(None) => "gRPC service unknown or not serving".to_owned(),
         }
     }
@@ -74,6 +91,7 @@ label_set!(ProbeFailure {
     InvalidResponse = "garbled",
     TooLong = "too_long",
     Status = "status",
+    GrpcStatus = "grpc_status",
 });
 
 /// TLS client settings, shared by all probes.
@@ -85,7 +103,7 @@ pub struct TlsConnectors {
 
 impl TlsConnectors {
     pub fn new() -> TlsConnectors {
-        let connector = |protocol: &[u8]| {
+        let connector = |protocols: &[&str]| {
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let verifier = Arc::new(AnyCertificate(provider.clone()));
             let mut config = rustls::ClientConfig::builder_with_provider(provider)
@@ -94,13 +112,13 @@ impl TlsConnectors {
                 .dangerous()
                 .with_custom_certificate_verifier(verifier)
                 .with_no_client_auth();
-            config.alpn_protocols = vec![protocol.to_vec()];
+            config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
             // Every probe makes a full handshake, so that no session data of up to 50,000 servers has to be
             // stored.
             config.resumption = rustls::client::Resumption::disabled();
             TlsConnector::from(Arc::new(config))
         };
-        TlsConnectors { http: connector(b"http/1.1"), grpc: connector(b"h2") }
+        TlsConnectors { http: connector(&["http/1.1", "h2"]), grpc: connector(&["h2"]) }
     }
 }
 
@@ -179,26 +197,33 @@ async fn check_over_tls(
     address: SocketAddr,
     request: &ProbeRequest,
 ) -> Result<(), ProbeFailure> {
+    let is_http = matches!(request.kind, RequestKind::Http { .. });
     if !request.tls {
-        return check_service(stream, address, request).await;
+        let result = check_service(stream, address, request, false).await;
+        if !is_http || result != Err(ProbeFailure::InvalidResponse) {
+            return result;
+        }
+        // Without TLS, only an attempt shows that a server expects HTTP/2 (RFC 9113 section 3.3).
+        let Ok(stream) = TcpStream::connect(address).await else { return result };
+        let _ = stream.set_zero_linger();
+        return check_service(stream, address, request, true).await;
     }
     let host = match &request.host {
         Some(name) => ServerName::try_from(name.to_string()).map_err(|_| ProbeFailure::Tls)?,
         None => ServerName::from(address.ip()),
     };
-    let connector = match request.kind {
-        RequestKind::Http { .. } => &connectors.http,
-        RequestKind::Grpc { .. } => &connectors.grpc,
-    };
+    let connector = if is_http { &connectors.http } else { &connectors.grpc };
     let stream = connector.connect(host, stream).await.map_err(|_| ProbeFailure::Tls)?;
-    check_service(stream, address, request).await
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    check_service(stream, address, request, is_http2).await
 }
 
-/// Sends the request and checks the response.
+/// Sends the request and checks the response. gRPC uses HTTP/2 even if `is_http2` is false.
 async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     stream: S,
     address: SocketAddr,
     request: &ProbeRequest,
+    is_http2: bool,
 ) -> Result<(), ProbeFailure> {
     let default_port = if request.tls { 443 } else { 80 };
     let host = match &request.host {
@@ -209,24 +234,37 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     let authority = if address.port() == default_port { host } else { format!("{host}:{}", address.port()) };
     let (reader, writer) = tokio::io::split(stream);
     let mut limited = reader.take(MAX_RESPONSE_BYTES + 1);
-    let result = {
-        let stream = tokio::io::join(&mut limited, writer);
-        match &request.kind {
-            RequestKind::Http { path, status } => check_http(stream, &authority, path, *status).await,
-            RequestKind::Grpc { service } => check_grpc(stream, &authority, request.tls, service).await,
+    let stream = tokio::io::join(&mut limited, writer);
+    let uri = |path: &str| {
+        let uri = Uri::builder().scheme(if request.tls { "https" } else { "http" }).authority(&*authority);
+        uri.path_and_query(path).build().map_err(|_| ProbeFailure::InvalidResponse)
+    };
+    let health_check = || uri(&format!("/{GRPC_HEALTH_SERVICE}/Check"));
+    let result = match &request.kind {
+        RequestKind::Http { path, status: (first, last) } => {
+            let status = match is_http2 {
+                true => get_over_http2(stream, uri(path)?).await,
+                false => get_over_http1(stream, &authority, path).await,
+            };
+            status.and_then(|status| (*first..=*last).contains(&status).then_some(()).ok_or(ProbeFailure::Status(Some(status))))
+        }
+        RequestKind::Grpc { service } => call_grpc(stream, health_check()?, service).await.and_then(check_health),
+        RequestKind::GrpcRoute { service } => {
+            let is_health = **service == *GRPC_HEALTH_SERVICE;
+            let uri = if is_health { health_check() } else { uri(&format!("/{service}/{UNKNOWN_METHOD}")) };
+            check_route(call_grpc(stream, uri?, "").await, is_health)
         }
     };
     // At the limit, the HTTP client only sees a closed connection.
-    if limited.limit() == 0 { Err(ProbeFailure::TooLong) } else { result }
+    if limited.limit() == 0 && result == Err(ProbeFailure::InvalidResponse) { Err(ProbeFailure::TooLong) } else { result }
 }
 
-/// Sends a `GET` request and checks the status. The whole body must arrive.
-async fn check_http<S: AsyncRead + AsyncWrite + Send + Unpin>(
+/// Sends a `GET` request and returns the status. The body is not read, because it can be large or endless.
+async fn get_over_http1<S: AsyncRead + AsyncWrite + Send + Unpin>(
     stream: S,
     authority: &str,
     path: &str,
-    (first, last): (u16, u16),
-) -> Result<(), ProbeFailure> {
+) -> Result<u16, ProbeFailure> {
     let invalid = |_: hyper::Error| ProbeFailure::InvalidResponse;
     let request = Request::builder()
         .method(Method::GET)
@@ -239,16 +277,12 @@ async fn check_http<S: AsyncRead + AsyncWrite + Send + Unpin>(
         .map_err(|_| ProbeFailure::InvalidResponse)?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(invalid)?;
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(invalid)?;
-        let status = response.status().as_u16();
-        let mut body = response.into_body();
-        while let Some(frame) = body.frame().await {
-            frame.map_err(invalid)?;
-        }
-        if (first..=last).contains(&status) { Ok(()) } else { Err(ProbeFailure::Status(Some(status))) }
-    };
-    drive(connection, exchange).await
+    Ok(drive(connection, sender.send_request(request)).await.map_err(invalid)?.status().as_u16())
+}
+
+async fn get_over_http2<S: AsyncRead + AsyncWrite + Send + Unpin>(stream: S, uri: Uri) -> Result<u16, ProbeFailure> {
+    let request = Request::get(uri).header(ACCEPT, "*/*");
+    exchange_over_http2(stream, request, None, |response| async move { Ok(response.status().as_u16()) }).await
 }
 
 /// Polls the HTTP `connection` until `exchange`, which sends a request and reads the response, completes. If the connection
@@ -262,66 +296,87 @@ async fn drive<T>(connection: impl Future, exchange: impl Future<Output = T>) ->
     }
 }
 
-/// Calls `grpc.health.v1.Health/Check` over HTTP/2.
-async fn check_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
+/// Sends one request over a new HTTP/2 connection, and passes the response to `read`.
+async fn exchange_over_http2<S: AsyncRead + AsyncWrite + Send + Unpin, T, F: Future<Output = Result<T, ProbeFailure>>>(
     stream: S,
-    authority: &str,
-    tls: bool,
-    service: &str,
-) -> Result<(), ProbeFailure> {
+    request: hyper::http::request::Builder,
+    body: Option<Bytes>,
+    read: impl FnOnce(Response<h2::RecvStream>) -> F,
+) -> Result<T, ProbeFailure> {
     let invalid = |_: h2::Error| ProbeFailure::InvalidResponse;
-    let window = MAX_RESPONSE_BYTES as u32;
+    let request = request.version(Version::HTTP_2).header(USER_AGENT, AGENT).body(()).map_err(|_| ProbeFailure::InvalidResponse)?;
     let (sender, connection) = h2::client::Builder::new()
         .enable_push(false)
-        .initial_window_size(window)
-        .initial_connection_window_size(window)
-        .max_header_list_size(window)
+        .initial_window_size(HTTP2_WINDOW)
+        .max_header_list_size(MAX_RESPONSE_BYTES as u32)
         .handshake(stream)
         .await
         .map_err(invalid)?;
-    let uri = Uri::builder()
-        .scheme(if tls { "https" } else { "http" })
-        .authority(authority)
-        .path_and_query("/grpc.health.v1.Health/Check")
-        .build()
-        .map_err(|_| ProbeFailure::InvalidResponse)?;
-    let request = Request::builder()
-        .method(Method::POST)
-        .uri(uri)
-        .version(Version::HTTP_2)
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .header(USER_AGENT, AGENT)
-        .body(())
-        .map_err(|_| ProbeFailure::InvalidResponse)?;
     let exchange = async {
         let mut sender = sender.ready().await.map_err(invalid)?;
-        let (response, mut sending) = sender.send_request(request, false).map_err(invalid)?;
-        sending.send_data(encode_health_request(service), true).map_err(invalid)?;
-        let response = response.await.map_err(invalid)?;
-        if response.status() != 200 {
-            return Err(ProbeFailure::Status(Some(response.status().as_u16())));
-        }
-        let is_ok = |headers: &hyper::HeaderMap| headers.get("grpc-status").map(|status| status == "0");
-        // The response to a failed call may consist of headers only.
-        if is_ok(response.headers()) == Some(false) {
-            return Err(ProbeFailure::Status(None));
-        }
-        let mut body = response.into_body();
-        let mut octets = Vec::new();
-        while let Some(data) = body.data().await {
-            let data = data.map_err(invalid)?;
-            let _ = body.flow_control().release_capacity(data.len());
-            octets.extend_from_slice(&data);
-        }
-        let trailers = body.trailers().await.map_err(invalid)?;
-        match trailers.as_ref().and_then(is_ok) {
-            Some(true) if is_serving(&octets) => Ok(()),
-            Some(_) => Err(ProbeFailure::Status(None)),
-            None => Err(ProbeFailure::InvalidResponse),
-        }
+        let (response, mut sending) = sender.send_request(request, body.is_none()).map_err(invalid)?;
+        body.map_or(Ok(()), |body| sending.send_data(body, true)).map_err(invalid)?;
+        read(response.await.map_err(invalid)?).await
     };
     drive(connection, exchange).await
+}
+
+/// Result of a gRPC call.
+struct GrpcReply {
+    status: u8,
+    /// True if the header `grpc-message` explains the status.
+    has_message: bool,
+    body: Vec<u8>,
+}
+
+impl GrpcReply {
+    fn new(headers: &HeaderMap, body: Vec<u8>) -> Option<GrpcReply> {
+        let status = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
+        Some(GrpcReply { status, has_message: headers.get("grpc-message").is_some_and(|text| !text.is_empty()), body })
+    }
+}
+
+/// Calls the method at `uri` with a [`HealthCheckRequest`]. Without a `service`, that message is empty.
+async fn call_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(stream: S, uri: Uri, service: &str) -> Result<GrpcReply, ProbeFailure> {
+    let request = Request::post(uri).header("content-type", "application/grpc").header("te", "trailers");
+    exchange_over_http2(stream, request, Some(encode_health_request(service)), read_grpc_reply).await
+}
+
+async fn read_grpc_reply(response: Response<h2::RecvStream>) -> Result<GrpcReply, ProbeFailure> {
+    let invalid = |_: h2::Error| ProbeFailure::InvalidResponse;
+    if response.status() != 200 {
+        return Err(ProbeFailure::Status(Some(response.status().as_u16())));
+    }
+    // The response to a failed call may consist of headers only.
+    if let Some(reply) = GrpcReply::new(response.headers(), Vec::new()).filter(|reply| reply.status != grpc_status::OK) {
+        return Ok(reply);
+    }
+    let (mut body, mut octets) = (response.into_body(), Vec::new());
+    while let Some(data) = body.data().await {
+        let data = data.map_err(invalid)?;
+        let _ = body.flow_control().release_capacity(data.len());
+        octets.extend_from_slice(&data);
+    }
+    let trailers = body.trailers().await.map_err(invalid)?;
+    trailers.and_then(|trailers| GrpcReply::new(&trailers, octets)).ok_or(ProbeFailure::InvalidResponse)
+}
+
+fn check_health(reply: GrpcReply) -> Result<(), ProbeFailure> {
+    if reply.status == grpc_status::OK && is_serving(&reply.body) { Ok(()) } else { Err(ProbeFailure::Status(None)) }
+}
+
+/// Checks that a call has reached the application or a login. `is_health` is true if the call was a health check.
+fn check_route(reply: Result<GrpcReply, ProbeFailure>, is_health: bool) -> Result<(), ProbeFailure> {
+    use grpc_status::{NOT_FOUND, OK, PERMISSION_DENIED, UNAUTHENTICATED, UNIMPLEMENTED};
+    match reply {
+        Ok(reply @ GrpcReply { status: OK, .. }) if is_health => check_health(reply),
+        Ok(GrpcReply { status: OK | NOT_FOUND | PERMISSION_DENIED | UNAUTHENTICATED, .. }) => Ok(()),
+        // A gRPC server says which method it lacks. A gateway only translates its HTTP status 404.
+        Ok(GrpcReply { status: UNIMPLEMENTED, has_message: true, .. }) => Ok(()),
+        Ok(GrpcReply { status, .. }) => Err(ProbeFailure::GrpcStatus(status)),
+        Err(ProbeFailure::Status(Some(401 | 403))) => Ok(()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Request of the gRPC health checking protocol.
@@ -344,7 +399,8 @@ fn is_serving(framed: &[u8]) -> bool {
 }
 
 /// Verifier that accepts every certificate, like the kubelet's probes. A probe sends no secrets, and only
-/// checks whether the server responds.
+/// checks whether the server responds. The signature of an unverified key proves nothing either, and its check would
+/// refuse certificates of version 1 and unusual keys.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 
@@ -360,36 +416,18 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &rustls::DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.0.signature_verification_algorithms,
-        )
+    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &rustls::DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &rustls::DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.0.signature_verification_algorithms,
-        )
+    fn verify_tls13_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &rustls::DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
+        schemes.extend([rustls::SignatureScheme::ECDSA_NISTP521_SHA512, rustls::SignatureScheme::ED448]);
+        schemes
     }
 }
 

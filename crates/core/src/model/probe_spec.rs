@@ -25,6 +25,12 @@ const MAX_TEXT_LENGTH: usize = 256;
 /// Status codes of a successful request (RFC 9110 section 15.3). A redirect counts as a failure.
 const SUCCESS_STATUS: (u16, u16) = (200, 299);
 
+/// Probe that `signpost init` writes for host names. It accepts redirects and requests to log in, but not the codes 404
+/// and 5xx, with which gateways report a missing route or backend.
+pub const RECOMMENDED_PROBE: &str = "https status=200-403";
+/// Service of the gRPC health checking protocol.
+pub const GRPC_HEALTH_SERVICE: &str = "grpc.health.v1.Health";
+
 /// Settings for the probes of one service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProbeSpec {
@@ -66,6 +72,8 @@ pub enum RequestKind {
     Http { path: Arc<str>, status: (u16, u16) },
     /// Call of `grpc.health.v1.Health/Check`, which must return `SERVING`. An empty name means the whole server.
     Grpc { service: Arc<str> },
+    /// Call that a gateway must route to this gRPC service. The application may refuse it, so it needs no health checks.
+    GrpcRoute { service: Arc<str> },
 }
 
 /// Error for a text that is not a [`ProbeSpec`].
@@ -87,6 +95,8 @@ pub enum ProbeSpecError {
     Status,
     #[error("has a gRPC service name with more than 256 characters, or with others than visible ASCII")]
     Service,
+    #[error("has a route that is not the name of a gRPC service, such as shop.v1.Cart")]
+    Route,
     #[error("has an interval outside the range from 1s to 300s")]
     Interval,
     #[error("has a timeout outside the range from 100ms to 10s or above its interval")]
@@ -109,14 +119,9 @@ impl ProbeSpec {
         ProbeSpec::parse_with(text, &|port| port.parse().ok())
     }
 
-    /// Returns the port if these settings are a plain TCP probe that sets nothing but the port; otherwise `None`.
-    pub fn port_of_default(&self) -> Option<NonZeroU16> {
-        let ProbeSpec { method: ProbeMethod::Connect, port, interval: None, timeout: None, fall: None, rise: None } =
-            self
-        else {
-            return None;
-        };
-        *port
+    /// Reports whether these settings are a plain TCP probe that sets nothing but the port.
+    pub fn is_default(&self) -> bool {
+        matches!(self, ProbeSpec { method: ProbeMethod::Connect, port: _, interval: None, timeout: None, fall: None, rise: None })
     }
 
     fn parse_with(text: &str, find_port: &PortLookup<'_>) -> Result<ProbeSpec, ProbeSpecError> {
@@ -174,6 +179,10 @@ impl ProbeSpec {
             ("service", ProbeMethod::Request(ProbeRequest { kind: RequestKind::Grpc { service }, .. })) => {
                 *service = Some(value).filter(|name| is_grpc_service(name)).ok_or(ProbeSpecError::Service)?.into();
             }
+            ("route", ProbeMethod::Request(ProbeRequest { kind, .. })) if *kind == (RequestKind::Grpc { service: "".into() }) => {
+                let service = Some(value).filter(|name| is_grpc_route(name)).ok_or(ProbeSpecError::Route)?.into();
+                *kind = RequestKind::GrpcRoute { service };
+            }
             _ => return Err(ProbeSpecError::UnknownSetting),
         }
         Ok(())
@@ -213,6 +222,12 @@ fn is_grpc_service(text: &str) -> bool {
     text.len() <= MAX_TEXT_LENGTH && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
+/// Reports whether `text` is the full name of a gRPC service, and thus one segment of a path.
+pub fn is_grpc_route(text: &str) -> bool {
+    let is_identifier = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+    text.len() <= MAX_TEXT_LENGTH && text.split('.').all(is_identifier)
+}
+
 fn parse_status_range(text: &str) -> Option<(u16, u16)> {
     let status = |text: &str| text.parse().ok().filter(|status| (100..=599).contains(status));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -237,6 +252,7 @@ impl fmt::Display for ProbeSpec {
                             write!(f, "-{last}")?;
                         }
                     }
+                    RequestKind::GrpcRoute { service } => write!(f, "grpc{secure} route={service}")?,
                     RequestKind::Grpc { service } => {
                         write!(f, "grpc{secure}")?;
                         if !service.is_empty() {
@@ -292,6 +308,7 @@ mod tests {
             ("http path=/a?b=c%20d status=204", "http path=/a?b=c%20d status=204"),
             ("http status=200-399 path=/", "http path=/ status=200-399"),
             ("grpc", "grpc"),
+            ("grpcs route=shop.v1.Cart", "grpcs route=shop.v1.Cart"),
             (
                 "grpcs service=shop.v1.Cart timeout=1s interval=10s rise=100",
                 "grpcs service=shop.v1.Cart interval=10000ms timeout=1000ms rise=100",
@@ -333,6 +350,8 @@ mod tests {
             ("http status=300-200", ProbeSpecError::Status),
             ("http status=2xx", ProbeSpecError::Status),
             ("grpc service=\u{1}", ProbeSpecError::Service),
+            ("grpc route=a.B/Delete?", ProbeSpecError::Route),
+            ("grpc service=a route=b", ProbeSpecError::UnknownSetting),
             ("tcp interval=999ms", ProbeSpecError::Interval),
             ("tcp interval=6m", ProbeSpecError::Interval),
             ("tcp interval=5", ProbeSpecError::Interval),

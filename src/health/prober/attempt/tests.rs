@@ -7,6 +7,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::*;
 
@@ -98,7 +99,7 @@ impl Serve for HttpServer {
     }
 }
 
-/// Server behind TLS, with a self-signed certificate.
+/// Server behind TLS, with a self-signed certificate of version 1, which rustls cannot parse.
 struct TlsServer<T>(TlsAcceptor, T);
 
 impl<T> TlsServer<T> {
@@ -106,12 +107,15 @@ impl<T> TlsServer<T> {
         let certified = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut certificate = certified.cert.der().to_vec();
+        let version = certificate.windows(5).position(|field| field == [0xA0, 3, 2, 1, 2]).unwrap();
+        certificate[version + 4] = 0;
+        let key = CertifiedKey::new(vec![certificate.into()], provider.key_provider.load_private_key(key).unwrap());
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![certified.cert.der().clone()], key)
-            .unwrap();
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.alpn_protocols = vec![protocol.to_vec()];
         TlsServer(TlsAcceptor::from(Arc::new(config)), inner)
     }
@@ -239,7 +243,7 @@ async fn an_http_probe_checks_the_status() {
         ("HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "http status=200-399", Ok(())),
         ("", "http", Err(ProbeFailure::InvalidResponse)),
         ("SSH-2.0-OpenSSH_9.2\r\n", "http", Err(ProbeFailure::InvalidResponse)),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nok", "http", Err(ProbeFailure::InvalidResponse)),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nok", "http", Ok(())),
         ("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", "http", Err(ProbeFailure::InvalidResponse)),
     ] {
         let address = serve(respond_once(head)).await;
@@ -262,18 +266,29 @@ async fn an_http_probe_sends_the_specified_path_and_host() {
 }
 
 #[tokio::test]
-async fn endless_or_slow_responses_fail() {
+async fn the_status_decides_however_long_the_page_is() {
+    for (head, result) in [
+        ("HTTP/1.1 200 OK\r\n\r\n", Ok(())),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 999999999999\r\n\r\n", Ok(())),
+        (&*format!("HTTP/1.1 302 Found\r\nSet-Cookie: {}\r\n\r\n", "x".repeat(30_000)).leak(), Ok(())),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\n", Err(ProbeFailure::Status(Some(503)))),
+    ] {
+        for pause in [Duration::ZERO, 2 * LONG_TIMEOUT] {
+            let address = serve(HttpServer::new(head, &[b'x'; 12_000], usize::MAX, pause)).await;
+            assert_eq!(probe(address, "http status=200-403", LONG_TIMEOUT).await, result, "{head:.40}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn endless_or_slow_headers_fail() {
     let forever = usize::MAX;
-    let data = vec![b'x'; 1_000];
-    let chunk = [b"3e8\r\n".as_slice(), &data, b"\r\n"].concat();
-    let header = b"X-More: and more\r\n".to_vec();
+    let data = vec![b'x'; 10_000];
+    let header = b"X-More: and more\r\n".repeat(50);
     for (head, piece) in [
-        ("HTTP/1.1 200 OK\r\n\r\n", &data),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 999999999999\r\n\r\n", &data),
-        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", &chunk),
         ("HTTP/1.1 200 OK\r\n", &header),
         ("HTTP/1.1 ", &data),
-        ("", &b"HTTP/1.1 100 Continue\r\n\r\n".to_vec()),
+        ("", &b"HTTP/1.1 100 Continue\r\n\r\n".repeat(500)),
     ] {
         let address = serve(HttpServer::new(head, piece, forever, Duration::ZERO)).await;
         // Both failures occur long before the timeout. Some responses become invalid before they are too
@@ -281,19 +296,62 @@ async fn endless_or_slow_responses_fail() {
         let result = probe(address, "http", LONG_TIMEOUT).await;
         assert!(matches!(result, Err(ProbeFailure::TooLong | ProbeFailure::InvalidResponse)), "{head}: {result:?}");
     }
-    for (head, piece) in [("HTTP/1.1 200 OK\r\n\r\n", b"x".as_slice()), ("HTTP/1.1 200 OK\r\n", b"x"), ("", b"H")] {
+    for (head, piece) in [("HTTP/1.1 200 OK\r\n", b"x"), ("", b"H")] {
         let address = serve(HttpServer::new(head, piece, forever, Duration::from_secs(60))).await;
         assert_eq!(probe(address, "http", SHORT_TIMEOUT).await, Err(ProbeFailure::Timeout), "{head}");
     }
-    let long = "x".repeat(MAX_RESPONSE_BYTES as usize);
-    let address = serve(HttpServer::new("HTTP/1.1 200 OK\r\n\r\n", long.as_bytes(), 1, Duration::ZERO)).await;
-    assert_eq!(
-        probe(address, "http", LONG_TIMEOUT).await,
-        Err(ProbeFailure::TooLong),
-        "the limit includes the headers"
-    );
-    let address = serve(HttpServer::new("HTTP/1.1 200 OK\r\n\r\n", &long.as_bytes()[..4_000], 1, Duration::ZERO)).await;
-    assert_eq!(probe(address, "http", LONG_TIMEOUT).await, Ok(()));
+    let address = serve(HttpServer::new("HTTP/1.1 200 OK\r\nX-Long: ", &data, forever, Duration::ZERO)).await;
+    assert_eq!(probe(address, "http", LONG_TIMEOUT).await, Err(ProbeFailure::TooLong));
+}
+
+/// Server with only HTTP/2. It answers requests for `path` with a status and headers, and others with 404.
+#[derive(Clone, Copy)]
+struct Http2Server {
+    path: &'static str,
+    status: u16,
+    headers: &'static [(&'static str, &'static str)],
+}
+
+impl Serve for Http2Server {
+    async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Send + Unpin) {
+        let Ok(mut connection) = h2::server::handshake(stream).await else { return };
+        while let Some(Ok((request, mut respond))) = connection.accept().await {
+            assert_eq!(request.headers()[USER_AGENT], AGENT);
+            let head = Response::builder().status(if request.uri().path() == self.path { self.status } else { 404 });
+            let head = self.headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
+            respond.send_response(head.body(()).unwrap(), true).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_http_probe_works_with_only_http2() {
+    let server = Http2Server { path: "/", status: 200, headers: &[] };
+    for (spec, address) in [("http", serve(server).await), ("https", serve(TlsServer::new(b"h2", server)).await)] {
+        assert_eq!(probe(address, spec, LONG_TIMEOUT).await, Ok(()));
+        let missing = probe(address, &format!("{spec} path=/other"), LONG_TIMEOUT).await;
+        assert_eq!(missing, Err(ProbeFailure::Status(Some(404))));
+    }
+}
+
+#[tokio::test]
+async fn the_probe_of_a_grpc_route_tells_the_application_from_the_gateway() {
+    for (status, headers, result) in [
+        (200, &[("grpc-status", "12"), ("grpc-message", "unknown method")][..], Ok(())),
+        (200, &[("grpc-status", "16")], Ok(())),
+        (401, &[], Ok(())),
+        (200, &[("grpc-status", "12")], Err(ProbeFailure::GrpcStatus(12))),
+        (200, &[("grpc-status", "14"), ("grpc-message", "no healthy upstream")], Err(ProbeFailure::GrpcStatus(14))),
+        (404, &[], Err(ProbeFailure::Status(Some(404)))),
+        (200, &[], Err(ProbeFailure::InvalidResponse)),
+    ] {
+        let address = serve(Http2Server { path: "/shop.v1.Cart/SignpostProbe", status, headers }).await;
+        assert_eq!(probe(address, "grpc route=shop.v1.Cart", LONG_TIMEOUT).await, result, "{status} {headers:?}");
+    }
+    for (services, works) in [(vec![("", 1)], true), (vec![], true), (vec![("", 2)], false)] {
+        let address = serve(GrpcServer { services }).await;
+        assert_eq!(probe(address, "grpc route=grpc.health.v1.Health", LONG_TIMEOUT).await.is_ok(), works);
+    }
 }
 
 #[tokio::test]
@@ -309,7 +367,7 @@ async fn an_https_probe_accepts_any_certificate() {
     assert_eq!(probe(silent, "https", SHORT_TIMEOUT).await, Err(ProbeFailure::Timeout));
     let endless = HttpServer::new("HTTP/1.1 200 OK\r\n\r\n", &[b'x'; 1_000], usize::MAX, Duration::ZERO);
     let endless = serve(TlsServer::new(b"http/1.1", endless)).await;
-    assert_eq!(probe(endless, "https", LONG_TIMEOUT).await, Err(ProbeFailure::TooLong));
+    assert_eq!(probe(endless, "https", LONG_TIMEOUT).await, Ok(()));
 }
 
 #[tokio::test]

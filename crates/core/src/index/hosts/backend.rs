@@ -133,9 +133,9 @@ impl<'a> BackendBuilder<'a> {
         ServiceBinding::normalize(&mut bindings);
         let mut probe = self.gateway_probe(&used, &ports);
         let mut numbers: Vec<NonZeroU16> = ports.iter().map(|(number, _)| *number).collect();
-        // A default probe of another port can still be shared with the other names behind the Gateway.
-        if let Some(port) = probe.as_deref().and_then(ProbeSpec::port_of_default) {
-            (probe, numbers) = (None, vec![port]);
+        // A default probe, even of another port, is shared with the other names behind the Gateway.
+        if let Some(port) = probe.take_if(|probe| probe.is_default()).and_then(|probe| probe.port) {
+            numbers = vec![port];
         }
         let first = used[0];
         let annotations =
