@@ -422,7 +422,7 @@ impl ClusterFailures {
             address.service.is_some() && state.result.is_none() && state.health() == Health::Up
         };
         for (address, state) in
-            health.addresses().filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state))
+            health.addresses().filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state) && !health.is_ignored(one, state))
         {
             total += 1;
             let reason = KeptReason::of(state, health);

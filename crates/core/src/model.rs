@@ -301,6 +301,15 @@ impl ClusterBackend {
         self.origin.as_ref().is_some_and(|origin| origin.is_behind_gateway)
     }
 
+    pub fn tcp_ports(&self) -> impl Iterator<Item = NonZeroU16> {
+        self.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.number)
+    }
+
+    /// Returns those of the TCP ports 80 and 443 that the backend has.
+    pub fn web_ports(&self) -> Vec<NonZeroU16> {
+        sorted_unique(self.tcp_ports().filter(|port| [HTTP_PORT, HTTPS_PORT].contains(port)))
+    }
+
     /// Returns how well the backend can take traffic, judged by its Kubernetes objects.
     pub fn grade(&self) -> Grade {
         match &self.origin {

@@ -192,12 +192,14 @@ impl Overrides {
         }
         let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(key));
         let own: Vec<_> = probed.filter(|(address, _)| address.service.is_some()).collect();
-        let failing = own.iter().filter(|(_, state)| state.health() != Health::Up);
-        profile.add(Vec::from_iter(
-            failing.map(|(address, state)| (&address.cluster, address.host_port(), state.health())),
-        ));
+        // Whether a failure counts depends on the name's other probes.
+        let has_failure = own.iter().any(|(_, state)| state.health() != Health::Up);
+        let counts = |address| self.health.as_ref().is_some_and(|monitor| monitor.counts_for(key, address));
+        profile.add(Vec::from_iter(own.iter().filter(|_| has_failure).map(|&(address, state)| {
+            (&address.cluster, address.host_port(), state.health(), state.has_worked, counts(address))
+        })));
         // A TCP probe with settings of its own replaces the shared one.
-        profile.add(own.iter().any(|(_, state)| !state.probes.iter().any(Probe::sends_request)).then_some(key));
+        profile.add(own.iter().any(|(_, state)| !state.sends_request()).then_some(key));
         profile
             .add(Vec::from_iter(service.notes.iter().map(|note| (note.cluster.map(|id| id.0), note.category() as u8))));
         Some(profile)

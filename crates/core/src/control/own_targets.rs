@@ -109,6 +109,13 @@ fn follow(
         prefer(&mut found, |other| !other.is_internal);
         backend.is_internal |= found.iter().any(|other| other.is_internal);
         backend.ingress.extend(found.iter().flat_map(|other| &other.ingress));
+        // Clients of a Service behind a gateway use the gateway's ports, unless that passes the Service's own port through.
+        let own_port = backend.tcp_ports().next();
+        if let Some((origin, gateway)) = backend.origin.as_mut().filter(|own| !own.is_behind_gateway).zip(found.first())
+            && (!origin.web_ports.is_empty() || gateway.tcp_ports().all(|port| Some(port) != own_port))
+        {
+            origin.web_ports = gateway.web_ports();
+        }
         // A Service is the gateway itself, whereas the pods behind a route's name are those of another application.
         if let Some(origin) = &mut backend.origin
             && !found.is_empty()

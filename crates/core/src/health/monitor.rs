@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use super::ballot::{BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes};
 use super::failure_log::FailureLog;
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
-use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probes_of};
+use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probed_ports, probes_of};
 use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
 use crate::defects::defect;
 use crate::location::is_special_purpose;
@@ -32,6 +32,8 @@ pub struct HealthMonitor {
     config: Arc<Config>,
     addresses: BTreeMap<ProbedAddress, AddressState>,
     addresses_by_service: HashMap<FederatedKey, Vec<ProbedAddress>>,
+    /// Failing addresses that do not count for a service, see [`find_ignored`](HealthMonitor::find_ignored).
+    ignored: HashMap<FederatedKey, Vec<ProbedAddress>>,
     targets: ProbeTargets,
     /// True for IPv4 and for IPv6 once a probe has reached another cluster with that family.
     working_families: [bool; 2],
@@ -65,6 +67,8 @@ pub struct AddressState {
     pub was_reached: bool,
     /// True if the settings of the probe have changed since its last success.
     has_untried_settings: bool,
+    /// True if the probe has succeeded here or for a voter. After a change of its settings, the first result decides anew.
+    pub has_worked: bool,
     /// Vote of this instance.
     pub vote: Vote,
     pub tally: VoteTally,
@@ -81,6 +85,10 @@ impl AddressState {
     /// Returns the probe in the syntax of the annotation `signpost.dev/probe`.
     pub fn describe_probe(&self) -> String {
         self.probes.iter().find_map(|probe| probe.spec.as_ref()).map_or("tcp".to_owned(), ToString::to_string)
+    }
+
+    pub fn sends_request(&self) -> bool {
+        self.probes.iter().any(Probe::sends_request)
     }
 
     /// Reports whether the probes of this instance fail.
@@ -146,6 +154,7 @@ impl HealthMonitor {
             config: config.clone(),
             addresses: BTreeMap::new(),
             addresses_by_service: HashMap::new(),
+            ignored: HashMap::new(),
             targets: ProbeTargets::default(),
             working_families: [false; 2],
             returns: BTreeSet::new(),
@@ -169,6 +178,7 @@ impl HealthMonitor {
         self.effects.commands.push(ProberCommand::Configure(health.clone()));
         self.addresses.values_mut().for_each(|state| state.services.clear());
         self.addresses_by_service.clear();
+        self.ignored.clear();
         self.refused_addresses.clear();
         if health.quorum == QuorumConfig::Local {
             self.ballots = None;
@@ -222,6 +232,46 @@ impl HealthMonitor {
         let addresses = wanted.keys().cloned().collect();
         wanted.into_iter().for_each(|(address, probes)| self.set_probes(&address, probes, now));
         self.set_addresses(key, addresses);
+        let ignored = self.find_ignored(key, backends);
+        let new = ignored.iter().find(|address| self.counts_for(key, address)).cloned();
+        self.set_ignored(key, ignored);
+        new.iter().for_each(|address| self.warn_if_misconfigured(address, now));
+    }
+
+    /// Returns the failing addresses of a service whose request or port has never worked in any cluster. Such a probe
+    /// cannot tell the clusters apart, and would hide the results of the others.
+    ///
+    /// A cluster's last port always counts. So does a request that was not tried in every ready cluster.
+    fn find_ignored(&self, key: &FederatedKey, backends: &[ClusterBackend]) -> Vec<ProbedAddress> {
+        if self.failing == 0 {
+            return Vec::new();
+        }
+        let cluster = |backend: &ClusterBackend| self.config.cluster(backend.cluster);
+        let requests = || self.addresses_of(key).filter(|(_, state)| state.sends_request());
+        let is_untried = |backend: &ClusterBackend| {
+            backend.ready
+                && !backend.ingress.is_empty()
+                && !cluster(backend).source.has_addresses()
+                && requests().all(|(address, _)| address.cluster != cluster(backend).name)
+        };
+        let do_requests_count = requests().any(|(_, state)| state.has_worked) || backends.iter().any(is_untried);
+        let working: BTreeSet<_> = self.addresses_of(key).filter(|(_, state)| state.has_worked).map(|(own, _)| own.port).collect();
+        let has_better_port = |address: &ProbedAddress| {
+            let own = backends.iter().filter(|backend| cluster(backend).name == address.cluster);
+            let own = own.filter(|backend| probed_ports(backend).any(|port| port == address.port));
+            !working.contains(&address.port) && own.flat_map(probed_ports).any(|port| working.contains(&port))
+        };
+        let failing = self.addresses_of(key).filter(|(_, state)| state.health() != Health::Up);
+        let ignored = failing.filter(|(address, state)| if state.sends_request() { !do_requests_count } else { has_better_port(address) });
+        ignored.map(|(address, _)| address.clone()).collect()
+    }
+
+    fn set_ignored(&mut self, key: &FederatedKey, ignored: Vec<ProbedAddress>) {
+        if ignored.is_empty() {
+            self.ignored.remove(key);
+        } else {
+            self.ignored.insert(key.clone(), ignored);
+        }
     }
 
     /// Passes the shared TCP probes of a host name to its candidate `set`. The name keeps only its own probes.
@@ -230,6 +280,7 @@ impl HealthMonitor {
         let (shared, own) = addresses.partition(|address| address.service.is_none());
         self.set_addresses(set, shared);
         self.set_addresses(name, own);
+        self.set_ignored(set, self.ignored.get(name).cloned().unwrap_or_default());
     }
 
     /// Replaces the addresses that `key` uses. They must exist and be sorted.
@@ -322,10 +373,16 @@ impl HealthMonitor {
         }
     }
 
-    /// Stores and logs the reason why the probes of an address fail, after its result was derived.
+    /// Records whether the probes of an address have worked and why they fail, after its result was derived.
     fn update_failure(&mut self, address: &ProbedAddress, now: Moment) {
         let Some(state) = self.addresses.get_mut(address) else { return };
         state.has_untried_settings &= state.result != Some(ProbeState::Up);
+        let is_undecided = || state.probes.iter().any(|probe| self.targets.is_undecided(probe));
+        let has_worked = state.tally.up > 0
+            || if state.has_untried_settings { state.has_worked && is_undecided() } else { state.has_worked || state.was_reached };
+        if std::mem::replace(&mut state.has_worked, has_worked) != has_worked && self.failing > 0 {
+            self.effects.services.extend(state.services.iter().map(|key| (**key).clone()));
+        }
         let failure = state.fails_here().then(|| self.targets.failure(&state.probes)).flatten();
         let is_new = std::mem::replace(&mut state.failure, failure.clone()) != failure;
         let Some(reason) = failure.filter(|_| is_new) else { return };
@@ -334,6 +391,12 @@ impl HealthMonitor {
             let (address, probe) = (address.to_string(), state.describe_probe());
             info!(%cluster, address, probe, reason = &*reason, "probe fails");
         }
+        self.warn_if_misconfigured(address, now);
+    }
+
+    fn warn_if_misconfigured(&mut self, address: &ProbedAddress, now: Moment) {
+        let state = &self.addresses[address];
+        let Some(reason) = state.failure.clone() else { return };
         if self.is_misconfigured(address, state) && self.failure_log.admit(None, &reason, now) {
             let (address, probe) = (address.to_string(), state.describe_probe());
             warn!(
@@ -495,7 +558,7 @@ impl HealthMonitor {
 
 /// Read access for answers and reports.
 impl HealthMonitor {
-    /// Returns the health of one IP address of a backend: the worse verdict of the shared probe and the service's own one.
+    /// Returns the health of one IP address of a backend: the worst verdict of its probes that count.
     ///
     /// An address that nobody is known to reach is suspect if the backend's other addresses fail. Otherwise, an instance
     /// without IPv6 would keep the AAAA records of a dead cluster.
@@ -511,7 +574,7 @@ impl HealthMonitor {
         }
         let cluster = &self.config.cluster(backend.cluster).name;
         let states =
-            |ip| probes_of(key, backend, cluster, ip, hostname).filter_map(|(address, _)| self.state(&address));
+            |ip| probes_of(key, backend, cluster, ip, hostname).filter_map(|(address, _)| self.state(&address).filter(|_| self.counts_for(key, &address)));
         let known = |ip| {
             let worst = states(ip).map(AddressState::health).max();
             worst.filter(|worst| *worst != Health::Up || states(ip).any(AddressState::is_reachable))
@@ -522,7 +585,7 @@ impl HealthMonitor {
         })
     }
 
-    /// Reports whether an IP address of a backend has a shared TCP probe that has reached it and is up.
+    /// Reports whether an IP address of a backend has shared TCP probes, and all that count have reached it and are up.
     pub fn is_port_up(
         &self,
         key: &FederatedKey,
@@ -531,23 +594,34 @@ impl HealthMonitor {
         hostname: &BalancerNameLookup<'_>,
     ) -> bool {
         let cluster = &self.config.cluster(backend.cluster).name;
-        let shared = probes_of(key, backend, cluster, ip, hostname).find(|(address, _)| address.service.is_none());
-        let state = shared.and_then(|(address, _)| self.state(&address));
-        state.is_some_and(|state| state.health() == Health::Up && state.is_reachable())
+        let addresses = probes_of(key, backend, cluster, ip, hostname).map(|(address, _)| address);
+        let shared = addresses.filter(|address| address.service.is_none() && self.counts_for(key, address));
+        let is_up = |state: &AddressState| state.health() == Health::Up && state.is_reachable();
+        shared.map(|address| self.state(&address).is_some_and(is_up)).min() == Some(true)
+    }
+
+    /// Reports whether the verdict on an address affects the answers for `service`.
+    pub fn counts_for(&self, service: &FederatedKey, address: &ProbedAddress) -> bool {
+        self.ignored.get(service).is_none_or(|ignored| ignored.binary_search(address).is_err())
+    }
+
+    /// Reports whether an address fails, but affects no answer, because its request or port has never worked in any cluster.
+    pub fn is_ignored(&self, address: &ProbedAddress, state: &AddressState) -> bool {
+        !state.services.iter().any(|service| self.counts_for(service, address))
     }
 
     /// Reports whether the probe of an address fails, and is not known to have succeeded in any cluster of its services.
     /// Silence of a private address does not count, because this instance may have no route to it.
     pub fn is_misconfigured(&self, address: &ProbedAddress, state: &AddressState) -> bool {
         let may_work = |state: &AddressState| {
-            state.tally.up > 0
-                || state.was_reached && !state.has_untried_settings
+            state.has_worked
                 || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
         };
         let may_lack_route = state.result == Some(ProbeState::Silent)
             && state.probes.iter().all(|probe| is_special_purpose(probe.address));
         let others = state.services.iter().flat_map(|service| self.addresses_of(service));
-        let mut alike = others.filter(|(other, _)| other.service == address.service);
+        let has_better_port = !state.sends_request() && self.is_ignored(address, state);
+        let mut alike = others.filter(|(other, _)| other.service == address.service && (!has_better_port || other.port == address.port));
         state.fails_here() && !may_lack_route && !alike.any(|(_, other)| may_work(other))
     }
 
@@ -575,9 +649,9 @@ impl HealthMonitor {
         Health::ALL.map(|health| self.addresses.values().filter(|state| state.health() == health).count())
     }
 
-    /// Returns the number of a cluster's addresses that are suspect or down.
+    /// Returns the number of a cluster's addresses that are suspect or down, and not ignored.
     pub fn failing_count(&self, cluster: &Label) -> usize {
-        self.addresses().filter(|(address, state)| state.health() != Health::Up && address.cluster == *cluster).count()
+        self.addresses().filter(|(address, state)| state.health() != Health::Up && address.cluster == *cluster && !self.is_ignored(address, state)).count()
     }
 
     /// Reports whether addresses fail and none works. The network of this instance is then the likely cause.

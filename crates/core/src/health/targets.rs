@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand};
 use crate::model::health::{BalancerHost, ProbedAddress};
-use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, Label, Protocol};
+use crate::model::probe_spec::ProbeMethod;
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, HTTP_PORT, HTTPS_PORT, Label};
 use crate::settings::ClusterConfig;
 
 /// Maximum number of probes that one call starts or pauses. The verdict on a gateway must not wait for those of all its names.
@@ -181,23 +181,29 @@ pub fn probes_of(
     ip: IpAddr,
     hostname: &BalancerNameLookup<'_>,
 ) -> impl Iterator<Item = (ProbedAddress, Probe)> {
-    let own = probe_port(backend).map(|port| Probe { address: ip, port, spec: backend.probe.clone() });
-    own.as_ref().filter(|own| own.sends_request()).map(shared).into_iter().chain(own).map(move |probe| {
+    let own = probed_ports(backend).map(move |port| Probe { address: ip, port, spec: backend.probe.clone() });
+    own.flat_map(|own| own.sends_request().then(|| shared(&own)).into_iter().chain([own])).map(move |probe| {
         let host = hostname(backend, ip).map_or(BalancerHost::Ip(ip), BalancerHost::Name);
         let service = probe.spec.is_some().then(|| key.clone());
         (ProbedAddress { cluster: cluster.clone(), host, port: probe.port, service }, probe)
     })
 }
 
-/// Returns the port to probe: the one of the probe specification, or else the first TCP port. Returns `None`
-/// if the backend is not probed.
-fn probe_port(backend: &ClusterBackend) -> Option<NonZeroU16> {
-    let specified = match backend.probe.as_deref() {
-        Some(ProbeSpec { method: ProbeMethod::Disabled, .. }) => return None,
-        Some(spec) => spec.port,
-        None => None,
+/// Returns the ports to probe: that of the probe's settings, or else the [web ports](crate::model::HostOrigin::web_ports),
+/// or else the first TCP port.
+pub fn probed_ports(backend: &ClusterBackend) -> impl Iterator<Item = NonZeroU16> {
+    let web = |port| backend.origin.as_ref().is_some_and(|origin| origin.web_ports.contains(&port)).then_some(port);
+    let first = backend.tcp_ports().next();
+    let ports = match backend.probe.as_deref().map(|spec| (&spec.method, spec.port)) {
+        Some((ProbeMethod::Disabled, _)) => [None, None],
+        Some((_, Some(port))) => [Some(port), None],
+        Some((ProbeMethod::Request(request), None)) => [web(if request.tls { HTTPS_PORT } else { HTTP_PORT }).or(first), None],
+        Some((ProbeMethod::Connect, None)) | None => match [HTTPS_PORT, HTTP_PORT].map(web) {
+            [None, None] => [first, None],
+            ports => ports,
+        },
     };
-    specified.or_else(|| backend.ports.iter().find(|port| port.protocol == Protocol::Tcp).map(|port| port.number))
+    ports.into_iter().flatten()
 }
 
 /// Reports whether `address`, which `cluster` publishes, belongs to another cluster according to the configured load

@@ -206,6 +206,7 @@ fn each_incident_of_a_gateway_reaches_all_names_in_one_turn() {
 fn the_probes_of_all_names_start_after_that_of_their_gateway() {
     let mut all = Gateways::new(5 * SERVICES_PER_TURN, true, Some("https"), 0);
     // This probe is the last in the order of the host names.
+    all.probe(1, Some(name(999)), ProbeState::Up);
     all.probe(0, Some(name(999)), ProbeState::Rejected);
     all.finish();
     let count = |name| query_addresses(all.control.publisher.reader(), View::External, name).len();

@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::ProbeState::{Rejected, Silent, Up};
 use super::*;
 use crate::model::probe_spec::ProbeSpec;
-use crate::model::{ClusterAddress, ClusterId, Port, Protocol};
+use crate::model::{ClusterAddress, ClusterId, HostOrigin, Port, Protocol};
 use crate::settings::{ClusterConfig, ClusterSource, IngressRanges, ProbeThresholds};
 use crate::test_support::label;
 
@@ -12,7 +12,7 @@ use crate::test_support::label;
 struct TestMonitor {
     inner: HealthMonitor,
     services: BTreeMap<&'static str, Vec<ClusterBackend>>,
-    /// Probes that were started and not stopped, as `IP` or `IP SETTINGS`, with the clusters that asked for them.
+    /// Probes that were started and not stopped, as `IP`, `IP:PORT` or `IP SETTINGS`, with the clusters that asked for them.
     running: BTreeMap<String, (Probe, Vec<Label>)>,
     now: Moment,
 }
@@ -76,7 +76,8 @@ impl TestMonitor {
         let effects = self.inner.take_effects();
         let text = |probe: &Probe| match &probe.spec {
             Some(spec) => format!("{} {spec}", probe.address),
-            None => probe.address.to_string(),
+            None if probe.port.get() == 80 => probe.address.to_string(),
+            None => format!("{}:{}", probe.address, probe.port),
         };
         for command in &effects.commands {
             match command {
@@ -105,6 +106,15 @@ impl TestMonitor {
         let failure = (state != Up).then(|| format!("{state:?}").into());
         self.inner.apply_probe_update(&ProbeUpdate { probe: self.running[probe].0.clone(), state, failure }, self.now);
         self.effects().services.iter().map(ToString::to_string).collect()
+    }
+
+    /// Reports a result, updates the service `web` if the monitor asks for that, and returns the health of its backends.
+    fn health_after(&mut self, probe: &str, state: ProbeState) -> Vec<Health> {
+        let backends = self.services["web"].clone();
+        if !self.report(probe, state).is_empty() {
+            self.set_service("web", &backends);
+        }
+        backends.iter().map(|own| self.inner.health_of(&key("web"), own, own.ingress[0], &hostname)).collect()
     }
 
     /// Applies a ballot with a vote on [`IP`].
@@ -343,4 +353,47 @@ fn a_probe_that_has_never_succeeded_in_any_cluster_is_misconfigured() {
     monitor.set_service("web", &backends("http path=/typo"));
     let edited = [HTTP, other_http].map(|probe| probe.replace('/', "/typo"));
     assert_eq!(edited.map(|probe| misconfigured_after(&mut monitor, &probe, Rejected)), [0, 2]);
+}
+
+#[test]
+fn a_host_name_of_a_service_is_probed_on_the_web_ports_that_have_worked() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let gateway = |mut backend: ClusterBackend| {
+        backend.ports[0] = Port { name: None, protocol: Protocol::Tcp, number: NonZeroU16::new(15021).unwrap() };
+        backend.origin = Some(Box::new(HostOrigin { web_ports: backend.web_ports(), ..HostOrigin::default() }));
+        backend
+    };
+    monitor.set_service("web", &[backend(1, &[IP]), backend(2, &["104.16.2.1"])].map(gateway));
+    assert_eq!(monitor.running(), [IP, "104.16.1.1:443", "104.16.2.1", "104.16.2.1:443"]);
+    for (probe, state, expected, misconfigured) in [
+        ("104.16.2.1", Rejected, [Health::Up, Health::Down], 0),
+        (IP, Up, [Health::Up, Health::Down], 0),
+        ("104.16.1.1:443", Rejected, [Health::Up, Health::Down], 0),
+        ("104.16.2.1:443", Rejected, [Health::Up, Health::Down], 2),
+        ("104.16.2.1:443", Up, [Health::Down, Health::Down], 0),
+    ] {
+        assert_eq!(monitor.health_after(probe, state), expected, "{probe} is {state:?}");
+        let reported = monitor.inner.addresses().filter(|(address, own)| monitor.inner.is_misconfigured(address, own));
+        assert_eq!(reported.count(), misconfigured, "{probe} is {state:?}");
+    }
+    let with_request = with_probe("https", gateway(backend(1, &[IP])));
+    assert_eq!(Vec::from_iter(probed_ports(&with_request).map(NonZeroU16::get)), [443]);
+}
+
+#[test]
+fn a_request_counts_once_it_has_worked_in_any_cluster() {
+    const OTHER: &str = "104.16.2.1";
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let backends = |one, other| [with_probe(one, backend(1, &[IP])), with_probe(other, backend(2, &[OTHER]))];
+    monitor.set_service("web", &backends("http", "none"));
+    monitor.report(IP, Up);
+    assert_eq!(monitor.health_after(HTTP, Rejected), [Health::Down, Health::Up], "it may work in the other cluster");
+    monitor.set_service("web", &backends("http", "http"));
+    let other_http = HTTP.replace(IP, OTHER);
+    assert_eq!(monitor.health_after(OTHER, Up), [Health::Up; 2]);
+    assert_eq!(monitor.health_after(&other_http, Up), [Health::Down, Health::Up]);
+    assert_eq!(monitor.health_after(&other_http, Rejected), [Health::Down; 2], "this is an outage");
+    monitor.set_service("web", &backends("http path=/typo", "http path=/typo"));
+    assert_eq!(monitor.health_after(&other_http.replace('/', "/typo"), Rejected), [Health::Up; 2]);
+    assert_eq!(monitor.health_after(OTHER, Rejected), [Health::Up, Health::Down], "the port still counts");
 }

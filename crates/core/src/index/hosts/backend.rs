@@ -161,6 +161,7 @@ impl<'a> BackendBuilder<'a> {
                 is_behind_gateway: true,
                 unready,
                 has_endpoints: grade > Grade::WithoutEndpoints,
+                web_ports: Vec::new(),
             })),
             ..ClusterBackend::empty(self.id)
         })
@@ -218,6 +219,7 @@ impl<'a> BackendBuilder<'a> {
             services: vec![service.clone()],
             unready: backend_fault(route, rule, self.objects).filter(|_| !backend.ready).map(|(_, reason)| reason),
             has_endpoints: backend.ready,
+            web_ports: backend.web_ports(),
             ..HostOrigin::default()
         }));
         Some(backend)
