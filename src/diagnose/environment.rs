@@ -10,8 +10,9 @@ use hickory_proto::rr::RecordType;
 use signpost_core::dns::wire::rtype;
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::ObjectKind;
+use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_core::model::{Label, View, ViewRule, count_of};
-use signpost_core::settings::{ClusterConfig, Config, Schema};
+use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
 
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
@@ -86,6 +87,9 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         }
         Err(error) => report("server", &Finding::warned(format!("not running: {error}"))),
     }
+    for zone in config.zones.iter().filter(|zone| zone.schema == Schema::Hosts) {
+        report(&format!("zone {}", zone.name), &check_probe(config, zone));
+    }
     let resolver = config.resolvers.first().copied().or_else(system_resolver);
     if let Some(publish) = &config.publish {
         return provider::check(config, publish, resolver, report);
@@ -100,6 +104,16 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
         dnssec::check(zone, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
     }
+}
+
+fn check_probe(config: &Config, zone: &ZoneConfig) -> Finding {
+    let remedy = match (&zone.probe, &config.health) {
+        (Some(probe), Some(_)) => return Finding::passed(format!("host names have the probe `{probe}`")),
+        (Some(_), None) => "add the section `health`, without which `probe` has no effect".to_owned(),
+        (None, Some(_)) => format!("add `probe: {RECOMMENDED_PROBE}` to the zone"),
+        (None, None) => format!("add `probe: {RECOMMENDED_PROBE}` to the zone, and the section `health`"),
+    };
+    Finding::warned(format!("a cluster whose gateway answers with errors stays in the answers: {remedy}"))
 }
 
 fn check_state_directory(config: &Config) -> Finding {

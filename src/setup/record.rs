@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use signpost_core::dns::names::Name;
+use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_core::model::{HostName, Label};
 use signpost_core::settings::NameServer;
 
@@ -194,10 +195,11 @@ impl Record {
         }
         if !self.hosts.is_empty() {
             section +=
-                "  # Host names of Ingresses and routes. `claims` lets namespaces use a name and all names below it.\n";
+                "  # Host names of Ingresses and routes. `claims` lets namespaces use a name and all names below it.\n  \
+                 # `probe` requests / of each name. Annotate routes that scale to zero with `signpost.dev/probe: tcp`.\n";
         }
         for (zone, claims) in &self.hosts {
-            section += &format!("  - name: {}\n    schema: hosts\n{dnssec}    claims:\n", scalar(zone));
+            section += &format!("  - name: {}\n    schema: hosts\n    probe: {RECOMMENDED_PROBE}\n{dnssec}    claims:\n", scalar(zone));
             if !claims.contains_key(zone) {
                 section += &format!("      - {{suffix: $namespace.{zone}}}\n");
             }
