@@ -94,7 +94,7 @@ fn objects(cluster: u16, kind: ObjectKind, routes_per_service: u32) -> Vec<Objec
     match kind {
         ObjectKind::Service => services.map(service).map(Object::Service).collect(),
         ObjectKind::EndpointSlice => services.map(|n| Object::Slice(FEDERATION.slice(cluster, n, true, 0))).collect(),
-        ObjectKind::Gateway => vec![Object::Gateway(gateway(cluster))],
+        ObjectKind::Gateway => vec![Object::Gateway(gateway(cluster).into())],
         ObjectKind::HttpRoute => {
             (0..FEDERATION.services).map(|n| Object::Route(route(n, routes_per_service))).collect()
         }
@@ -123,6 +123,9 @@ fn gateway(cluster: u16) -> Gateway {
         listener_namespaces: Default::default(),
         listeners: vec![listener("http", 80, ListenerProtocol::Http), listener("https", 443, ListenerProtocol::Https)],
         addresses: GatewayAddresses { ips: vec![FEDERATION.ingress(cluster, 1).into()], ..Default::default() },
+        services: Vec::new(),
+        has_fixed_address: false,
+        accepted: Condition::True,
         programmed: Condition::True,
         annotations: Default::default(),
     }

@@ -368,3 +368,18 @@ fn ns_records(message: &Message) -> BTreeSet<String> {
     let records = message.answers.iter().filter(|record| record.record_type() == RecordType::NS);
     records.map(|record| record.data.to_string().to_lowercase()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use signpost_core::model::probe_spec::ProbeSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_zone_with_host_names_needs_a_probe_and_health_checks() {
+        let (config, mut zone) = (Config::with_clusters(Vec::new()), ZoneConfig::named("example.com"));
+        assert!(check_probe(&config, &zone).text.contains("add `probe: https status=200-403`"));
+        zone.probe = ProbeSpec::parse_for_route(RECOMMENDED_PROBE).ok();
+        assert!(check_probe(&config, &zone).text.contains("add the section `health`"));
+    }
+}

@@ -137,7 +137,7 @@ struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     import: Option<ServiceImport>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    gateway: Option<Gateway>,
+    gateway: Option<Box<Gateway>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     route: Option<Route>,
     #[serde(skip_serializing_if = "Option::is_none")]

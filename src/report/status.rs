@@ -260,10 +260,11 @@ impl ClusterStatus {
         let coordinates = cluster.region.as_ref().and_then(|region| config.location.coordinates(region));
         let failures = state.control.health().map(|health| ClusterFailures::new(health, &cluster.name));
         let ClusterFailures { has_failed, problems, note } = failures.unwrap_or_default();
-        // Many clusters only have Ingresses, so the lack of the Gateway API is no problem.
-        let missing = state.source(id).missing_kinds(cluster).into_iter();
-        let (not_installed, missing): (Vec<_>, _) =
-            missing.partition(|reason| matches!(reason, Reason::NoGatewayApi { .. }));
+        // Many clusters only have Ingresses, and the gateways of clouds have no Service. Neither is a problem.
+        let missing =
+            state.source(id).missing_kinds(cluster).into_iter().chain(state.control.index().gateway_notes(id));
+        let (harmless, missing): (Vec<_>, _) =
+            missing.partition(|reason| matches!(reason, Reason::NoGatewayApi { .. } | Reason::NoGatewayService { .. }));
         // Every cluster has a certificate authority, which usually lasts ten years.
         let is_shown = |expiry: &&Expiry| expiry.is_near || expiry.credential != "certificate_authority";
         let (expiring, lasting): (Vec<_>, Vec<_>) =
@@ -305,7 +306,7 @@ impl ClusterStatus {
                 .chain(claim_problem)
                 .chain(strings(expiring))
                 .collect(),
-            notes: strings(not_installed).into_iter().chain(note).chain(wait).chain(strings(lasting)).collect(),
+            notes: strings(harmless).into_iter().chain(note).chain(wait).chain(strings(lasting)).collect(),
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
                 counted: voter.ballots as u64,
                 ballot_age_seconds: state.seconds_since(voter.last_ballot),
@@ -421,8 +422,9 @@ impl ClusterFailures {
         let is_paused = |address: &ProbedAddress, state: &AddressState| {
             address.service.is_some() && state.result.is_none() && state.health() == Health::Up
         };
-        for (address, state) in
-            health.addresses().filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state) && !health.is_ignored(one, state))
+        for (address, state) in health
+            .addresses()
+            .filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state) && !health.is_ignored(one, state))
         {
             total += 1;
             let reason = KeptReason::of(state, health);

@@ -194,12 +194,14 @@ impl Record {
             );
         }
         if !self.hosts.is_empty() {
-            section +=
-                "  # Host names of Ingresses and routes. `claims` lets namespaces use a name and all names below it.\n  \
+            section += "  # Host names of Ingresses and routes. `claims` lets namespaces use a name and all names below it.\n  \
                  # `probe` requests / of each name. Annotate routes that scale to zero with `signpost.dev/probe: tcp`.\n";
         }
         for (zone, claims) in &self.hosts {
-            section += &format!("  - name: {}\n    schema: hosts\n    probe: {RECOMMENDED_PROBE}\n{dnssec}    claims:\n", scalar(zone));
+            section += &format!(
+                "  - name: {}\n    schema: hosts\n    probe: {RECOMMENDED_PROBE}\n{dnssec}    claims:\n",
+                scalar(zone)
+            );
             if !claims.contains_key(zone) {
                 section += &format!("      - {{suffix: $namespace.{zone}}}\n");
             }
@@ -391,6 +393,7 @@ mod tests {
             std::fs::write(&path, &text).unwrap();
             let config = crate::config::load(&path).unwrap_or_else(|errors| panic!("{errors}\n{text}"));
             assert_eq!(config.name_servers[0].name.to_string(), "ns1.fed.example.com.");
+            assert!(config.zones[1].probe.is_some() && config.health.is_some());
         }
     }
 

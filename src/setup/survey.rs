@@ -53,7 +53,7 @@ impl Survey {
         let mut survey = Survey { place, ..Survey::default() };
         let gateways: Vec<&Gateway> = objects
             .iter()
-            .filter_map(|object| if let Object::Gateway(gateway) = object { Some(gateway) } else { None })
+            .filter_map(|object| if let Object::Gateway(gateway) = object { Some(&**gateway) } else { None })
             .collect();
         for gateway in &gateways {
             for addresses in [&gateway.addresses, &gateway.annotations.target] {

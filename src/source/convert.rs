@@ -31,6 +31,7 @@ mod hosts;
 mod ingresses;
 mod load_balancers;
 mod loads;
+mod matches;
 mod mcs;
 mod namespaces;
 mod routes;

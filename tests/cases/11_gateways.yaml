@@ -264,8 +264,8 @@ federations:
       - {case: which must be ready, query: alb-forward-unready A, answer: "alb-forward-unready 30 A 104.16.2.1", reason: alb-forward-unready/stable}
       - {case: the redirect of an ALB hides no outage, query: alb-redirect A, answer: "alb-redirect 30 A 104.16.2.1"}
       - {case: a canary with the weight 0 may be missing, query: canary A, answer: "canary 30 A 104.16.1.1\ncanary 30 A 104.16.2.1"}
-      - {case: so may a mirror, query: mirror A, answer: "mirror 30 A 104.16.1.1\nmirror 30 A 104.16.2.1"}
-      - {case: a backend with a weight may not, query: canary-and-missing A, answer: "canary-and-missing 30 A 104.16.2.1", reason: BackendNotFound}
+      - {case: a mirror may not, query: mirror A, answer: "mirror 30 A 104.16.2.1", reason: BackendNotFound}
+      - {case: nor may a backend with a weight, query: canary-and-missing A, answer: "canary-and-missing 30 A 104.16.2.1", reason: BackendNotFound}
       - {case: the cluster with endpoints is used if all have the same fault, query: same-fault A, answer: "same-fault 30 A 104.16.1.1"}
       - {case: also if the fault is the port, query: same-missing-port A, answer: "same-missing-port 30 A 104.16.1.1"}
       - {case: an older redirect neither owns the name nor hides an outage, query: redirect A, answer: "redirect 30 A 104.16.2.1"}
@@ -504,7 +504,7 @@ federations:
       - {case: the probe of the zone sends the host name, query: secure A, answer: "secure 30 A 104.16.1.1\nsecure 30 A 104.16.2.1", probe: https path=/ status=200-403 host=secure.example.com port=443}
       - {case: it uses HTTP for a name without TLS, query: selected A, answer: "selected 30 A 104.16.1.1\nselected 30 A 104.16.2.1", probe: http path=/ status=200-403 host=selected.example.com port=80}
       - {case: an annotation takes precedence, query: own-probe A, answer: "own-probe 30 A 104.16.1.1\nown-probe 30 A 104.16.2.1", probe: none}
-      - {case: a name without HTTP keeps the default probe, query: grpc A, answer: "grpc 30 A 104.16.1.1\ngrpc 30 A 104.16.2.1", probe: tcp port=80}
+      - {case: a GRPCRoute gets a call instead, query: grpc A, answer: "grpc 30 A 104.16.1.1\ngrpc 30 A 104.16.2.1", probe: grpc route=grpc.health.v1.Health host=grpc.example.com port=80}
 
   - federation: Services
     zone: "hostnames: cname"

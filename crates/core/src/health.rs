@@ -11,6 +11,7 @@ mod verdict;
 mod waits;
 mod witnesses;
 
+pub use self::targets::probed_ports;
 pub use ballot::{BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
 pub use monitor::{AddressState, HealthEffects, HealthMonitor, SavedHealth};
 pub use probe::{

@@ -22,8 +22,8 @@ pub use self::objects::{
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{
     BackendPort, Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, HTTP_PORT, HostOrigin,
-    LabelRequirement, ListenerProtocol, Namespace, NamespaceSelector, Route, RouteAnnotations, RouteBackend, RouteKey,
-    RouteKind, RouteParent, RouteRule,
+    LabelRequirement, ListenerProtocol, Namespace, NamespaceSelector, RequestSplit, Route, RouteAnnotations,
+    RouteBackend, RouteBranch, RouteKey, RouteKind, RouteParent, RouteRule,
 };
 
 mod binding;

@@ -246,7 +246,9 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
                 true => get_over_http2(stream, uri(path)?).await,
                 false => get_over_http1(stream, &authority, path).await,
             };
-            status.and_then(|status| (*first..=*last).contains(&status).then_some(()).ok_or(ProbeFailure::Status(Some(status))))
+            status.and_then(|status| {
+                (*first..=*last).contains(&status).then_some(()).ok_or(ProbeFailure::Status(Some(status)))
+            })
         }
         RequestKind::Grpc { service } => call_grpc(stream, health_check()?, service).await.and_then(check_health),
         RequestKind::GrpcRoute { service } => {
@@ -256,7 +258,11 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         }
     };
     // At the limit, the HTTP client only sees a closed connection.
-    if limited.limit() == 0 && result == Err(ProbeFailure::InvalidResponse) { Err(ProbeFailure::TooLong) } else { result }
+    if limited.limit() == 0 && result == Err(ProbeFailure::InvalidResponse) {
+        Err(ProbeFailure::TooLong)
+    } else {
+        result
+    }
 }
 
 /// Sends a `GET` request and returns the status. The body is not read, because it can be large or endless.
@@ -297,14 +303,22 @@ async fn drive<T>(connection: impl Future, exchange: impl Future<Output = T>) ->
 }
 
 /// Sends one request over a new HTTP/2 connection, and passes the response to `read`.
-async fn exchange_over_http2<S: AsyncRead + AsyncWrite + Send + Unpin, T, F: Future<Output = Result<T, ProbeFailure>>>(
+async fn exchange_over_http2<
+    S: AsyncRead + AsyncWrite + Send + Unpin,
+    T,
+    F: Future<Output = Result<T, ProbeFailure>>,
+>(
     stream: S,
     request: hyper::http::request::Builder,
     body: Option<Bytes>,
     read: impl FnOnce(Response<h2::RecvStream>) -> F,
 ) -> Result<T, ProbeFailure> {
     let invalid = |_: h2::Error| ProbeFailure::InvalidResponse;
-    let request = request.version(Version::HTTP_2).header(USER_AGENT, AGENT).body(()).map_err(|_| ProbeFailure::InvalidResponse)?;
+    let request = request
+        .version(Version::HTTP_2)
+        .header(USER_AGENT, AGENT)
+        .body(())
+        .map_err(|_| ProbeFailure::InvalidResponse)?;
     let (sender, connection) = h2::client::Builder::new()
         .enable_push(false)
         .initial_window_size(HTTP2_WINDOW)
@@ -337,7 +351,11 @@ impl GrpcReply {
 }
 
 /// Calls the method at `uri` with a [`HealthCheckRequest`]. Without a `service`, that message is empty.
-async fn call_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(stream: S, uri: Uri, service: &str) -> Result<GrpcReply, ProbeFailure> {
+async fn call_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
+    stream: S,
+    uri: Uri,
+    service: &str,
+) -> Result<GrpcReply, ProbeFailure> {
     let request = Request::post(uri).header("content-type", "application/grpc").header("te", "trailers");
     exchange_over_http2(stream, request, Some(encode_health_request(service)), read_grpc_reply).await
 }
@@ -348,7 +366,8 @@ async fn read_grpc_reply(response: Response<h2::RecvStream>) -> Result<GrpcReply
         return Err(ProbeFailure::Status(Some(response.status().as_u16())));
     }
     // The response to a failed call may consist of headers only.
-    if let Some(reply) = GrpcReply::new(response.headers(), Vec::new()).filter(|reply| reply.status != grpc_status::OK) {
+    if let Some(reply) = GrpcReply::new(response.headers(), Vec::new()).filter(|reply| reply.status != grpc_status::OK)
+    {
         return Ok(reply);
     }
     let (mut body, mut octets) = (response.into_body(), Vec::new());
@@ -416,11 +435,21 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &rustls::DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &rustls::DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    fn verify_tls13_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &rustls::DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &rustls::DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Ok(HandshakeSignatureValid::assertion())
     }
 

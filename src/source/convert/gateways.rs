@@ -1,12 +1,13 @@
 //! Gateways and ListenerSets of the Gateway API (`gateway.networking.k8s.io`).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::Deserialize;
 use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
     Condition, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, Label, ListenerProtocol,
-    NamespaceSelector, Reason, RouteKind,
+    NamespaceSelector, Reason, RouteKind, ServiceKey,
 };
 
 use super::controllers::{is_internal_class, requests_internal};
@@ -17,10 +18,12 @@ use super::load_balancers::{MAX_INGRESS, add_hostname, add_ip, mark_internal};
 use super::namespaces::AllowedNamespaces;
 use super::routes::{GATEWAY_GROUP, ObjectReference, RawCondition, condition, gateway_key, gateway_kind};
 use crate::source::problem::Fault;
-use crate::source::raw::RawObject;
+use crate::source::raw::{RawMeta, RawObject};
 
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
 pub const MAX_LISTENERS: usize = 64;
+/// Maximum length of `spec.addresses`, as in the Gateway API.
+const MAX_REQUESTED_ADDRESSES: usize = 16;
 
 /// Gateway or ListenerSet.
 type RawGateway = RawObject<GatewaySpec, GatewayStatus>;
@@ -31,6 +34,7 @@ pub(super) struct GatewaySpec {
     /// Reference to the Gateway that a ListenerSet attaches to.
     parent_ref: ObjectReference,
     gateway_class_name: String,
+    addresses: Vec<GatewayAddress>,
     infrastructure: Infrastructure,
     allowed_listeners: AllowedListeners,
     listeners: Vec<RawListener>,
@@ -120,7 +124,10 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
     };
     const ALLOWED: &str = "spec.allowedListeners.namespaces";
     let allowed = raw.spec.allowed_listeners.namespaces.selector(&namespace, ALLOWED, omitted);
-    Ok(Object::Gateway(Gateway {
+    let requested = first_entries("spec.addresses", &raw.spec.addresses, MAX_REQUESTED_ADDRESSES, ADDRESSES, omitted);
+    Ok(Object::Gateway(Box::new(Gateway {
+        services: requested.iter().filter_map(|address| named_service(address, &namespace)).collect(),
+        has_fixed_address: requested.iter().any(|address| address.value.parse::<IpAddr>().is_ok()),
         // Older versions of the CRD lack the field. The status of each ListenerSet then decides.
         listener_namespaces: allowed.map_err(|problem| problem.within(ALLOWED))?.unwrap_or_default(),
         key: GatewayKey { kind, namespace, name },
@@ -128,9 +135,37 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
         class: class_name(&raw.spec.gateway_class_name),
         listeners,
         addresses,
+        accepted: condition(&raw.status.conditions, "Accepted"),
         programmed: condition(&raw.status.conditions, "Programmed"),
         annotations,
-    }))
+    })))
+}
+
+/// Returns the Service that an entry of `spec.addresses` names, as `NAME` or `NAME.NAMESPACE.svc.CLUSTER-DOMAIN`.
+fn named_service(address: &GatewayAddress, own: &Label) -> Option<ServiceKey> {
+    let (name, namespace) = match (address.kind.as_str(), &Vec::from_iter(address.value.split('.').take(3))[..]) {
+        ("Hostname", &[name]) => (name, own.as_str()),
+        ("Hostname", &[name, namespace, "svc"]) => (name, namespace),
+        _ => return None,
+    };
+    Some(ServiceKey { namespace: Label::parse(namespace).ok()?, name: Label::parse(name).ok()? })
+}
+
+/// Returns the Gateway that the labels of a Service name.
+///
+/// The label `gateway.networking.k8s.io/gateway-name` means the Service's own namespace (GEP-1762). Controllers that
+/// create the Service elsewhere use a pair of labels that end with `gateway-name` and `gateway-namespace`.
+pub(super) fn labelled_gateway(meta: &RawMeta) -> Option<GatewayKey> {
+    let mut names = meta.labels.iter().filter(|(key, _)| key.ends_with("gateway-name"));
+    let pair = names.find_map(|(key, name)| Some((meta.labels.get(&format!("{key}space"))?, name)));
+    let (namespace, name) =
+        pair.or_else(|| Some((&meta.namespace, meta.labels.get("gateway.networking.k8s.io/gateway-name")?)))?;
+    subdomain("", name).ok()?;
+    Some(GatewayKey {
+        kind: GatewayKind::Gateway,
+        namespace: Label::parse(namespace).ok()?,
+        name: name.as_str().into(),
+    })
 }
 
 /// Converts the listener at `path`. Returns `None` if its protocol has no host names, or its host name is invalid.

@@ -3,13 +3,14 @@
 //! Fields with a default value are `Option`s or empty texts, because only an API server fills them in.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use signpost_core::index::{IndexedKind, Object};
 use signpost_core::model::{
-    BackendPort, Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, Route, RouteBackend, RouteKey,
-    RouteParent, RouteRule, ServiceKey,
+    BackendPort, Condition, GatewayAddresses, GatewayKey, GatewayKind, Label, Reason, RequestSplit, Route,
+    RouteBackend, RouteBranch, RouteKey, RouteParent, RouteRule, ServiceKey,
 };
 
 use super::conversion::{Conversion, Unconverted, omit};
@@ -17,10 +18,13 @@ use super::fields::{HOST_NAMES, first_entries, label, object_name, port_number, 
 use super::hosts::{
     AnnotatedKind, HostSource, MAX_HOSTS, add_backend, annotated_hosts, host_name, is_acme_solver, route_annotations,
 };
+use super::matches::RouteMatch;
 use crate::source::raw::{RawMeta, RawObject};
 
 /// Maximum number of a route's `parentRefs`, as in the Gateway API.
 pub const MAX_PARENTS: usize = 32;
+/// Maximum number of a route's `matches` that are compared with those of others, as in the Gateway API.
+const MAX_MATCHES: usize = 128;
 /// Maximum number of characters of a condition's reason. Reasons are single words such as `NoMatchingParent`.
 const MAX_REASON_LENGTH: usize = 64;
 
@@ -48,18 +52,6 @@ struct RawRouteRule {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RouteMatch {
-    path: PathMatch,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct PathMatch {
-    value: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
 struct RouteFilter {
     r#type: String,
 }
@@ -76,6 +68,7 @@ pub(super) struct ObjectReference {
     section_name: Option<String>,
     port: Option<i64>,
     weight: Option<i64>,
+    filters: Vec<RouteFilter>,
 }
 
 #[derive(Default, Deserialize)]
@@ -242,29 +235,65 @@ pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
 /// Returns a rule without host names that has the backends of all rules of the route.
 fn backends(raw: &RawRoute, namespace: &Label, omitted: &mut Vec<Reason>) -> RouteRule {
     let (mut rule, mut has_zero_weight, mut has_weight) = (RouteRule::default(), false, false);
+    let (mut split, mut has_mirror, mut match_count) = (RequestSplit::default(), false, 0);
     for (i, RawRouteRule { matches, filters, backend_refs }) in raw.spec.rules.iter().enumerate() {
         let is_solver = |path: &str| is_acme_solver(&raw.metadata, path);
         if matches.iter().all(|own| is_solver(&own.path.value)) && (!matches.is_empty() || is_solver("/")) {
             continue;
         }
-        rule.has_idle_backend |= filters.iter().any(|filter| filter.r#type == "RequestMirror");
+        let mut filters = filters.iter().chain(backend_refs.iter().flat_map(|reference| &reference.filters));
+        has_mirror |= filters.any(|filter| filter.r#type == "RequestMirror");
+        let mut weights = BTreeMap::<Option<usize>, u32>::new();
         for (j, reference) in backend_refs.iter().enumerate() {
-            let is_service = reference.group.as_deref().is_none_or(str::is_empty)
-                && reference.kind.as_deref().is_none_or(|kind| kind == "Service");
-            has_weight |= reference.weight != Some(0);
-            match reference.weight {
-                Some(0) => has_zero_weight = true,
-                _ if !is_service => rule.has_unknown_backend = true,
-                _ => match service_backend(reference, namespace) {
-                    Ok(backend) => add_backend(&mut rule.backends, backend, "spec.rules", omitted),
-                    Err(problem) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
-                },
+            let weight = reference.weight.map_or(1, |weight| u32::try_from(weight).unwrap_or(u32::MAX));
+            has_zero_weight |= weight == 0;
+            has_weight |= weight > 0;
+            match (weight > 0).then(|| add_reference(&mut rule, reference, namespace, omitted)) {
+                Some(Ok(at)) => {
+                    _ = weights.entry(at).and_modify(|sum| *sum = sum.saturating_add(weight)).or_insert(weight)
+                }
+                Some(Err(problem)) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
+                None => {}
             }
         }
+        match_count += matches.len().max(1);
+        if match_count > MAX_MATCHES {
+            omit(omitted, Reason::long_list("spec.rules", MAX_MATCHES, "matches"));
+            continue;
+        }
+        if split.grpc_service.is_none() && !weights.is_empty() {
+            split.grpc_service = matches.iter().find_map(RouteMatch::grpc_service).map(Arc::from);
+        }
+        let matches =
+            matches.iter().map(RouteMatch::fingerprint).chain(matches.is_empty().then_some(RouteBranch::MATCH_ALL));
+        split.branches.push(RouteBranch { matches: matches.collect(), weights: weights.into_iter().collect() });
     }
-    rule.has_idle_backend |= has_zero_weight;
+    let matches_all = |branch: &RouteBranch| branch.matches.contains(&RouteBranch::MATCH_ALL);
+    split.grpc_service.take_if(|_| split.branches.iter().any(matches_all));
+    split.has_idle_backend = has_zero_weight && !has_mirror;
+    let is_plain =
+        matches!(&split.branches[..], [only] if only.matches == [RouteBranch::MATCH_ALL] && only.weights.len() <= 1);
+    rule.split = (!is_plain || has_zero_weight).then(|| Box::new(split));
     rule.is_switched_off = has_zero_weight && !has_weight;
     rule
+}
+
+/// Adds an entry of `backendRefs` to `rule`. Returns its position in the rule's backends, if it is one of these Services.
+fn add_reference(
+    rule: &mut RouteRule,
+    reference: &ObjectReference,
+    namespace: &Label,
+    omitted: &mut Vec<Reason>,
+) -> Result<Option<usize>, Reason> {
+    let is_service = reference.group.as_deref().is_none_or(str::is_empty)
+        && reference.kind.as_deref().is_none_or(|kind| kind == "Service");
+    if !is_service {
+        rule.has_unknown_backend = true;
+        return Ok(None);
+    }
+    let backend = service_backend(reference, namespace)?;
+    add_backend(&mut rule.backends, backend.clone(), "spec.rules", omitted);
+    Ok(rule.backends.iter().position(|own| *own == backend))
 }
 
 fn service_backend(reference: &ObjectReference, own: &Label) -> Result<RouteBackend, Reason> {

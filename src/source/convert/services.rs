@@ -17,6 +17,7 @@ use super::conversion::{Conversion, Unconverted};
 use super::fields::{
     ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, usable_address,
 };
+use super::gateways::labelled_gateway;
 use super::hosts::{parse_targets, service_route};
 use super::load_balancers::{RawStatus, declared_internal, mark_internal};
 use crate::source::problem::Fault;
@@ -120,12 +121,13 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     }
     let replaced_status = annotated.map(|annotated| Box::new(std::mem::replace(&mut balancer, annotated)));
     let exposure = if is_annotated { Exposure::LoadBalancer } else { exposure };
-    let AnnotationValues { overrides, probe } = parse_annotations(metadata, exposure, &ports, omitted);
+    let route =
+        (cluster.hosts && !is_external_name).then(|| service_route(metadata, &key, is_annotated, omitted)).flatten();
+    let gateway = cluster.hosts.then(|| labelled_gateway(metadata)).flatten();
+    let is_only_gateway = gateway.is_some() && route.is_none();
+    let AnnotationValues { overrides, probe } = parse_annotations(metadata, exposure, &ports, is_only_gateway, omitted);
     Ok(Object::Service(Service {
-        route: (cluster.hosts && !is_external_name)
-            .then(|| service_route(metadata, &key, is_annotated, omitted))
-            .flatten()
-            .map(Box::new),
+        route: route.map(Box::new),
         bindings: bindings(&spec.ports, &ports),
         key,
         exposure,
@@ -135,6 +137,8 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         replaced_status,
         is_internal: balancer.is_internal == Some(true),
         is_external_name,
+        is_node_port: spec.r#type == "NodePort",
+        gateway: gateway.map(Box::new),
         ports,
         has_selector: !spec.selector.is_empty(),
         exported,
@@ -171,11 +175,13 @@ struct AnnotationValues {
     probe: Option<ProbeSpec>,
 }
 
-/// Parses the annotations. An invalid one is added to `omitted` and does not affect the others.
+/// Parses the annotations. An invalid one is added to `omitted` and does not affect the others. `is_only_gateway` is true
+/// for the Service of a Gateway, unless it has host names of its own.
 fn parse_annotations(
     metadata: &RawMeta,
     exposure: Exposure,
     ports: &[Port],
+    is_only_gateway: bool,
     omitted: &mut Vec<Reason>,
 ) -> AnnotationValues {
     let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), probe: None };
@@ -184,6 +190,8 @@ fn parse_annotations(
         let fault = match name {
             // These are parsed with the Service's route and its load balancer.
             "hostname" | "exclude" | "internal" | "address" => None,
+            // Controllers copy the annotations of a Gateway to its Service, but this one is meant for the names of its routes.
+            "probe" if is_only_gateway && (value != "none" || exposure == Exposure::ClusterOnly) => None,
             "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
             "probe" => match ProbeSpec::parse(value, ports) {
                 Ok(probe) => {

@@ -192,7 +192,9 @@ fn assume_missing_conditions(object: &mut Object) {
             *condition = Condition::True;
         }
     };
-    if let Object::Gateway(gateway) = object {
+    if let Object::Gateway(gateway) = object
+        && !matches!(gateway.accepted, Condition::False(_))
+    {
         assume(&mut gateway.programmed);
     } else if let Object::Route(route) = object {
         for parent in &mut route.parents {

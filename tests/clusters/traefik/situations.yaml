@@ -86,6 +86,13 @@ only-canary-ready:
     slice: *unready
     service/canary: {}
     slice/canary: {}
+canary-beside-outage:
+  works: false
+  objects:
+    route: {spec: {rules: [{backendRefs: [{name: web, port: 80}]}, {matches: [{headers: [{name: a, value: b}]}], backendRefs: [{name: canary, port: 80}]}]}}
+    slice: *unready
+    service/canary: {}
+    slice/canary: {}
 solver-beside-outage:
   works: false
   objects:
@@ -146,7 +153,7 @@ main-path-down:
   works: false
   differs: Only some paths
   objects:
-    route: {spec: {rules: [{backendRefs: [{name: web, port: 80}]}, &api {matches: [{path: {value: /api}}], backendRefs: [{name: api, port: 80}]}]}}
+    route: {spec: {rules: [{matches: [{path: {type: Exact, value: /}}], backendRefs: [{name: web, port: 80}]}, &api {matches: [{path: {value: /api}}], backendRefs: [{name: api, port: 80}]}]}}
     slice: *unready
     service/api: {}
     slice/api: {}
@@ -158,3 +165,7 @@ unknown-filter:
   works: false
   differs: The controller does not report a fault
   objects: {route: {spec: {rules: {filters: [{type: ExtensionRef, extensionRef: {group: example.org, kind: Filter, name: none}}]}}}}
+exact-listener:
+  works: true
+  differs: A more specific listener has no route
+  objects: {gateway: {spec: {listeners: [*http, {<<: *http, name: exact, hostname: $HOST}]}}, route: {spec: {parentRefs: {sectionName: http}}}}

@@ -10,7 +10,7 @@ use super::BalancerNameTracker;
 use super::load_reports::LoadReports;
 use super::own_targets::{TargetUsers, replace_own_targets};
 use crate::directives::{DirectiveEffect, DirectiveTracker};
-use crate::health::{HealthMonitor, Probe, WaitTracker};
+use crate::health::{HealthMonitor, WaitTracker};
 use crate::index::{Index, ObjectKind};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
 use crate::model::{

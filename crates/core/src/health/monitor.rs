@@ -255,14 +255,17 @@ impl HealthMonitor {
                 && requests().all(|(address, _)| address.cluster != cluster(backend).name)
         };
         let do_requests_count = requests().any(|(_, state)| state.has_worked) || backends.iter().any(is_untried);
-        let working: BTreeSet<_> = self.addresses_of(key).filter(|(_, state)| state.has_worked).map(|(own, _)| own.port).collect();
+        let working: BTreeSet<_> =
+            self.addresses_of(key).filter(|(_, state)| state.has_worked).map(|(own, _)| own.port).collect();
         let has_better_port = |address: &ProbedAddress| {
             let own = backends.iter().filter(|backend| cluster(backend).name == address.cluster);
             let own = own.filter(|backend| probed_ports(backend).any(|port| port == address.port));
             !working.contains(&address.port) && own.flat_map(probed_ports).any(|port| working.contains(&port))
         };
         let failing = self.addresses_of(key).filter(|(_, state)| state.health() != Health::Up);
-        let ignored = failing.filter(|(address, state)| if state.sends_request() { !do_requests_count } else { has_better_port(address) });
+        let ignored = failing.filter(
+            |(address, state)| if state.sends_request() { !do_requests_count } else { has_better_port(address) },
+        );
         ignored.map(|(address, _)| address.clone()).collect()
     }
 
@@ -379,7 +382,11 @@ impl HealthMonitor {
         state.has_untried_settings &= state.result != Some(ProbeState::Up);
         let is_undecided = || state.probes.iter().any(|probe| self.targets.is_undecided(probe));
         let has_worked = state.tally.up > 0
-            || if state.has_untried_settings { state.has_worked && is_undecided() } else { state.has_worked || state.was_reached };
+            || if state.has_untried_settings {
+                state.has_worked && is_undecided()
+            } else {
+                state.has_worked || state.was_reached
+            };
         if std::mem::replace(&mut state.has_worked, has_worked) != has_worked && self.failing > 0 {
             self.effects.services.extend(state.services.iter().map(|key| (**key).clone()));
         }
@@ -573,8 +580,10 @@ impl HealthMonitor {
             return Health::Up;
         }
         let cluster = &self.config.cluster(backend.cluster).name;
-        let states =
-            |ip| probes_of(key, backend, cluster, ip, hostname).filter_map(|(address, _)| self.state(&address).filter(|_| self.counts_for(key, &address)));
+        let states = |ip| {
+            probes_of(key, backend, cluster, ip, hostname)
+                .filter_map(|(address, _)| self.state(&address).filter(|_| self.counts_for(key, &address)))
+        };
         let known = |ip| {
             let worst = states(ip).map(AddressState::health).max();
             worst.filter(|worst| *worst != Health::Up || states(ip).any(AddressState::is_reachable))
@@ -614,14 +623,14 @@ impl HealthMonitor {
     /// Silence of a private address does not count, because this instance may have no route to it.
     pub fn is_misconfigured(&self, address: &ProbedAddress, state: &AddressState) -> bool {
         let may_work = |state: &AddressState| {
-            state.has_worked
-                || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
+            state.has_worked || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
         };
         let may_lack_route = state.result == Some(ProbeState::Silent)
             && state.probes.iter().all(|probe| is_special_purpose(probe.address));
         let others = state.services.iter().flat_map(|service| self.addresses_of(service));
         let has_better_port = !state.sends_request() && self.is_ignored(address, state);
-        let mut alike = others.filter(|(other, _)| other.service == address.service && (!has_better_port || other.port == address.port));
+        let mut alike = others
+            .filter(|(other, _)| other.service == address.service && (!has_better_port || other.port == address.port));
         state.fails_here() && !may_lack_route && !alike.any(|(_, other)| may_work(other))
     }
 
@@ -651,7 +660,11 @@ impl HealthMonitor {
 
     /// Returns the number of a cluster's addresses that are suspect or down, and not ignored.
     pub fn failing_count(&self, cluster: &Label) -> usize {
-        self.addresses().filter(|(address, state)| state.health() != Health::Up && address.cluster == *cluster && !self.is_ignored(address, state)).count()
+        self.addresses()
+            .filter(|(address, state)| {
+                state.health() != Health::Up && address.cluster == *cluster && !self.is_ignored(address, state)
+            })
+            .count()
     }
 
     /// Reports whether addresses fail and none works. The network of this instance is then the likely cause.

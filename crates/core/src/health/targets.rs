@@ -197,7 +197,9 @@ pub fn probed_ports(backend: &ClusterBackend) -> impl Iterator<Item = NonZeroU16
     let ports = match backend.probe.as_deref().map(|spec| (&spec.method, spec.port)) {
         Some((ProbeMethod::Disabled, _)) => [None, None],
         Some((_, Some(port))) => [Some(port), None],
-        Some((ProbeMethod::Request(request), None)) => [web(if request.tls { HTTPS_PORT } else { HTTP_PORT }).or(first), None],
+        Some((ProbeMethod::Request(request), None)) => {
+            [web(if request.tls { HTTPS_PORT } else { HTTP_PORT }).or(first), None]
+        }
         Some((ProbeMethod::Connect, None)) | None => match [HTTPS_PORT, HTTP_PORT].map(web) {
             [None, None] => [first, None],
             ports => ports,

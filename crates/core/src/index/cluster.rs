@@ -9,7 +9,7 @@ use foldhash::quality::FixedState;
 
 use super::backend::build_backend;
 use super::grace::{GracePeriods, SLICE_GRACE};
-use super::hosts::{Address, GatewayService, HostObjects};
+use super::hosts::{HostObjects, is_address_in_use, is_unexposed};
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
@@ -20,7 +20,7 @@ use super::stored::{
     PackedList, PortState, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena,
 };
 use crate::model::{
-    BackendPort, ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Protocol, Service,
+    BackendPort, ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Service,
     ServiceExport, ServiceImport, ServiceKey,
 };
 use crate::pacing::{paced, sort_paced, sorted_unique_paced, yield_if_due};
@@ -133,29 +133,9 @@ impl ClusterObjects {
         self.entries.read(&EntryKey::new(key)).is_below_minimum()
     }
 
-    /// Returns the Services whose load balancers have one of a gateway's `addresses`.
-    pub fn load_balancers<'a>(&self, addresses: impl Iterator<Item = Address<'a>>) -> Vec<GatewayService> {
-        let mut found: Vec<GatewayService> = Vec::new();
-        for (address, key) in
-            addresses.flat_map(|address| self.hosts.services_at(address).map(move |key| (address, key)))
-        {
-            if found.iter().any(|service| service.key == *key) {
-                continue;
-            }
-            let entry = self.entries.read(&EntryKey::new(key));
-            let has_address = |service: &&StoredService<'_>| service.assigned_addresses().any(|own| own == address);
-            let Some(service) = entry.service.as_ref().filter(has_address) else { continue };
-            let Readiness { ready, unready_ports, .. } = entry.readiness(self.readiness_rules(key));
-            // A Service without a selector and without slices only reserves the address, as those of Cilium do.
-            let is_unknown = !service.has_selector && entry.slices.is_empty();
-            let ports = service.ports.to_ports().filter(|port| port.protocol == Protocol::Tcp);
-            let ports =
-                ports.map(|port| (port.number, is_unknown || ready && !unready_ports.contains(&port))).collect();
-            let is_internal =
-                service.replaced_status.as_ref().map_or(service.is_internal, |own| own.is_internal == Some(true));
-            found.push(GatewayService { key: key.clone(), is_internal, ports });
-        }
-        found
+    /// Reports whether a Service has its load balancer's addresses only because of a grace period.
+    pub fn has_lost_addresses(&self, key: &ServiceKey) -> bool {
+        self.lost_addresses.contains_key(key)
     }
 
     fn readiness(&self, key: &ServiceKey) -> Readiness {
@@ -391,7 +371,12 @@ impl ClusterObjects {
                 hosts.extend(self.hosts.names_of_service(key));
                 let service = self.entries.read(&EntryKey::new(key)).service;
                 self.hosts.mark_changed(service.iter().flat_map(StoredService::assigned_addresses));
+                self.hosts.mark_gateways_of(key, service.as_ref().and_then(|own| own.gateway.as_deref()));
             }
+        }
+        for key in paced(self.hosts.changed_gateways.clone()) {
+            let is_unexposed = is_unexposed(&key, self);
+            self.hosts.set_unexposed(&key, is_unexposed);
         }
         hosts.extend(self.hosts.take_changed());
         if !self.is_synced() {
@@ -533,11 +518,14 @@ impl ClusterObjects {
         }
         if self.policy.needs_hosts {
             self.hosts.set_load_balancer(key, entry.service.as_ref(), Some(&new));
+            let old_label = entry.service.as_ref().and_then(|old| old.gateway.as_deref());
+            self.hosts.set_gateway_label(key, old_label, service.gateway.as_deref());
         }
         let is_grace_changed = self.lost_addresses.track_addresses(key, lost.is_some(), pending.now);
         if !is_grace_changed && entry.service.as_ref() == Some(&new) {
             return;
         }
+        self.hosts.mark_gateways_of(key, service.gateway.as_deref());
         let is_new = entry.service.is_none();
         let was_ready = is_new || entry.readiness(self.rules_if(pending.had_slices, key)).ready;
         let may_wait = was_ready && !entry.lacks_slices();
@@ -562,6 +550,8 @@ impl ClusterObjects {
         let mut entry = self.entries.read(&entry_key);
         let Some(old) = entry.service.take() else { return };
         self.hosts.set_load_balancer(key, Some(&old), None);
+        self.hosts.set_gateway_label(key, old.gateway.as_deref(), None);
+        self.hosts.mark_gateways_of(key, None);
         self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
         self.slice_waits.remove(key);
         self.lost_addresses.remove(key);
@@ -795,7 +785,10 @@ impl ClusterObjects {
         self.slice_losses.expire(now);
         self.exports.expire(now);
         self.imports.expire(now);
-        self.hosts.tick(now);
+        for key in paced(self.hosts.tick(now)) {
+            let is_in_use = is_address_in_use(&key, self);
+            self.hosts.end_grace(&key, is_in_use, now);
+        }
         self.with_changed_hosts(sorted_unique_paced(pending.changed), &[])
     }
 

@@ -5,13 +5,17 @@
 //! | `store` | compact storage of routes, with lookups by key, host name, Service and Gateway |
 //! | `listeners` | attachment of routes to listeners, as the Gateway API defines it |
 //! | `owners` | decision among the claims of all clusters on a host name |
+//! | `gateway_services` | search for the Service of a gateway |
 //! | `paths` | the rule for whether a cluster can serve a host name |
+//! | `requests` | division of the requests among routes and backends, by age and weight |
 //! | `backend` | addresses, ports and probes of the paths through one gateway |
 
 mod backend;
+mod gateway_services;
 mod listeners;
 mod owners;
 mod paths;
+mod requests;
 mod sources;
 mod store;
 
@@ -19,9 +23,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use foldhash::quality::FixedState;
 
-use self::listeners::{Gateways, claimed_names};
+pub(super) use self::gateway_services::{gateway_notes, is_address_in_use, is_unexposed};
+use self::listeners::{Gateways, claimed_names, listener_names, share_address};
 pub(super) use self::owners::HostRules;
-pub(super) use self::paths::GatewayService;
 pub use self::sources::AnnotationSources;
 pub(super) use self::store::Address;
 use self::store::{Reference, RouteId, RouteStore};
@@ -35,9 +39,9 @@ use crate::model::{
 };
 use crate::pacing::{paced, sort_paced};
 
-/// Maximum number of Services with the same load balancer address among which a gateway's Service is searched. On k3s and
+/// Maximum number of Services with the same address or label among which a gateway's Service is searched. On k3s and
 /// with MetalLB, Services with different ports share addresses. The limit bounds the work for each host name.
-const MAX_SERVICES_PER_ADDRESS: usize = 64;
+const MAX_GATEWAY_SERVICES: usize = 64;
 /// Maximum number of routes whose host names a change of gateways reports one by one.
 const MAX_REPORTED_ROUTES: usize = 256;
 
@@ -47,9 +51,15 @@ pub(super) struct HostObjects {
     routes: RouteStore,
     gateways: Gateways,
     /// Gateways by the [hash](RouteStore::hash) of each of their addresses.
-    gateways_by_address: ByAddress<GatewayKey>,
+    gateways_by_address: Links<u32, GatewayKey>,
     /// LoadBalancer Services by the hash of each of their addresses. Their endpoints are the pods of the gateways.
-    services_by_address: ByAddress<ServiceKey>,
+    services_by_address: Links<u32, ServiceKey>,
+    /// Services by the Gateway that their labels name.
+    services_by_gateway: Links<GatewayKey, ServiceKey>,
+    /// Gateways by the Services that their `spec.addresses` name.
+    gateways_by_service: Links<ServiceKey, GatewayKey>,
+    /// Gateways that are [unexposed](is_unexposed). Their routes claim no names.
+    unexposed: BTreeSet<GatewayKey>,
     /// Number of stored objects of each [`ObjectKind`].
     counts: [usize; ObjectKind::ALL.len()],
     losses: BTreeMap<ObjectKind, LossGuard<ObjectKey>>,
@@ -60,16 +70,22 @@ pub(super) struct HostObjects {
     changed: Vec<HostName>,
     /// Hashes of the addresses whose Services have changed since then. Many Services and routes can share one address.
     changed_addresses: BTreeSet<u32>,
+    /// Gateways that have changed since then, or whose named or labelled Services have.
+    pub changed_gateways: BTreeSet<GatewayKey>,
+    /// Host names of the listeners that may have started or stopped to take requests from others since then.
+    changed_listeners: BTreeSet<HostName>,
     /// True if the addresses, pods or conditions of gateways with many routes have changed. `changed` omits their names.
     pub has_changed_gateways: bool,
 }
 
-/// Index from the hash of an address to the keys of the objects that have it. `None` only serves as the start of a range.
-type ByAddress<K> = BTreeSet<(u32, Option<K>)>;
+/// Index from a property, such as the hash of an address, to the keys of the objects that have it. `None` only serves as
+/// the start of a range.
+type Links<P, K> = BTreeSet<(P, Option<K>)>;
 
-/// Returns the keys under `hash`. In rare cases, a hash collision adds unrelated ones.
-fn keys_at<K: Ord>(index: &ByAddress<K>, hash: u32) -> impl Iterator<Item = &K> {
-    index.range((hash, None)..).map_while(move |(other, key)| key.as_ref().filter(|_| *other == hash))
+/// Returns the keys under `property`. In rare cases, a hash collision adds unrelated ones.
+fn keys_at<P: Ord, K: Ord>(index: &Links<P, K>, property: P) -> impl Iterator<Item = &K> {
+    let start = (property, None);
+    index.range(&start..).map_while(move |(other, key)| key.as_ref().filter(|_| *other == start.0))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,13 +120,18 @@ impl HostObjects {
         HostObjects {
             routes: RouteStore::new(seed),
             gateways: Gateways::default(),
-            gateways_by_address: ByAddress::new(),
-            services_by_address: ByAddress::new(),
+            gateways_by_address: Links::new(),
+            services_by_address: Links::new(),
+            services_by_gateway: Links::new(),
+            gateways_by_service: Links::new(),
+            unexposed: BTreeSet::new(),
             counts: [0; ObjectKind::ALL.len()],
             losses: BTreeMap::new(),
             lost_addresses: GracePeriods::default(),
             changed: Vec::new(),
             changed_addresses: BTreeSet::new(),
+            changed_gateways: BTreeSet::new(),
+            changed_listeners: BTreeSet::new(),
             has_changed_gateways: false,
         }
     }
@@ -140,8 +161,8 @@ impl HostObjects {
                 let key = StoredKey::Gateway(gateway.key.clone());
                 let is_changed =
                     self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut gateway.addresses, now);
-                if is_changed || old.as_ref() != Some(&gateway) {
-                    self.set_gateway(&gateway.key.clone(), Some(gateway));
+                if is_changed || old.as_ref() != Some(&*gateway) {
+                    self.set_gateway(&gateway.key.clone(), Some(*gateway));
                 }
             }
             Object::Namespace(namespace) if self.gateways.namespaces.get(&namespace.name) != Some(&namespace) => {
@@ -166,6 +187,27 @@ impl HostObjects {
         }
         for address in new.into_iter().flat_map(StoredService::assigned_addresses) {
             self.services_by_address.insert((self.hash(address), Some(key.clone())));
+        }
+    }
+
+    /// Records that the labels of a Service name the Gateway `new` instead of `old`.
+    pub fn set_gateway_label(&mut self, key: &ServiceKey, old: Option<&GatewayKey>, new: Option<&GatewayKey>) {
+        let link = |gateway: &GatewayKey| (gateway.clone(), Some(key.clone()));
+        let removed = old.filter(|old| Some(*old) != new && self.services_by_gateway.remove(&link(old)));
+        let added = new.filter(|new| self.services_by_gateway.insert(link(new)));
+        self.changed_gateways.extend(removed.into_iter().chain(added).cloned());
+    }
+
+    /// Marks the Gateways as changed that name the Service `key`, or that its `label` names.
+    pub fn mark_gateways_of(&mut self, key: &ServiceKey, label: Option<&GatewayKey>) {
+        self.changed_gateways.extend(keys_at(&self.gateways_by_service, key.clone()).chain(label).cloned());
+    }
+
+    /// Records whether a Gateway is [unexposed](is_unexposed). A change can give each of its names another owner.
+    pub fn set_unexposed(&mut self, key: &GatewayKey, is_unexposed: bool) {
+        let is_changed = if is_unexposed { self.unexposed.insert(key.clone()) } else { self.unexposed.remove(key) };
+        if is_changed {
+            self.change_gateways(self.routes_of_gateway(key).collect(), |_| {});
         }
     }
 
@@ -202,31 +244,39 @@ impl HostObjects {
         }
     }
 
-    /// Removes the last known addresses of Gateways and Ingresses whose status has had none for the whole grace period.
-    pub fn tick(&mut self, now: Moment) {
+    /// Returns the Gateways and Ingresses whose status has had no address for a whole grace period. Pass each to
+    /// [`end_grace`](HostObjects::end_grace).
+    pub fn tick(&mut self, now: Moment) -> Vec<StoredKey> {
         self.losses.values_mut().for_each(|losses| losses.expire(now));
-        for key in paced(self.lost_addresses.remove_ended(now)) {
-            let addresses = GatewayAddresses::default();
-            match &key {
-                StoredKey::Route(key) => {
-                    self.set_route(key, self.routes.get(key).map(|route| Route { addresses, ..route }));
-                }
-                StoredKey::Gateway(key) => {
-                    let gateway = self.gateways.by_key.get(key).cloned();
-                    self.set_gateway(key, gateway.map(|gateway| Gateway { addresses, ..gateway }));
-                }
-                StoredKey::Namespace(_) => {}
+        self.lost_addresses.remove_ended(now)
+    }
+
+    /// Removes the last known addresses of a Gateway or Ingress, or starts another grace period if they are still in use.
+    pub fn end_grace(&mut self, key: &StoredKey, is_in_use: bool, now: Moment) {
+        let addresses = GatewayAddresses::default();
+        match key {
+            _ if is_in_use => _ = self.lost_addresses.track_addresses(key, true, now),
+            StoredKey::Route(key) => {
+                self.set_route(key, self.routes.get(key).map(|route| Route { addresses, ..route }))
             }
+            StoredKey::Gateway(key) => {
+                let gateway = self.gateways.by_key.get(key).cloned();
+                self.set_gateway(key, gateway.map(|gateway| Gateway { addresses, ..gateway }));
+            }
+            StoredKey::Namespace(_) => {}
         }
     }
 
     /// Returns the host names that have changed since the last call. They are unsorted and may repeat.
     pub fn take_changed(&mut self) -> Vec<HostName> {
+        self.mark_names_of_listeners();
+        let gateways = std::mem::take(&mut self.changed_gateways);
         let hashes = std::mem::take(&mut self.changed_addresses);
         let ids = paced(hashes).flat_map(|hash| {
             let gateways = keys_at(&self.gateways_by_address, hash);
             self.routes.ids_at(hash).chain(gateways.flat_map(|key| self.routes_of_gateway(key)))
         });
+        let ids = ids.chain(paced(&gateways).flat_map(|key| self.routes_of_gateway(key)));
         let ids: Vec<RouteId> = ids.take(MAX_REPORTED_ROUTES + 1).collect();
         if ids.len() > MAX_REPORTED_ROUTES {
             self.has_changed_gateways = true;
@@ -234,6 +284,18 @@ impl HostObjects {
             self.changed.extend(ids.into_iter().flat_map(|id| claimed_names(&self.routes.read(id), &self.gateways)));
         }
         std::mem::take(&mut self.changed)
+    }
+
+    /// Marks the host names that the changed listeners cover. Only wildcards need a pass over the routes.
+    fn mark_names_of_listeners(&mut self) {
+        let listeners = std::mem::take(&mut self.changed_listeners);
+        let names: Vec<HostName> = if listeners.iter().any(|host| host.wildcard_parent().is_some()) {
+            let suffixes: BTreeSet<&str> = listeners.iter().map(HostName::suffix).collect();
+            self.names().filter(|name| name.suffixes().any(|suffix| suffixes.contains(suffix))).collect()
+        } else {
+            paced(listeners).filter(|host| self.routes_of(host).next().is_some()).collect()
+        };
+        self.changed.extend(names);
     }
 
     /// Marks the host names of the gateways that have one of `addresses` as changed.
@@ -290,27 +352,43 @@ impl HostObjects {
             addresses.map(|address| (self.hash(address), Some(key.clone()))).collect::<Vec<_>>()
         };
         let (old_links, new_links) = (links(self.gateways.by_key.get(key)), links(gateway.as_ref()));
+        // The annotation `hostname` of a Service has less effect while that Service belongs to a gateway.
+        let services = old_links
+            .iter()
+            .chain(&new_links)
+            .flat_map(|(hash, _)| keys_at(&self.services_by_address, *hash).take(MAX_GATEWAY_SERVICES));
+        let annotated: Vec<Route> = services.filter_map(|service| self.service_route(service)).collect();
+        self.changed.extend(annotated.iter().flat_map(|route| claimed_names(route, &self.gateways)));
+        let old = self.gateways.by_key.get(key);
+        let is_same_but_for_status = old.zip(gateway.as_ref()).is_some_and(|(old, new)| {
+            let Gateway { addresses, accepted, programmed, .. } = old.clone();
+            old.parent.is_none()
+                && *old == Gateway { addresses, accepted, programmed, ..new.clone() }
+                && (old.addresses == new.addresses || self.neighbours(old) == self.neighbours(new))
+        });
+        if !is_same_but_for_status {
+            let sets = self.gateways.by_key.values().filter(|set| set.parent.as_ref() == Some(key));
+            self.changed_listeners.extend(sets.chain(old).chain(&gateway).flat_map(listener_names).cloned());
+        }
         for link in &old_links {
             self.gateways_by_address.remove(link);
         }
         self.gateways_by_address.extend(new_links);
+        let link = |service: &ServiceKey| (service.clone(), Some(key.clone()));
+        for service in old.iter().flat_map(|old| &old.services) {
+            self.gateways_by_service.remove(&link(service));
+        }
+        self.gateways_by_service.extend(gateway.iter().flat_map(|new| &new.services).map(link));
         let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
-        *count = *count + usize::from(gateway.is_some()) - usize::from(self.gateways.by_key.contains_key(key));
-        let is_same_but_for_status = self.gateways.by_key.get(key).zip(gateway.as_ref()).is_some_and(|(old, new)| {
-            let (addresses, programmed) = (old.addresses.clone(), old.programmed.clone());
-            old.parent.is_none() && *old == Gateway { addresses, programmed, ..new.clone() }
-        });
-        let is_shared = is_same_but_for_status && self.routes_of_gateway(key).nth(MAX_REPORTED_ROUTES).is_some();
-        self.has_changed_gateways |= is_shared;
-        let ids = if is_shared { BTreeSet::new() } else { self.routes_of_gateway(key).collect() };
-        self.change_gateways(ids, |gateways| match gateway {
-            Some(gateway) => drop(gateways.by_key.insert(key.clone(), gateway)),
-            None => drop(gateways.by_key.remove(key)),
-        });
+        *count = *count + usize::from(gateway.is_some()) - usize::from(old.is_some());
+        self.changed_gateways.insert(key.clone());
+        let ids = if is_same_but_for_status { BTreeSet::new() } else { self.routes_of_gateway(key).collect() };
+        self.change_gateways(ids, |gateways| gateways.set(key, gateway));
     }
 
     fn set_namespace(&mut self, name: &Label, namespace: Option<Namespace>) {
         let sets = self.gateways.by_key.values().filter(|set| set.parent.is_some() && set.key.namespace == *name);
+        self.changed_listeners.extend(sets.clone().flat_map(listener_names).cloned());
         let of_sets = sets.flat_map(|set| self.routes.ids(Reference::Gateway(&set.key)));
         let ids = paced(self.routes.ids(Reference::Namespace(name)).chain(of_sets)).collect();
         self.change_gateways(ids, |gateways| match namespace {
@@ -357,7 +435,7 @@ impl HostObjects {
     pub fn object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         match StoredKey::new(kind, key)? {
             StoredKey::Route(key) => self.routes.get(&key).map(Object::Route),
-            StoredKey::Gateway(key) => self.gateways.by_key.get(&key).cloned().map(Object::Gateway),
+            StoredKey::Gateway(key) => self.gateways.by_key.get(&key).cloned().map(Box::new).map(Object::Gateway),
             StoredKey::Namespace(name) => self.gateways.namespaces.get(&name).cloned().map(Object::Namespace),
         }
     }
@@ -392,11 +470,26 @@ impl HostObjects {
 
     /// Returns the Services whose load balancers have `address`. In rare cases, it includes other Services.
     pub fn services_at(&self, address: Address<'_>) -> impl Iterator<Item = &ServiceKey> + use<'_> {
-        keys_at(&self.services_by_address, self.hash(address)).take(MAX_SERVICES_PER_ADDRESS)
+        keys_at(&self.services_by_address, self.hash(address)).take(MAX_GATEWAY_SERVICES)
     }
 
     fn hash(&self, address: Address<'_>) -> u32 {
         self.routes.hash(Reference::Address(address))
+    }
+
+    /// Returns the other Gateways that share an address with `gateway`.
+    fn neighbours(&self, gateway: &Gateway) -> BTreeSet<&GatewayKey> {
+        let keys =
+            Address::all([&gateway.addresses]).flat_map(|own| keys_at(&self.gateways_by_address, self.hash(own)));
+        keys.filter(|key| **key != gateway.key && share_address(gateway, &self.gateways.by_key[*key])).collect()
+    }
+
+    /// Returns the Gateways that a route names, directly or through a ListenerSet.
+    fn gateways_with_routes(&self) -> impl Iterator<Item = &Gateway> {
+        let used =
+            self.gateways.by_key.values().filter(|own| self.routes.ids(Reference::Gateway(&own.key)).next().is_some());
+        let keys: BTreeSet<&GatewayKey> = used.map(|own| own.parent.as_ref().unwrap_or(&own.key)).collect();
+        keys.into_iter().filter_map(|key| self.gateways.by_key.get(key))
     }
 
     /// Returns the routes that name a Gateway or one of its ListenerSets as a parent.

@@ -14,7 +14,7 @@ pub use self::kind::{
 };
 pub use self::object::{CLUSTER_LOAD_NAME, LIST_FACTOR, Object, ObjectKey, Update};
 use crate::model::{
-    ClusterId, FederatedKey, FederatedService, HostName, Moment, ServiceExport, ServiceImport, ServiceKey,
+    ClusterId, FederatedKey, FederatedService, HostName, Moment, Reason, ServiceExport, ServiceImport, ServiceKey,
 };
 use crate::pacing::sorted_unique_paced;
 use crate::settings::Config;
@@ -272,6 +272,11 @@ impl Index {
     /// Reports whether a cluster has objects that ask to publish host names: routes, Ingresses or annotated Services.
     pub fn has_routes(&self, cluster: ClusterId) -> bool {
         self.clusters[cluster.index()].hosts().has_routes()
+    }
+
+    /// Returns notes on the Gateways of a synced cluster that are refused, or whose Services were not found.
+    pub fn gateway_notes(&self, cluster: ClusterId) -> Vec<Reason> {
+        if self.is_synced(cluster) { hosts::gateway_notes(&self.clusters[cluster.index()]) } else { Vec::new() }
     }
 
     /// Returns the keys of a cluster's objects of `kind`, in no particular order. `kind` must be for host names.

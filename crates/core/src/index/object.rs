@@ -23,7 +23,7 @@ pub enum Object {
     Import(ServiceImport),
     /// Route of the Gateway API, or Ingress. Host names from a Service's annotations are stored in `Service::route`.
     Route(Route),
-    Gateway(Gateway),
+    Gateway(Box<Gateway>),
     Namespace(Namespace),
     Load(LoadReport),
     Ballot(Ballot),

@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::hosts::Address;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{
-    AnnotationOverrides, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure, GatewayAddresses, Label, Port,
-    Protocol, Service, ServiceBinding, ServiceKey,
+    AnnotationOverrides, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure, GatewayAddresses, GatewayKey,
+    Label, Port, Protocol, Service, ServiceBinding, ServiceKey,
 };
 
 /// Service and EndpointSlices that a cluster has for one service key.
@@ -174,6 +174,8 @@ pub(super) struct StoredService<'a> {
     pub replaced_status: Option<Box<GatewayAddresses>>,
     pub is_internal: bool,
     pub is_external_name: bool,
+    pub is_node_port: bool,
+    pub gateway: Option<Box<GatewayKey>>,
     pub ports: PackedList<'a, StoredPort<'a>>,
     pub has_selector: bool,
     pub exported: bool,
@@ -197,6 +199,8 @@ impl<'a> StoredService<'a> {
             replaced_status: service.replaced_status.clone(),
             is_internal: service.is_internal,
             is_external_name: service.is_external_name,
+            is_node_port: service.is_node_port,
+            gateway: service.gateway.clone(),
             ports: PackedList::new(service.ports.iter().map(StoredPort::new), arena),
             has_selector: service.has_selector,
             exported: service.exported,
@@ -221,6 +225,8 @@ impl<'a> StoredService<'a> {
             replaced_status: self.replaced_status.clone(),
             is_internal: self.is_internal,
             is_external_name: self.is_external_name,
+            is_node_port: self.is_node_port,
+            gateway: self.gateway.clone(),
             ports: self.ports.to_ports().collect(),
             has_selector: self.has_selector,
             exported: self.exported,

@@ -54,6 +54,18 @@ impl HostName {
         self == other || self.0.strip_prefix('*').is_some_and(|suffix| other.0.ends_with(suffix))
     }
 
+    /// Returns the ends by which names can [cover](HostName::covers) this one, longest first: `a.example.com`,
+    /// `.example.com` and `.com`. Each is the [`suffix`](HostName::suffix) of such a name.
+    pub fn suffixes(&self) -> impl Iterator<Item = &str> {
+        let exact = self.wildcard_parent().is_none().then_some(&*self.0);
+        exact.into_iter().chain(self.0.match_indices('.').map(|(at, _)| &self.0[at..]))
+    }
+
+    /// Returns the name without the `*` of a wildcard.
+    pub fn suffix(&self) -> &str {
+        self.0.trim_start_matches('*')
+    }
+
     /// Returns the more specific name if one covers the other (Gateway API, "Hostname intersection").
     pub fn intersection<'a>(&'a self, other: &'a HostName) -> Option<&'a HostName> {
         if self.covers(other) { Some(other) } else { other.covers(self).then_some(self) }

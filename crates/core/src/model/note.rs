@@ -122,6 +122,14 @@ pub enum Reason {
     UnresolvedRefs { route: String, condition: Condition },
     #[error("{gateway} is not programmed ({condition})")]
     NotProgrammed { gateway: GatewayKey, condition: Condition },
+    #[error("{gateway} is not accepted by its controller ({condition})")]
+    RefusedGateway { gateway: GatewayKey, condition: Condition },
+    #[error("the more specific listener {listener} of {gateway} takes the requests on port {port}")]
+    OtherListener { gateway: GatewayKey, listener: String, port: NonZeroU16 },
+    #[error("the Services with ready endpoints have only {percent} % of the weight in a rule of {route}")]
+    LowReadyWeight { route: String, percent: u64 },
+    #[error("the gateway's Service {0} has no load balancer address")]
+    GatewayWithoutLoadBalancer(ServiceKey),
     #[error("the listener {listener} of {gateway} is not programmed ({condition})")]
     ListenerNotProgrammed { gateway: GatewayKey, listener: String, condition: Condition },
     #[error("all backends of {route} have the weight 0")]
@@ -149,6 +157,10 @@ pub enum Reason {
     OtherClass { object: String, key: &'static str },
     #[error("the route has no backend, and other clusters have routes that lead to the application")]
     WithoutBackend,
+    #[error("{0} has a Service of the type ClusterIP, and no annotation gives it an address")]
+    UnexposedGateway(GatewayKey),
+    #[error("the Service belongs to a gateway, so the routes and Ingresses with this name decide")]
+    ServiceOfGateway,
     #[error("this namespace of this cluster may not claim the name; add a rule to `claims` of the zone {zone}")]
     ClaimNotAllowed { zone: String },
     #[error("the wildcard covers {suffix}, which `claims` reserves for other namespaces or clusters")]
@@ -213,6 +225,11 @@ pub enum Reason {
     NoMcsApi,
     #[error("the Gateway API CRDs for {kinds} are not installed")]
     NoGatewayApi { kinds: String },
+    #[error(
+        "found no Service of {gateway}{}, so its pods are not checked; if one exists, add its namespace to `namespaces`",
+        and_more(*more)
+    )]
+    NoGatewayService { gateway: GatewayKey, more: usize },
     #[error("does not vote, because its votes cannot be read: grant the permissions in config/rbac")]
     VotesForbidden,
     #[error("directives have no effect, because they cannot be read: grant the permissions in config/rbac")]
@@ -291,6 +308,9 @@ impl Reason {
             MissingPort { .. } | UnreadyPort { .. } | GatewayWithoutEndpoints { .. } | UnreadyTarget { .. } => {
                 Category::NotReady
             }
+            RefusedGateway { .. } | OtherListener { .. } | LowReadyWeight { .. } => Category::NotReady,
+            GatewayWithoutLoadBalancer(_) => Category::NotReady,
+            UnexposedGateway(_) | ServiceOfGateway => Category::Excluded,
             OutsideZones => Category::OutsideZones,
             Excluded { .. } | OtherClass { .. } | WithoutBackend => Category::Excluded,
             ClaimNotAllowed { .. } | CoversReserved { .. } => Category::ClaimNotAllowed,
@@ -306,6 +326,7 @@ impl Reason {
             TooManyAddresses { .. } | TooManyPorts { .. } | Sampled { .. } => Category::TooMany,
             HeadlessConflict | PortConflict { .. } => Category::ExportConflict,
             NoGatewayApi { .. } | RoutesForbidden { .. } => Category::RoutesUnknown,
+            NoGatewayService { .. } => Category::Cluster,
             ReadFailed { .. } | NoMcsApi | VotesForbidden | DirectivesForbidden => Category::Cluster,
             TooManyObjects { .. } | TooManySlices { .. } | TooManyEndpoints { .. } => Category::Cluster,
             TooManyLoadBalancerNames(_) | HeldDeletions { .. } | MassUnready(_) => Category::Cluster,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::label::{Label, ServiceKey};
 use super::probe_spec::ProbeSpec;
-use super::{ClusterAddress, Exposure, GatewayAddresses, Load, Port, Route, ServiceBinding, text};
+use super::{ClusterAddress, Exposure, GatewayAddresses, GatewayKey, Load, Port, Route, ServiceBinding, text};
 
 /// Service object of one cluster, reduced to the fields that answers need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,12 @@ pub struct Service {
     /// True for the type ExternalName. Such a Service has no names of its own, but routes can forward to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_external_name: bool,
+    /// True for the type NodePort.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_node_port: bool,
+    /// Gateway that the labels name as the owner of this Service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Box<GatewayKey>>,
     pub ports: Vec<Port>,
     /// True if the Service has a selector. A controller then creates its EndpointSlices.
     pub has_selector: bool,
@@ -68,6 +74,8 @@ impl Service {
             replaced_status: None,
             is_internal: false,
             is_external_name: false,
+            is_node_port: false,
+            gateway: None,
             ports: Vec::new(),
             has_selector: true,
             exported: true,

@@ -121,7 +121,10 @@ impl ProbeSpec {
 
     /// Reports whether these settings are a plain TCP probe that sets nothing but the port.
     pub fn is_default(&self) -> bool {
-        matches!(self, ProbeSpec { method: ProbeMethod::Connect, port: _, interval: None, timeout: None, fall: None, rise: None })
+        matches!(
+            self,
+            ProbeSpec { method: ProbeMethod::Connect, port: _, interval: None, timeout: None, fall: None, rise: None }
+        )
     }
 
     fn parse_with(text: &str, find_port: &PortLookup<'_>) -> Result<ProbeSpec, ProbeSpecError> {
@@ -179,7 +182,9 @@ impl ProbeSpec {
             ("service", ProbeMethod::Request(ProbeRequest { kind: RequestKind::Grpc { service }, .. })) => {
                 *service = Some(value).filter(|name| is_grpc_service(name)).ok_or(ProbeSpecError::Service)?.into();
             }
-            ("route", ProbeMethod::Request(ProbeRequest { kind, .. })) if *kind == (RequestKind::Grpc { service: "".into() }) => {
+            ("route", ProbeMethod::Request(ProbeRequest { kind, .. }))
+                if *kind == (RequestKind::Grpc { service: "".into() }) =>
+            {
                 let service = Some(value).filter(|name| is_grpc_route(name)).ok_or(ProbeSpecError::Route)?.into();
                 *kind = RequestKind::GrpcRoute { service };
             }

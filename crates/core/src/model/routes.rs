@@ -61,12 +61,38 @@ pub struct RouteRule {
     pub backends: Vec<RouteBackend>,
     /// True if a backend of another kind receives traffic, such as a ServiceImport. Signpost cannot see its endpoints.
     pub has_unknown_backend: bool,
-    /// True if the route names a backend that answers no client: it has the weight 0, or only mirrors requests.
-    pub has_idle_backend: bool,
+    /// Division of the requests among the backends. `None` for most routes, which send all requests to one backend, and
+    /// for Ingresses and Services.
+    pub split: Option<Box<RequestSplit>>,
     /// True if the route has backends, but all of them have the weight 0. Its gateway then forwards nothing.
     pub is_switched_off: bool,
     /// True if `spec.tls` of an Ingress covers the host name.
     pub tls: bool,
+}
+
+/// Matches and weights by which a route of the Gateway API divides its requests.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RequestSplit {
+    pub branches: Vec<RouteBranch>,
+    /// True if the route has a backend with the weight 0, and no mirror that could explain an unresolved reference instead.
+    pub has_idle_backend: bool,
+    /// gRPC service of which the route matches all methods, unless the route matches all calls.
+    #[serde(with = "text::optional")]
+    pub grpc_service: Option<Arc<str>>,
+}
+
+/// Entry of a route's `spec.rules`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteBranch {
+    /// Hashes of its `matches`. Signpost only needs to know which matches are equal.
+    pub matches: Vec<u32>,
+    /// Weights above 0, each with its position in [`RouteRule::backends`]; `None`: a backend of another kind.
+    pub weights: Vec<(Option<usize>, u32)>,
+}
+
+impl RouteBranch {
+    /// Hash of the match that all requests meet.
+    pub const MATCH_ALL: u32 = 0;
 }
 
 /// Service to which a route forwards requests.
@@ -126,6 +152,11 @@ pub struct Gateway {
     pub listener_namespaces: NamespaceSelector,
     /// `status.addresses`; empty for a ListenerSet.
     pub addresses: GatewayAddresses,
+    /// Services that `spec.addresses` names, as in `ingress.infra.svc.cluster.local`.
+    pub services: Vec<ServiceKey>,
+    /// True if `spec.addresses` has an IP address, which may reach the gateway without a load balancer.
+    pub has_fixed_address: bool,
+    pub accepted: Condition,
     pub programmed: Condition,
     /// Settings from the Gateway's annotations. They are the defaults for the routes that attach to it.
     pub annotations: Box<RouteAnnotations>,

@@ -285,11 +285,9 @@ async fn endless_or_slow_headers_fail() {
     let forever = usize::MAX;
     let data = vec![b'x'; 10_000];
     let header = b"X-More: and more\r\n".repeat(50);
-    for (head, piece) in [
-        ("HTTP/1.1 200 OK\r\n", &header),
-        ("HTTP/1.1 ", &data),
-        ("", &b"HTTP/1.1 100 Continue\r\n\r\n".repeat(500)),
-    ] {
+    for (head, piece) in
+        [("HTTP/1.1 200 OK\r\n", &header), ("HTTP/1.1 ", &data), ("", &b"HTTP/1.1 100 Continue\r\n\r\n".repeat(500))]
+    {
         let address = serve(HttpServer::new(head, piece, forever, Duration::ZERO)).await;
         // Both failures occur long before the timeout. Some responses become invalid before they are too
         // long.

@@ -60,7 +60,7 @@ fn http_route(patch: &str) -> (Route, Vec<String>) {
 
 fn gateway_of(kind: ObjectKind, patch: &str) -> (Gateway, Vec<String>) {
     let (Object::Gateway(gateway), omitted) = object(kind, GATEWAY, patch) else { panic!("{patch}") };
-    (gateway, omitted)
+    (*gateway, omitted)
 }
 
 fn joined<T: ToString>(items: &[T]) -> String {

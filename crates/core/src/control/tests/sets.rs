@@ -7,10 +7,10 @@ use crate::answer::{ServiceExplanation, explain_service};
 use crate::dns::names::Name;
 use crate::dns::wire::Question;
 use crate::health::{Probe, ProbeState, ProbeUpdate};
-use crate::index::tests::hosts::{gateway, route};
+use crate::index::tests::hosts::{gateway, gateway_key, route};
 use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::probe_spec::ProbeSpec;
-use crate::model::{Condition, GatewayKind, HTTPS_PORT, Route};
+use crate::model::{Condition, GatewayKind, HTTPS_PORT, RequestSplit, Route, RouteBranch};
 use crate::random::Random;
 use crate::settings::{ClaimRule, HealthConfig, Namespaces, ProbeThresholds, QuorumConfig};
 use crate::table::ClientAddress;
@@ -137,7 +137,7 @@ impl Gateways {
         let (cluster, number, on) = (random.below(2) as u16, random.below(4) as usize, random.below(2) == 0);
         let state = if on { ProbeState::Up } else { ProbeState::Rejected };
         let mut route = self.route(number);
-        match random.below(12) {
+        match random.below(17) {
             0 | 1 => self.set_pods(cluster, number % 3, on),
             2 => self.set_address(cluster, [if number == 0 { 10 } else { 104 }, cluster as u8, 0, number as u8]),
             3 | 4 => self.probe(cluster, None, state),
@@ -145,19 +145,54 @@ impl Gateways {
             6 => self.drain(cluster, [None, None, Some(name(0)), "ns/s1".parse().ok()][number].clone(), on),
             7 => drop(self.control.wait(11)),
             8 => drop(self.control.reload(self.control.config().clone())),
+            9..=11 => self.change_gateway(cluster, number, random),
             _ => {
-                match random.below(6) {
+                match random.below(9) {
                     0 => route.annotations.overrides.priority = Some(1),
                     1 => route.parents[0].accepted = Condition::Missing,
                     2 => route.annotations.probe = Some(if on { "tcp fall=5" } else { "http" }.into()),
                     3 => route.annotations.target.ips.push([104, 7, cluster as u8, 7].into()),
                     4 => route.parents.clear(),
+                    5 | 6 => {
+                        route.rules[0].backends.extend(self.route(number + 1).rules.remove(0).backends);
+                        let weights = vec![(Some(0), 10), (Some(1), if on { 1 } else { 99 })];
+                        let branches = vec![RouteBranch { matches: vec![random.below(2)], weights }];
+                        route.rules[0].split = Some(Box::new(RequestSplit { branches, ..Default::default() }));
+                    }
+                    7 => {
+                        (route.key.name, route.created_at) = (format!("equal{number}").into(), 2 * u64::from(on));
+                        route.rules[0].backends = self.route(number + 1).rules.remove(0).backends;
+                    }
                     _ => {}
                 }
                 self.put(cluster, Object::Route(route));
             }
         }
         self.finish();
+    }
+
+    /// Gives the Gateway a stale condition or a Service of the type ClusterIP, or adds a listener that competes with it.
+    fn change_gateway(&mut self, cluster: u16, number: usize, random: &mut Random) {
+        let (change, address) = (random.below(4), format!("104.{cluster}.0.{}", 1 + random.below(2)));
+        let kind = if change == 3 { GatewayKind::ListenerSet } else { GatewayKind::Gateway };
+        let Object::Gateway(mut own) = gateway(kind, None, (change % 2 == 0).then_some(&*address)) else {
+            panic!("not a Gateway")
+        };
+        match change {
+            0 => own.programmed = Condition::False("NoResources".into()),
+            1 => {
+                let Object::Service(mut labelled) = service("s0") else { panic!("not a Service") };
+                (labelled.exposure, labelled.ingress) = (Exposure::ClusterOnly, Vec::new());
+                labelled.gateway = Some(gateway_key(kind).into());
+                self.put(cluster, Object::Service(labelled));
+                own.addresses.hostnames.push("s0.ns.svc.cluster.local".into());
+            }
+            _ => {
+                let host = if number == 0 { "*.z.example".parse().unwrap() } else { name(number) };
+                (own.key.name, own.listeners[0].host) = ("rival".into(), host.as_host().cloned());
+            }
+        }
+        self.put(cluster, Object::Gateway(own));
     }
 
     /// Returns the candidates, the probes and the notes of a name.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::owners::ClusterRules;
 use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port, is_below_minimum};
 use crate::index::cluster::ClusterObjects;
-use crate::model::probe_spec::{ProbeMethod, ProbeSpec, RequestKind};
+use crate::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeSpec, RequestKind};
 use crate::model::{
     Alpn, AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, Gateway, GatewayAddresses,
     GatewayKey, Grade, HTTP_PORT, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port, Protocol, Reason,
@@ -121,6 +121,7 @@ impl<'a> BackendBuilder<'a> {
         used.retain(|path| path.grade == grade);
         let unready =
             used[0].unready.clone().or_else(|| broken_port(&all, &|port| self.ports_elsewhere.contains(&port)));
+        let unready = unready.or_else(|| all.iter().find_map(|path| path.failing_rule.clone()));
         let routes = sorted_unique(all.iter().map(|path| path.route.key.clone()));
         prefer(&mut all, |path| path.is_accepted);
         prefer(&mut all, |path| path.ports.iter().any(|(port, _)| path.serves(*port)));
@@ -187,9 +188,14 @@ impl<'a> BackendBuilder<'a> {
             let serves_http =
                 used.iter().any(|path| matches!(path.route.key.kind, RouteKind::Http | RouteKind::Ingress));
             // Requests to an application without endpoints would only delay its return by the hold time.
-            let is_pointless = used[0].grade == Grade::WithoutEndpoints;
-            if is_inherited && (is_pointless || !serves_http && matches!(request.kind, RequestKind::Http { .. })) {
+            if is_inherited && used[0].grade == Grade::WithoutEndpoints {
                 return None;
+            }
+            if is_inherited && !serves_http && matches!(request.kind, RequestKind::Http { .. }) {
+                let rule = used.iter().find(|path| path.route.key.kind == RouteKind::Grpc)?.rule;
+                let service = rule.split.as_ref().and_then(|split| split.grpc_service.clone());
+                request.kind =
+                    RequestKind::GrpcRoute { service: service.unwrap_or_else(|| GRPC_HEALTH_SERVICE.into()) };
             }
             let port_for = |tls: bool| ports.iter().find(|(_, protocol)| tls == (*protocol != ListenerProtocol::Http));
             // One setting for many names must fit those that have only HTTP or only HTTPS.

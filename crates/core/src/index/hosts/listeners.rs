@@ -3,10 +3,12 @@
 //! The status of a route only says that some listener of a parent accepts it. These functions find the listeners by the
 //! rules of the Gateway API, as far as Signpost knows the objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::Address;
 use crate::model::{
-    Gateway, GatewayKey, GatewayListener, HostName, Label, Namespace, NamespaceSelector, Route, RouteParent,
+    Condition, Gateway, GatewayKey, GatewayListener, HostName, Label, ListenerProtocol, Namespace, NamespaceSelector,
+    Reason, Route, RouteParent,
 };
 
 /// Gateways and ListenerSets of a cluster, and the Namespaces among which they select.
@@ -14,9 +16,59 @@ use crate::model::{
 pub(super) struct Gateways {
     pub by_key: BTreeMap<GatewayKey, Gateway>,
     pub namespaces: BTreeMap<Label, Namespace>,
+    /// Gateways and ListenerSets by the [suffix](HostName::suffix) of each host name of their listeners.
+    by_listener: BTreeMap<Box<str>, BTreeSet<GatewayKey>>,
 }
 
 impl Gateways {
+    /// Adds, replaces or removes a Gateway or ListenerSet.
+    pub fn set(&mut self, key: &GatewayKey, gateway: Option<Gateway>) {
+        for host in self.by_key.remove(key).iter().flat_map(listener_names) {
+            if self.by_listener.get_mut(host.suffix()).is_some_and(|keys| keys.remove(key) && keys.is_empty()) {
+                self.by_listener.remove(host.suffix());
+            }
+        }
+        for host in gateway.iter().flat_map(listener_names) {
+            self.by_listener.entry(host.suffix().into()).or_default().insert(key.clone());
+        }
+        self.by_key.extend(gateway.map(|gateway| (key.clone(), gateway)));
+    }
+
+    /// Returns a reason if a more specific listener takes the requests for `host` from `listener`, which belongs to
+    /// `gateway` or to one of its ListenerSets. The other listener needs neither a route nor a certificate for that.
+    ///
+    /// Gateways with the same address compete only for TLS connections, whose server name must select one listener.
+    pub fn find_rival(&self, gateway: &Gateway, listener: &GatewayListener, host: &HostName) -> Option<Reason> {
+        let has_tls = |listener: &GatewayListener| listener.protocol != ListenerProtocol::Http;
+        let competes = |other: &Gateway| other.key == gateway.key || has_tls(listener) && share_address(gateway, other);
+        let own = listener.host.as_ref().map(HostName::suffix);
+        host.suffixes().take_while(|suffix| Some(*suffix) != own).find_map(|suffix| {
+            let owners = self.by_listener.get(suffix)?.iter().map(|key| &self.by_key[key]);
+            owners.filter(|owner| self.gateway_of(owner).is_some_and(competes)).find_map(|owner| {
+                let rival = owner.listeners.iter().find(|other| {
+                    (other.port, has_tls(other)) == (listener.port, has_tls(listener))
+                        && other.host.as_ref().is_some_and(|name| name.suffix() == suffix)
+                })?;
+                Some(Reason::OtherListener {
+                    gateway: owner.key.clone(),
+                    listener: rival.name.to_string(),
+                    port: rival.port,
+                })
+            })
+        })
+    }
+
+    /// Returns the Gateway that has the listeners of `owner`; `None` for a ListenerSet that is not attached.
+    fn gateway_of<'a>(&'a self, owner: &'a Gateway) -> Option<&'a Gateway> {
+        let Some(parent) = &owner.parent else { return Some(owner) };
+        let is_attached = match &owner.accepted {
+            Condition::True => true,
+            Condition::False(reason) => **reason == *"ListenersNotValid",
+            Condition::Missing => owner.programmed == Condition::True,
+        };
+        self.by_key.get(parent).filter(|own| is_attached && self.admits(&own.listener_namespaces, &owner.key.namespace))
+    }
+
     /// Reports whether `selector` may admit the objects of `namespace`.
     fn admits(&self, selector: &NamespaceSelector, namespace: &Label) -> bool {
         selector.may_match(namespace, self.namespaces.get(namespace))
@@ -56,6 +108,15 @@ impl Gateways {
         };
         self.attached_listeners(route, parent, gateway).filter(serves).collect()
     }
+}
+
+pub(super) fn listener_names(gateway: &Gateway) -> impl Iterator<Item = &HostName> {
+    gateway.listeners.iter().filter_map(|listener| listener.host.as_ref())
+}
+
+/// Reports whether two Gateways have a common address in their statuses.
+pub(super) fn share_address(one: &Gateway, other: &Gateway) -> bool {
+    Address::all([&one.addresses]).any(|own| Address::all([&other.addresses]).any(|address| address == own))
 }
 
 /// Reports whether the route has the host names of its listeners, because it has no `spec.hostnames`.

@@ -5,14 +5,16 @@
 //! failure of an application or Gateway never passes a name to another namespace.
 //!
 //! Routes without backends, such as redirects and the routes of ACME solvers, count only if the name has no other route.
+//! The same holds for the annotation `hostname` of a gateway's own Service, which says nothing about the application.
 
 use std::sync::Arc;
 
-use super::HostObjects;
 use super::backend::BackendBuilder;
+use super::gateway_services::has_gateway_label;
 use super::paths::rule_for;
+use super::requests::divide_requests;
 use crate::dns::names::Name;
-use crate::index::cluster::ClusterRef;
+use crate::index::cluster::{ClusterObjects, ClusterRef};
 use crate::model::{
     ClusterId, FederatedService, Gateway, Grade, HostName, Label, NameProfile, Note, Reason, Route, RouteKind,
     sorted_unique,
@@ -55,14 +57,14 @@ impl HostRules {
     pub fn join(&self, host: &HostName, clusters: &[ClusterRef<'_>]) -> Option<FederatedService> {
         let mut claims: Vec<Claim<'_>> = Vec::new();
         for &(cluster, objects) in clusters {
-            let objects = objects.hosts();
             let claim = |route| Claim { cluster, objects, has_backends: rule_for(&route, host).has_backends(), route };
-            claims.extend(objects.routes_of(host).map(claim));
+            claims.extend(objects.hosts().routes_of(host).map(claim));
         }
         if claims.is_empty() {
             return None;
         }
         let mut service = FederatedService::new(host.clone(), Vec::new());
+        let has_service = claims.iter().any(Claim::is_service);
         let is_named = *host != HostName::unnamed();
         let zone = is_named.then(|| self.retain_owners(host, &mut claims, &mut service.notes)).flatten();
         let has_application = claims.iter().any(|claim| claim.has_backends);
@@ -72,7 +74,8 @@ impl HostRules {
                 claims.iter().filter(|claim| claim.cluster == id).map(|claim| &claim.route).collect();
             let zone_probe = zone.and_then(|zone| zone.probe.as_ref());
             let mut builder = BackendBuilder { zone_probe, has_application, ..self.builder(host, (id, objects)) };
-            let paths: Vec<_> = routes.iter().flat_map(|route| builder.paths(route)).collect();
+            let mut paths: Vec<_> = routes.iter().flat_map(|route| builder.paths(route)).collect();
+            divide_requests(host, &mut paths, objects);
             parts.push((builder, routes, paths));
         }
         let working = sorted_unique(parts.iter().flat_map(|(builder, _, paths)| {
@@ -91,7 +94,7 @@ impl HostRules {
             service.notes.extend(builder.notes);
         }
         // A Service with the annotation `hostname` has addresses and pods of its own.
-        profile.add(claims.iter().any(|claim| claim.route.key.kind == RouteKind::Service).then_some(host));
+        profile.add(has_service.then_some(host));
         service.profile = service.backends.iter().any(|backend| backend.is_behind_gateway()).then_some(profile);
         service.notes.sort();
         service.notes.dedup();
@@ -134,6 +137,7 @@ impl HostRules {
             });
             reason.map(|reason| refused.push((claim.has_backends, claim.note(reason)))).is_none()
         });
+        self.remove_gateway_services(host, claims, notes);
         // Each cluster states the age of its own routes, so registered clusters come after configured ones. Names break
         // ties, so that all instances agree.
         claims.sort_by_cached_key(|Claim { cluster, route, has_backends, .. }| {
@@ -153,23 +157,47 @@ impl HostRules {
         }
         zone
     }
+
+    /// Removes the claims of the gateways' own Services, if a route or Ingress leads to the application.
+    fn remove_gateway_services(&self, host: &HostName, claims: &mut Vec<Claim<'_>>, notes: &mut Vec<Note>) {
+        let is_route = |claim: &&Claim<'_>| !claim.is_service() && claim.has_backends;
+        if !claims.iter().any(Claim::is_service) || !claims.iter().any(|claim| is_route(&claim)) {
+            return;
+        }
+        let paths = claims
+            .iter()
+            .filter(is_route)
+            .flat_map(|claim| self.builder(host, (claim.cluster, claim.objects)).paths(&claim.route));
+        let services = sorted_unique(paths.flat_map(|path| path.services).map(|service| service.key.clone()));
+        let removed = claims.extract_if(.., |claim| {
+            let own = rule_for(&claim.route, host).backends.first().filter(|_| claim.is_service());
+            own.is_some_and(|own| {
+                services.binary_search(&own.service).is_ok() || has_gateway_label(&own.service, claim.objects)
+            })
+        });
+        notes.extend(removed.map(|claim| claim.note(Reason::ServiceOfGateway)));
+    }
 }
 
 /// Route of one cluster that asks for a host name.
 struct Claim<'a> {
     cluster: ClusterId,
-    objects: &'a HostObjects,
+    objects: &'a ClusterObjects,
     route: Route,
     /// True if the route leads to an application for this name.
     has_backends: bool,
 }
 
 impl Claim<'_> {
+    fn is_service(&self) -> bool {
+        self.route.key.kind == RouteKind::Service
+    }
+
     fn note(&self, reason: Reason) -> Note {
         Note { cluster: Some(self.cluster), subject: Some(self.route.key.to_string()), reason }
     }
 
-    /// Removes the parents that annotations or the zone's classes exclude. Returns a reason if the whole route is excluded.
+    /// Removes the parents that are unexposed, or that annotations or classes exclude. Returns a reason if the whole route is excluded.
     fn remove_excluded(&mut self, host: &HostName, zone: &ZoneConfig) -> Option<Reason> {
         let Claim { route, objects, .. } = self;
         let is_listed = |classes: &Option<Vec<Arc<str>>>, class: &Option<Arc<str>>| {
@@ -186,9 +214,12 @@ impl Claim<'_> {
             None if !is_listed(&zone.gateway_classes, &gateway.class) => {
                 Some(Reason::OtherClass { object: gateway.key.to_string(), key: "gatewayClasses" })
             }
+            None if route.annotations.target.is_empty() && objects.hosts().unexposed.contains(&gateway.key) => {
+                Some(Reason::UnexposedGateway(gateway.key.clone()))
+            }
             None | Some(_) => None,
         };
-        let (gateways, mut reason) = (&objects.gateways.by_key, None);
+        let (gateways, mut reason) = (&objects.hosts().gateways.by_key, None);
         route.parents.retain(|parent| {
             let Some(direct) = gateways.get(&parent.gateway) else { return true };
             let own = exclusion(direct).or_else(|| exclusion(gateways.get(direct.parent.as_ref()?)?));

@@ -5,11 +5,11 @@
 //!
 //! | link | for | against | unknown |
 //! |---|---|---|---|
-//! | load balancer | the status has an address | it has none | |
-//! | gateway | its Service has a ready endpoint | it has none | no Service has the gateway's address and port |
-//! | listener | it or its Gateway is `Programmed` | one of them is not, or both have no status | an Ingress has no listeners |
+//! | load balancer | the status has an address | it has none, or the gateway's Service has none | |
+//! | gateway | its Service has a ready endpoint | it has none | its Service was not found |
+//! | listener | it or its Gateway is `Programmed` | one is not, both have no status, or another listener takes the name | an Ingress has no listeners |
 //! | route | it is `Accepted` | it is not, or `ResolvedRefs` is false | an Ingress has no conditions |
-//! | backend | a ready endpoint has the route's port | none has, or all weights are 0 | ExternalName and other kinds |
+//! | backend | a ready endpoint has the route's port | none has, or most of the weight has none | ExternalName and other kinds |
 //!
 //! A path is ready if there is no evidence against it. Endpoints are stronger evidence than conditions, because
 //! controllers set a condition for the fault of a single rule, too. An unready path with endpoints therefore has the
@@ -17,6 +17,7 @@
 
 use std::num::NonZeroU16;
 
+use super::gateway_services::{GatewayService, ServiceSearch};
 use super::{Address, StoredKey};
 use crate::index::cluster::ClusterObjects;
 use crate::index::stored::PortState;
@@ -24,6 +25,9 @@ use crate::model::{
     Condition, Gateway, GatewayAddresses, GatewayKey, GatewayListener, Grade, HostName, ListenerProtocol, NameProfile,
     Reason, Route, RouteBackend, RouteParent, RouteRule, ServiceKey, prefer,
 };
+
+/// Reasons of `Programmed: False` that concern the address or the pods, about which the gateway's Service knows better.
+const SERVICE_REASONS: [&str; 3] = ["AddressNotAssigned", "AddressNotUsable", "NoResources"];
 
 /// Port of a load balancer, with the protocol that the gateway expects on it.
 pub(super) type GatewayPort = (NonZeroU16, ListenerProtocol);
@@ -38,6 +42,8 @@ pub(super) struct Path<'a> {
     /// Addresses to publish.
     pub addresses: &'a GatewayAddresses,
     pub is_internal: bool,
+    /// Services of the gateway itself; empty if none was found.
+    pub services: Vec<GatewayService<'a>>,
     /// Ports on which the gateway serves the host name. If all listeners have a fault, these are their ports.
     pub ports: Vec<GatewayPort>,
     /// Ports that should serve the host name, but whose listeners have a fault, such as a missing certificate.
@@ -46,6 +52,8 @@ pub(super) struct Path<'a> {
     /// First evidence against the path; `None` if it is ready.
     pub unready: Option<Reason>,
     pub grade: Grade,
+    /// Fault of a rule that gets requests. Other routes on the same gateway cannot make up for it.
+    pub failing_rule: Option<Reason>,
     /// Everything that the path takes from the route, its listeners and its backends.
     pub profile: NameProfile,
 }
@@ -60,26 +68,12 @@ pub(super) struct Attachment<'a> {
     pub listeners: Vec<&'a GatewayListener>,
 }
 
-/// LoadBalancer Service that has an address of a gateway.
-pub(in crate::index) struct GatewayService {
-    pub key: ServiceKey,
-    pub is_internal: bool,
-    /// TCP ports, each with false if it is known to have no ready endpoint.
-    pub ports: Vec<(NonZeroU16, bool)>,
-}
-
-impl GatewayService {
-    /// Returns whether `port` may have a ready endpoint, or `None` if the Service lacks the port.
-    fn serves(&self, port: NonZeroU16) -> Option<bool> {
-        self.ports.iter().find(|(number, _)| *number == port).map(|(_, may_be_ready)| *may_be_ready)
-    }
-}
-
 impl<'a> Path<'a> {
     /// Returns the path through an Ingress.
-    pub fn of_ingress(route: &'a Route, host: &HostName, objects: &ClusterObjects) -> Path<'a> {
+    pub fn of_ingress(route: &'a Route, host: &HostName, objects: &'a ClusterObjects) -> Path<'a> {
         let mut path = Path::new(route, host, None, true);
         path.ports.clone_from(&route.ports);
+        path.find_services(objects);
         path.check_gateway(&[], objects);
         path.check_backends(objects);
         path
@@ -91,11 +85,14 @@ impl<'a> Path<'a> {
         host: &HostName,
         attachment: &Attachment<'a>,
         has_own_target: bool,
-        objects: &ClusterObjects,
+        objects: &'a ClusterObjects,
     ) -> Path<'a> {
         let Attachment { parent, gateway, owner, ref listeners } = *attachment;
-        let (mut path, gateways) = (Path::new(route, host, Some(gateway), has_own_target), [gateway, owner]);
-        path.check_listeners(gateways, listeners);
+        let mut path = Path::new(route, host, Some(gateway), has_own_target);
+        let (is_confirmed, fault) = path.select_listeners(attachment, host, objects);
+        path.find_services(objects);
+        [gateway, owner].into_iter().for_each(|own| path.check_programmed(own, is_confirmed));
+        fault.into_iter().for_each(|reason| path.count_against(Grade::Doubtful, reason));
         path.profile.add((owner.parent.as_ref().map(|_| &owner.programmed), listeners.len()));
         listeners.iter().for_each(|own| path.profile.add((own.port, own.protocol, &own.programmed)));
         path.check_conditions(parent, objects);
@@ -119,11 +116,13 @@ impl<'a> Path<'a> {
             gateway,
             addresses: targets.find(|own| !own.target.is_empty()).map_or(status, |own| &own.target),
             is_internal: false,
+            services: Vec::new(),
             ports: Vec::new(),
             broken_ports: Vec::new(),
             is_accepted: true,
             unready: None,
             grade: Grade::Ready,
+            failing_rule: None,
         }
     }
 
@@ -132,7 +131,7 @@ impl<'a> Path<'a> {
     }
 
     /// Records evidence against the path, which limits it to `grade`.
-    fn count_against(&mut self, grade: Grade, reason: Reason) {
+    pub fn count_against(&mut self, grade: Grade, reason: Reason) {
         self.grade = self.grade.min(grade);
         self.unready.get_or_insert(reason);
     }
@@ -142,30 +141,86 @@ impl<'a> Path<'a> {
         self.ports.iter().any(|(own, _)| *own == port) && self.broken_ports.iter().all(|(own, _)| *own != port)
     }
 
-    fn check_listeners(&mut self, gateways: [&Gateway; 2], listeners: &[&GatewayListener]) {
-        let mut working = listeners.to_vec();
-        prefer(&mut working, |listener| !matches!(listener.programmed, Condition::False(_)));
+    /// Returns the addresses in the status of the Gateway or Ingress.
+    fn status(&self) -> &'a GatewayAddresses {
+        self.gateway.map_or(&self.route.addresses, |gateway| &gateway.addresses)
+    }
+
+    /// Reports whether an annotation gives the addresses.
+    fn has_target(&self) -> bool {
+        !std::ptr::eq(self.status(), self.addresses)
+    }
+
+    /// Sets the working and the broken ports. Returns whether the status confirms their listeners, and a fault if none works.
+    fn select_listeners(
+        &mut self,
+        attachment: &Attachment<'_>,
+        host: &HostName,
+        objects: &ClusterObjects,
+    ) -> (bool, Option<Reason>) {
+        let rival = |listener| objects.hosts().gateways.find_rival(attachment.gateway, listener, host);
+        let mut all: Vec<_> = attachment.listeners.iter().map(|&listener| (listener, rival(listener))).collect();
+        self.profile.add(Vec::from_iter(all.iter().map(|(_, rival)| rival.is_some())));
+        // The fault of the listener that gets the requests explains most, so it comes first.
+        all.sort_by_key(|(_, rival)| rival.is_some());
+        for (listener, fault) in all.iter_mut().filter(|(own, _)| matches!(own.programmed, Condition::False(_))) {
+            let (gateway, condition) = (attachment.owner.key.clone(), listener.programmed.clone());
+            fault.get_or_insert(Reason::ListenerNotProgrammed {
+                gateway,
+                listener: listener.name.to_string(),
+                condition,
+            });
+        }
+        let works = |port| all.iter().any(|(listener, fault)| listener.port == port && fault.is_none());
+        let faults = all.iter().filter_map(|(listener, fault)| Some((listener.port, fault.clone()?)));
+        self.broken_ports = faults.filter(|(port, _)| !works(*port)).collect();
+        prefer(&mut all, |(_, fault)| fault.is_none());
+        let fault = all.first().and_then(|(_, fault)| fault.clone());
         // If the status confirms only some listeners, the others are new and may not work yet.
-        prefer(&mut working, |listener| listener.programmed == Condition::True);
-        for gateway in gateways {
+        prefer(&mut all, |(listener, _)| listener.programmed == Condition::True);
+        self.ports = all.iter().map(|(listener, _)| (listener.port, listener.protocol)).collect();
+        (all.iter().any(|(listener, _)| listener.programmed == Condition::True), fault)
+    }
+
+    /// Finds the gateway's Services, and whether its load balancer is internal.
+    fn find_services(&mut self, objects: &'a ClusterObjects) {
+        let (search, status) = (ServiceSearch { objects, gateway: self.gateway, ports: &self.ports }, self.status());
+        self.services = search.find(self.addresses, status);
+        let declared = self.addresses.is_internal.or(self.gateway.and_then(|own| own.annotations.target.is_internal));
+        let repeats_status =
+            || Address::all([self.addresses]).any(|own| Address::all([status]).any(|other| other == own));
+        let declared = declared.or(status.is_internal.filter(|_| repeats_status()));
+        // Only a Service with the published address says who can reach that address.
+        let is_internal = |services: &[GatewayService<'_>]| services.iter().any(GatewayService::is_internal);
+        self.is_internal =
+            declared.unwrap_or_else(|| match self.services.iter().all(|own| own.has_address(self.addresses)) {
+                true => is_internal(&self.services),
+                false => is_internal(&search.at(self.addresses)),
+            });
+    }
+
+    /// Checks the condition `Programmed` of a Gateway or ListenerSet. `is_confirmed` is true if the path's listener has it.
+    fn check_programmed(&mut self, gateway: &Gateway, is_confirmed: bool) {
+        let is_served = |&(port, _): &GatewayPort| {
+            let mut ready = self.services.iter().filter(|own| own.has_ready_pods() && own.serves(port) == Some(true));
+            ready.any(|service| self.has_target() || service.has_address(self.addresses))
+        };
+        let is_programmed = match &gateway.programmed {
+            Condition::True => true,
             // Traefik omits the condition of the Gateway while any of its listeners has a fault.
-            let is_confirmed = working.iter().any(|listener| listener.programmed == Condition::True);
-            if gateway.programmed != Condition::True && !(gateway.programmed == Condition::Missing && is_confirmed) {
-                let (gateway, condition) = (gateway.key.clone(), gateway.programmed.clone());
-                self.count_against(Grade::Doubtful, Reason::NotProgrammed { gateway, condition });
-            }
+            Condition::Missing => is_confirmed,
+            Condition::False(reason) => SERVICE_REASONS.contains(&&**reason) && self.ports.iter().all(is_served),
+        };
+        if !is_programmed {
+            let key = gateway.key.clone();
+            let reason = match gateway.accepted.clone() {
+                condition @ Condition::False(_) => Reason::RefusedGateway { gateway: key, condition },
+                Condition::True | Condition::Missing => {
+                    Reason::NotProgrammed { gateway: key, condition: gateway.programmed.clone() }
+                }
+            };
+            self.count_against(Grade::Doubtful, reason);
         }
-        for listener in listeners.iter().filter(|listener| matches!(listener.programmed, Condition::False(_))) {
-            let (gateway, condition) = (gateways[1].key.clone(), listener.programmed.clone());
-            let reason = Reason::ListenerNotProgrammed { gateway, listener: listener.name.to_string(), condition };
-            if working.contains(listener) {
-                self.count_against(Grade::Doubtful, reason.clone());
-            }
-            if working.contains(listener) || working.iter().all(|other| other.port != listener.port) {
-                self.broken_ports.push((listener.port, reason));
-            }
-        }
-        self.ports = working.iter().map(|listener| (listener.port, listener.protocol)).collect();
     }
 
     fn check_conditions(&mut self, parent: &RouteParent, objects: &ClusterObjects) {
@@ -194,32 +249,32 @@ impl<'a> Path<'a> {
             "RefNotPermitted" => service.namespace == self.route.key.namespace,
             _ => false,
         };
-        self.rule.has_idle_backend && !self.rule.has_unknown_backend && self.rule.backends.iter().all(is_blameless)
+        self.rule.split.as_ref().is_some_and(|split| split.has_idle_backend)
+            && !self.rule.has_unknown_backend
+            && self.rule.backends.iter().all(is_blameless)
     }
 
     /// Checks the load balancer and the gateway's pods. A gateway that has crashed cannot update its own status.
     fn check_gateway(&mut self, listeners: &[&GatewayListener], objects: &ClusterObjects) {
-        let (key, status) = match self.gateway {
-            Some(gateway) => (StoredKey::Gateway(gateway.key.clone()), &gateway.addresses),
-            None => (StoredKey::Route(self.route.key.clone()), &self.route.addresses),
+        let key = match self.gateway {
+            Some(gateway) => StoredKey::Gateway(gateway.key.clone()),
+            None => StoredKey::Route(self.route.key.clone()),
         };
-        let has_target = !std::ptr::eq(status, self.addresses);
         let has_lost_addresses = objects.hosts().lost_addresses.contains_key(&key);
         self.profile.add(self.gateway.is_none() && has_lost_addresses);
-        if !has_target && (status.is_empty() || has_lost_addresses) {
+        if !self.has_target() && (self.addresses.is_empty() || has_lost_addresses) {
             let object = self.gateway_key().map_or_else(|| self.route.key.to_string(), ToString::to_string);
             self.count_against(Grade::Doubtful, Reason::NoAddress { object });
         }
-        let mut services = self.find_services(self.addresses, objects);
-        let declared = self.addresses.is_internal.or(self.gateway.and_then(|own| own.annotations.target.is_internal));
-        let repeats_status =
-            || Address::all([self.addresses]).any(|own| Address::all([status]).any(|other| other == own));
-        let declared = declared.or(status.is_internal.filter(|_| repeats_status()));
-        self.is_internal = declared.unwrap_or_else(|| services.iter().any(|service| service.is_internal));
-        if services.is_empty() && has_target {
-            services = self.find_services(status, objects);
+        let needs_load_balancer = !self.has_target() && self.gateway.is_some_and(|own| !own.has_fixed_address);
+        if let Some(first) = self.services.first()
+            && needs_load_balancer
+            && self.services.iter().all(GatewayService::is_pending)
+        {
+            self.count_against(Grade::Doubtful, Reason::GatewayWithoutLoadBalancer(first.key.clone()));
         }
-        self.translate_ports(listeners, &services);
+        self.translate_ports(listeners);
+        let services = &self.services;
         let without_endpoints = self.ports.iter().find_map(|&(port, _)| {
             let service = services.iter().find(|service| service.serves(port) == Some(false))?.key.clone();
             let has_other = services.iter().any(|service| service.serves(port) == Some(true));
@@ -230,26 +285,11 @@ impl<'a> Path<'a> {
         }
     }
 
-    /// Returns the gateway's own Services among those with one of `addresses`. On k3s and with MetalLB, unrelated Services
-    /// have the same address and other ports.
-    pub fn find_services(&self, addresses: &GatewayAddresses, objects: &ClusterObjects) -> Vec<GatewayService> {
-        let likeness = |service: &GatewayService| {
-            let has = |port| service.serves(port).is_some();
-            let exact = self.ports.iter().any(|(port, _)| has(*port));
-            let is_beside = self.gateway.is_some_and(|gateway| gateway.key.namespace == service.key.namespace);
-            (exact || self.ports.iter().any(|(_, protocol)| has(protocol.default_port()))).then_some((is_beside, exact))
-        };
-        let mut services = objects.load_balancers(Address::all([addresses]));
-        let best = services.iter().filter_map(likeness).max();
-        services.retain(|service| best.is_some() && likeness(service) == best);
-        services
-    }
-
     /// Replaces the ports of listeners by those of the load balancer. In Traefik's chart, the listeners have the ports of
     /// the container, 8000 and 8443, and the Service has 80 and 443.
-    fn translate_ports(&mut self, listeners: &[&GatewayListener], services: &[GatewayService]) {
+    fn translate_ports(&mut self, listeners: &[&GatewayListener]) {
         let Some(gateway) = self.gateway else { return };
-        let is_exposed = |port| services.iter().any(|service| service.serves(port).is_some());
+        let is_exposed = |port| self.services.iter().any(|service| service.serves(port).is_some());
         let translate = |port: &mut NonZeroU16| {
             let listener = listeners.iter().find(|listener| listener.port == *port);
             let Some(default) = listener.map(|listener| listener.protocol.default_port()) else { return };

@@ -50,8 +50,7 @@ impl AnnotationSources {
                 report(gateway.key.to_string(), Reason::AddressOfRoute { route: route() });
             }
         }
-        let status = path.gateway.map_or(&path.route.addresses, |gateway| &gateway.addresses);
-        let of_gateway = path.find_services(status, objects).into_iter().map(|service| service.key);
+        let of_gateway = path.services.iter().map(|service| service.key.clone());
         for key in of_gateway.chain(path.rule.backends.iter().map(|backend| backend.service.clone())) {
             let Some(service) = objects.service_objects(&key).and_then(|objects| objects.service) else { continue };
             let has_name = routes.iter().any(|own| {

@@ -7,7 +7,8 @@ use crate::control::new_index;
 use crate::dns::names::Name;
 use crate::model::{
     Condition, FederatedService, Gateway, GatewayAddresses, GatewayKey, GatewayKind, GatewayListener, LabelRequirement,
-    ListenerProtocol, Namespace, NamespaceSelector, Route, RouteBackend, RouteKey, RouteKind, RouteParent, RouteRule,
+    ListenerProtocol, Namespace, NamespaceSelector, Reason, Route, RouteBackend, RouteKey, RouteKind, RouteParent,
+    RouteRule,
 };
 use crate::settings::{ClaimRule, ClusterConfig, Namespaces, Schema, ZoneConfig};
 
@@ -33,7 +34,7 @@ fn host(label: &str) -> HostName {
     HostName::parse(&format!("{label}.example.com")).unwrap()
 }
 
-fn gateway_key(kind: GatewayKind) -> GatewayKey {
+pub fn gateway_key(kind: GatewayKind) -> GatewayKey {
     GatewayKey { kind, namespace: label("infra"), name: "gw".into() }
 }
 
@@ -52,16 +53,19 @@ pub fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&
         }]),
         programmed: Condition::Missing,
     };
-    Object::Gateway(Gateway {
+    Object::Gateway(Box::new(Gateway {
         key: gateway_key(kind),
         parent: (kind == GatewayKind::ListenerSet).then(|| gateway_key(GatewayKind::Gateway)),
         class: None,
         listeners: vec![listener],
         listener_namespaces: NamespaceSelector::default(),
         addresses: GatewayAddresses { ips: address.iter().map(|a| a.parse().unwrap()).collect(), ..Default::default() },
+        services: Vec::new(),
+        has_fixed_address: false,
+        accepted: Condition::True,
         programmed: Condition::True,
         annotations: Default::default(),
-    })
+    }))
 }
 
 /// Returns an accepted HTTPRoute that leads to the Service `ns/web`.
@@ -127,6 +131,27 @@ fn a_gateway_keeps_lost_addresses_for_five_minutes_but_is_not_ready() {
 }
 
 #[test]
+fn a_refused_gateway_keeps_its_address_while_its_service_has_it() {
+    for end in ["slice gw-1 gw 10.1.0.2! port=443", "service gw lb=104.16.0.2 port=443"] {
+        let mut index = serving_index();
+        assert!(matches!(index.gateway_notes(C0)[..], [Reason::NoGatewayService { more: 0, .. }]));
+        for text in ["service gw lb=104.16.0.1 port=443", "slice gw-1 gw 10.1.0.2 port=443"] {
+            index.apply(C0, update(text).unwrap(), moment(0));
+        }
+        let Object::Gateway(mut refused) = gateway(GatewayKind::Gateway, None, None) else { panic!("not a Gateway") };
+        (refused.accepted, refused.programmed) = (Condition::False("InvalidParameters".into()), Condition::Missing);
+        index.apply(C0, Update::Apply(Object::Gateway(refused)), moment(0));
+        assert!(matches!(index.gateway_notes(C0)[..], [Reason::RefusedGateway { .. }]));
+        for second in [300, 600] {
+            assert_eq!((index.tick(moment(second)).services, shop(&index)), (vec![], vec![(false, 1)]));
+        }
+        index.apply(C0, update(end).unwrap(), moment(700));
+        index.tick(moment(900));
+        assert_eq!(shop(&index), [(false, 0)], "{end}");
+    }
+}
+
+#[test]
 fn a_name_keeps_its_owner_until_the_route_is_deleted() {
     let mut index = serving_index();
     for object in [
@@ -187,7 +212,29 @@ fn any_update() -> impl Strategy<Value = Update> {
         ingress.ports.push((443.try_into().unwrap(), ListenerProtocol::Tls));
         Update::Apply(Object::Route(ingress))
     });
+    let of_gateway = prop::sample::select(vec!["gw port=443", "infra/gw port=443", "gw lb=104.16.0.1 port=443"]);
+    let of_gateway = (of_gateway, any::<bool>(), prop::option::of(labels())).prop_map(|(text, has_label, label)| {
+        let mut own = Service { gateway: has_label.then(|| gateway_key(GatewayKind::Gateway).into()), ..service(text) };
+        own.route = label.map(|label| {
+            let mut route = Route { parents: vec![], ..route(&own.key.to_string(), 0, &[label], GatewayKind::Gateway) };
+            (route.key.kind, route.rules[0].backends[0].service) = (RouteKind::Service, own.key.clone());
+            Box::new(route)
+        });
+        Update::Apply(Object::Service(own))
+    });
+    let variant = (prop::option::of(labels()), prop::option::of(Just("104.16.0.1")), any::<bool>());
+    let variant = variant.prop_map(|(host, address, is_neighbour)| {
+        let Object::Gateway(mut own) = gateway(GatewayKind::Gateway, host, address) else { panic!("not a Gateway") };
+        if is_neighbour {
+            own.key.name = "neighbour".into()
+        } else {
+            own.services.push(key("gw"))
+        }
+        Update::Apply(Object::Gateway(own))
+    });
     prop_oneof![
+        of_gateway,
+        variant,
         any_route().prop_map(Update::Apply),
         name().prop_map(|name| Update::Delete(ObjectKind::HttpRoute, object_key(name))),
         prop::collection::vec(any_route(), 0..3).prop_map(|objects| Update::Reset {

@@ -1,0 +1,65 @@
+//! Entries of `matches` in the rules of HTTPRoutes and GRPCRoutes.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use serde::Deserialize;
+use signpost_core::model::probe_spec::is_grpc_route;
+use signpost_core::model::{RouteBranch, sorted_unique};
+
+/// Conditions that a request must all meet.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RouteMatch {
+    pub path: ValueMatch,
+    headers: Vec<ValueMatch>,
+    query_params: Vec<ValueMatch>,
+    method: Option<MethodMatch>,
+}
+
+/// Condition on the path, a header or a query parameter.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ValueMatch {
+    r#type: Option<String>,
+    name: String,
+    pub value: String,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum MethodMatch {
+    Http(String),
+    Grpc { r#type: Option<String>, service: Option<String>, method: Option<String> },
+}
+
+impl RouteMatch {
+    /// Returns a hash that is equal for equal conditions, whatever their order and whether defaults are written.
+    pub fn fingerprint(&self) -> u32 {
+        let path = match self.path.r#type.as_deref() {
+            None | Some("PathPrefix") => (None, self.path.value.trim_end_matches('/')),
+            other => (other, self.path.value.as_str()),
+        };
+        if path == (None, "") && self.headers.is_empty() && self.query_params.is_empty() && self.method.is_none() {
+            return RouteBranch::MATCH_ALL;
+        }
+        let headers = self.headers.iter().map(|own| (is_exact(&own.r#type), own.name.to_ascii_lowercase(), &own.value));
+        let parameters = self.query_params.iter().map(|own| (is_exact(&own.r#type), &own.name, &own.value));
+        let method = self.method.as_ref().map(|method| match method {
+            MethodMatch::Http(method) => (true, None, Some(method)),
+            MethodMatch::Grpc { r#type, service, method } => (is_exact(r#type), service.as_ref(), method.as_ref()),
+        });
+        let mut hasher = DefaultHasher::new();
+        (path, sorted_unique(headers), sorted_unique(parameters), method).hash(&mut hasher);
+        (hasher.finish() as u32).max(RouteBranch::MATCH_ALL + 1)
+    }
+
+    /// Returns the gRPC service of which all calls meet the conditions.
+    pub fn grpc_service(&self) -> Option<&str> {
+        let Some(MethodMatch::Grpc { r#type, service, method: None }) = &self.method else { return None };
+        service.as_deref().filter(|service| is_exact(r#type) && self.headers.is_empty() && is_grpc_route(service))
+    }
+}
+
+fn is_exact(match_type: &Option<String>) -> bool {
+    match_type.as_deref().is_none_or(|own| own == "Exact")
+}
