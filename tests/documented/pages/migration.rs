@@ -10,6 +10,7 @@ const SHOP: &str = "shop.my-domain.com";
 const LISTENER: &str = "192.0.2.1:53";
 /// Addresses of the ingress controllers in Berlin and in Oregon.
 const CONTROLLERS: [&str; 2] = ["104.16.1.80", "104.16.2.80"];
+const GATEWAY: &str = "104.16.1.81";
 
 pub const STEPS: &[Step] = &[
     Step::example("$TTL 300", |w, example| {
@@ -33,12 +34,23 @@ pub const STEPS: &[Step] = &[
         check_answer(&resolver, SHOP, &CONTROLLERS[..1])
     }),
     Step::command("kubectl --context oregon --namespace shop annotate ingress shop signpost.dev/priority=1")
-        .check_output(|w, _| {
-            let outcome = check_failover(w);
-            // The following pages use the configuration of docs/setup.md.
-            w.machine().run(&format!("mv before-migration.yaml {CONFIG}"))?;
-            outcome
-        }),
+        .check_output(|w, _| check_failover(w)),
+    Step::command(
+        "kubectl --context berlin --namespace istio-system annotate service istio-ingressgateway \
+         signpost.dev/hostname=lb.shop.my-domain.com",
+    )
+    .prepare(create_gateway),
+    Step::command(
+        "kubectl --context berlin --namespace shop annotate service cart signpost.dev/hostname=cart.shop.my-domain.com \
+         external-dns.kubernetes.io/target=lb.shop.my-domain.com",
+    )
+    .check_output(|w, _| {
+        let outcome = w.check_answer(LISTENER, &format!("cart.{SHOP}"), &[GATEWAY]);
+        w.machine().run("kubectl --context berlin --namespace istio-system delete service istio-ingressgateway")?;
+        // The following pages use the configuration of docs/setup.md.
+        w.machine().run(&format!("mv before-migration.yaml {CONFIG}"))?;
+        outcome
+    }),
 ];
 
 /// Creates the Ingress that the page assumes in both clusters.
@@ -50,6 +62,21 @@ fn create_ingresses(w: &Walkthrough) -> Outcome {
         w.machine().run(&format!("{kubectl} patch ingress shop --subresource status --type merge -p '{status}'"))?;
     }
     Ok(())
+}
+
+/// Creates the Service of Istio's gateway in Berlin, and lets its namespace claim a name.
+fn create_gateway(w: &mut Walkthrough) -> Outcome {
+    let status = format!(r#"{{"status": {{"loadBalancer": {{"ingress": [{{"ip": "{GATEWAY}"}}]}}}}}}"#);
+    for command in [
+        "create namespace istio-system",
+        "create service loadbalancer istio-ingressgateway --tcp 443",
+        &format!("patch service istio-ingressgateway --subresource status --type merge -p '{status}'"),
+    ] {
+        w.machine().run(&format!("kubectl --context berlin --namespace istio-system {command}"))?;
+    }
+    let claims = format!("[{{suffix: {SHOP}, namespaces: [shop]}}, {{suffix: lb.{SHOP}, namespaces: [istio-system]}}]");
+    w.write_config_with(CONFIG, &format!("zones:\n  - {{name: {SHOP}, schema: hosts, claims: {claims}}}\n"))?;
+    w.machine().run("signpost reload").map(drop)
 }
 
 /// Checks that Oregon is in the answers only while Berlin has no pod. The internal view lists all clusters in use.
