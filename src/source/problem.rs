@@ -98,7 +98,7 @@ impl Fault {
         fault(Annotation, "does not apply to objects of this kind; annotation ignored");
     pub const NOT_A_LOAD_BALANCER: Fault = fault(
         Annotation,
-        "only applies to Services of type LoadBalancer or with signpost.dev/address; annotation ignored",
+        "only applies to Services of type LoadBalancer or with signpost.dev/address or a target; annotation ignored",
     );
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,

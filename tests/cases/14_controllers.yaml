@@ -248,6 +248,8 @@ federations:
           grpc:
             gateway: {spec: {listeners: [*https]}}
             route: {kind: GRPCRoute, spec: {rules: {matches: [{method: {service: shop.Pay, method: Buy}}, {method: {service: shop.Cart}}]}}}
+          prefix:
+            route: {spec: {rules: {matches: [{path: {value: /checkout}}, {path: {value: /cart}}, {path: {value: /a}, method: POST}]}}}
           asleep:
             route: {metadata: {annotations: {signpost.dev/probe: tcp}}}
       - name: b
@@ -302,10 +304,12 @@ federations:
       - {case: a canary with the weight 0 excuses no missing mirror, query: grpc-mirror A, answer: "grpc-mirror 30 A 104.16.2.1", reason: BackendNotFound}
       - {case: a mirror may lack pods, query: idle-mirror A, answer: "idle-mirror 30 A 104.16.1.1\nidle-mirror 30 A 104.16.2.1"}
       - {case: the probe calls a service that the GRPCRoute matches, query: grpc A, answer: "grpc 30 A 104.16.1.1\ngrpc 30 A 104.16.2.1", probe: grpcs route=shop.Cart host=grpc.example.com port=443}
+      - {case: or the shortest path of an HTTPRoute, query: prefix A, answer: "prefix 30 A 104.16.1.1", probe: http path=/cart status=200-403 host=prefix.example.com port=80}
       - {case: a route can ask for the shared TCP probe, query: asleep A, answer: "asleep 30 A 104.16.1.1\nasleep 30 A 104.16.2.1", probe: tcp port=80}
 
   - federation: the recipe for other routing objects in docs/migration.md
     schema: hosts
+    zone: "probe: https status=200-403"
     clusters:
       - name: a
         applications:
@@ -316,10 +320,12 @@ federations:
           shop: &shop
             <<: *no-routes
             service:
-              metadata: {annotations: {signpost.dev/hostname: $HOST, external-dns.kubernetes.io/target: lb.example.com}}
+              metadata: {annotations: &recipe {signpost.dev/hostname: $HOST, external-dns.kubernetes.io/target: lb.example.com}}
               spec: {ports: {port: 8080}}
+          asleep: {<<: *no-routes, service: {metadata: {annotations: {<<: *recipe, signpost.dev/probe: tcp}}}}
       - {name: no-pod, applications: {lb: *lb, shop: {<<: *shop, slice: *unready}}}
       - {name: no-gateway, applications: {lb: {<<: *lb, slice: *unready}, shop: *shop}}
     cases:
-      - {case: application and gateway need pods and the port of the gateway is probed, query: shop A, answer: "shop 30 A 104.16.1.1", probe: tcp port=80}
+      - {case: application and gateway need pods and the port of the gateway is probed, query: shop A, answer: "shop 30 A 104.16.1.1", probe: http path=/ status=200-403 host=shop.example.com port=80}
       - {case: the status port is not probed, query: lb A, answer: "lb 30 A 104.16.1.1\nlb 30 A 104.16.2.1", probe: tcp port=80}
+      - {case: the Service can set another probe, query: asleep A, answer: "asleep 30 A 104.16.1.1", probe: tcp}

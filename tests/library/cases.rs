@@ -25,7 +25,7 @@ use signpost::report::explain::{self, TableAnswer};
 use signpost::source::manifests;
 use signpost_core::answer::{Client, Responder, ResponseAction, Transport};
 use signpost_core::control::{Control, Environment, Event};
-use signpost_core::health::probed_ports;
+use signpost_core::health::{probe_spec, probed_ports};
 use signpost_core::index::Object;
 use signpost_core::model::{ClusterId, Health, Moment, View, ViewRule};
 use signpost_core::settings::{ClusterSource, Config};
@@ -383,7 +383,9 @@ fn check_first_cluster(case: &Case, control: &Control) -> Result<(), String> {
     let backend = backends.iter().find(|backend| backend.cluster == ClusterId(0));
     let probe = backend.and_then(|backend| match &backend.probe {
         Some(probe) => Some(probe.to_string()),
-        None => Some(format!("tcp port={}", probed_ports(backend).next()?)),
+        None => probed_ports(backend)
+            .next()
+            .map(|port| probe_spec(backend, port).map_or(format!("tcp port={port}"), |probe| probe.to_string())),
     });
     let unready = backend.and_then(|backend| Some(backend.origin.as_ref()?.unready.as_ref()?.to_string()));
     let reasons: Vec<String> = control.notes().get(&key).iter().map(ToString::to_string).chain(unready).collect();

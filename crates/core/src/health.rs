@@ -11,7 +11,7 @@ mod verdict;
 mod waits;
 mod witnesses;
 
-pub use self::targets::probed_ports;
+pub use self::targets::{probe_spec, probed_ports};
 pub use ballot::{BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
 pub use monitor::{AddressState, HealthEffects, HealthMonitor, SavedHealth};
 pub use probe::{

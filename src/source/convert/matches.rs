@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::Deserialize;
-use signpost_core::model::probe_spec::is_grpc_route;
+use signpost_core::model::probe_spec::{is_grpc_route, is_path};
 use signpost_core::model::{RouteBranch, sorted_unique};
 
 /// Conditions that a request must all meet.
@@ -53,10 +53,17 @@ impl RouteMatch {
         (hasher.finish() as u32).max(RouteBranch::MATCH_ALL + 1)
     }
 
-    /// Returns the gRPC service of which all calls meet the conditions.
-    pub fn grpc_service(&self) -> Option<&str> {
-        let Some(MethodMatch::Grpc { r#type, service, method: None }) = &self.method else { return None };
-        service.as_deref().filter(|service| is_exact(r#type) && self.headers.is_empty() && is_grpc_route(service))
+    /// Returns a path or a gRPC service with which a probe meets the conditions.
+    pub fn probe_target(&self) -> Option<&str> {
+        let target = match &self.method {
+            Some(MethodMatch::Grpc { r#type, service, method }) => {
+                service.as_deref().filter(|service| is_exact(r#type) && method.is_none() && is_grpc_route(service))
+            }
+            Some(MethodMatch::Http(method)) if method != "GET" => None,
+            Some(MethodMatch::Http(_)) | None => Some(&*self.path.value)
+                .filter(|path| self.path.r#type.as_deref() != Some("RegularExpression") && is_path(path)),
+        };
+        target.filter(|_| self.headers.is_empty() && self.query_params.is_empty())
     }
 }
 

@@ -261,15 +261,15 @@ fn backends(raw: &RawRoute, namespace: &Label, omitted: &mut Vec<Reason>) -> Rou
             omit(omitted, Reason::long_list("spec.rules", MAX_MATCHES, "matches"));
             continue;
         }
-        if split.grpc_service.is_none() && !weights.is_empty() {
-            split.grpc_service = matches.iter().find_map(RouteMatch::grpc_service).map(Arc::from);
-        }
+        let targets =
+            matches.iter().filter(|_| !weights.is_empty()).filter_map(RouteMatch::probe_target).map(Arc::from);
+        split.probe_target = split.probe_target.take().into_iter().chain(targets).min_by_key(|target| target.len());
         let matches =
             matches.iter().map(RouteMatch::fingerprint).chain(matches.is_empty().then_some(RouteBranch::MATCH_ALL));
         split.branches.push(RouteBranch { matches: matches.collect(), weights: weights.into_iter().collect() });
     }
     let matches_all = |branch: &RouteBranch| branch.matches.contains(&RouteBranch::MATCH_ALL);
-    split.grpc_service.take_if(|_| split.branches.iter().any(matches_all));
+    split.probe_target.take_if(|_| split.branches.iter().any(matches_all));
     split.has_idle_backend = has_zero_weight && !has_mirror;
     let is_plain =
         matches!(&split.branches[..], [only] if only.matches == [RouteBranch::MATCH_ALL] && only.weights.len() <= 1);

@@ -124,8 +124,11 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     let route =
         (cluster.hosts && !is_external_name).then(|| service_route(metadata, &key, is_annotated, omitted)).flatten();
     let gateway = cluster.hosts.then(|| labelled_gateway(metadata)).flatten();
+    let has_address =
+        exposure == Exposure::LoadBalancer || route.as_ref().is_some_and(|own| !own.annotations.target.is_empty());
     let is_only_gateway = gateway.is_some() && route.is_none();
-    let AnnotationValues { overrides, probe } = parse_annotations(metadata, exposure, &ports, is_only_gateway, omitted);
+    let AnnotationValues { overrides, probe } =
+        parse_annotations(metadata, has_address, &ports, is_only_gateway, omitted);
     Ok(Object::Service(Service {
         route: route.map(Box::new),
         bindings: bindings(&spec.ports, &ports),
@@ -179,7 +182,7 @@ struct AnnotationValues {
 /// for the Service of a Gateway, unless it has host names of its own.
 fn parse_annotations(
     metadata: &RawMeta,
-    exposure: Exposure,
+    has_address: bool,
     ports: &[Port],
     is_only_gateway: bool,
     omitted: &mut Vec<Reason>,
@@ -191,8 +194,8 @@ fn parse_annotations(
             // These are parsed with the Service's route and its load balancer.
             "hostname" | "exclude" | "internal" | "address" => None,
             // Controllers copy the annotations of a Gateway to its Service, but this one is meant for the names of its routes.
-            "probe" if is_only_gateway && (value != "none" || exposure == Exposure::ClusterOnly) => None,
-            "probe" if exposure == Exposure::ClusterOnly => Some(Fault::NOT_A_LOAD_BALANCER),
+            "probe" if is_only_gateway && (value != "none" || !has_address) => None,
+            "probe" if !has_address => Some(Fault::NOT_A_LOAD_BALANCER),
             "probe" => match ProbeSpec::parse(value, ports) {
                 Ok(probe) => {
                     values.probe = Some(probe);

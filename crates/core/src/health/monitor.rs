@@ -255,17 +255,17 @@ impl HealthMonitor {
                 && requests().all(|(address, _)| address.cluster != cluster(backend).name)
         };
         let do_requests_count = requests().any(|(_, state)| state.has_worked) || backends.iter().any(is_untried);
-        let working: BTreeSet<_> =
-            self.addresses_of(key).filter(|(_, state)| state.has_worked).map(|(own, _)| own.port).collect();
-        let has_better_port = |address: &ProbedAddress| {
+        let working = self.addresses_of(key).filter(|(_, state)| state.has_worked);
+        let working: BTreeSet<_> = working.map(|(address, state)| (address.port, state.sends_request())).collect();
+        let has_better_port = |address: &ProbedAddress, state: &AddressState| {
+            let works = |port| working.contains(&(port, state.sends_request()));
             let own = backends.iter().filter(|backend| cluster(backend).name == address.cluster);
             let own = own.filter(|backend| probed_ports(backend).any(|port| port == address.port));
-            !working.contains(&address.port) && own.flat_map(probed_ports).any(|port| working.contains(&port))
+            !works(address.port) && own.flat_map(probed_ports).any(works)
         };
         let failing = self.addresses_of(key).filter(|(_, state)| state.health() != Health::Up);
-        let ignored = failing.filter(
-            |(address, state)| if state.sends_request() { !do_requests_count } else { has_better_port(address) },
-        );
+        let ignored = failing
+            .filter(|(address, state)| state.sends_request() && !do_requests_count || has_better_port(address, state));
         ignored.map(|(address, _)| address.clone()).collect()
     }
 
@@ -628,9 +628,9 @@ impl HealthMonitor {
         let may_lack_route = state.result == Some(ProbeState::Silent)
             && state.probes.iter().all(|probe| is_special_purpose(probe.address));
         let others = state.services.iter().flat_map(|service| self.addresses_of(service));
-        let has_better_port = !state.sends_request() && self.is_ignored(address, state);
-        let mut alike = others
-            .filter(|(other, _)| other.service == address.service && (!has_better_port || other.port == address.port));
+        let is_ignored = self.is_ignored(address, state);
+        let mut alike =
+            others.filter(|(other, _)| other.service == address.service && (!is_ignored || other.port == address.port));
         state.fails_here() && !may_lack_route && !alike.any(|(_, other)| may_work(other))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand};
 use crate::model::health::{BalancerHost, ProbedAddress};
-use crate::model::probe_spec::ProbeMethod;
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, HTTP_PORT, HTTPS_PORT, Label};
 use crate::settings::ClusterConfig;
 
@@ -181,11 +181,19 @@ pub fn probes_of(
     ip: IpAddr,
     hostname: &BalancerNameLookup<'_>,
 ) -> impl Iterator<Item = (ProbedAddress, Probe)> {
-    let own = probed_ports(backend).map(move |port| Probe { address: ip, port, spec: backend.probe.clone() });
+    let own = probed_ports(backend).map(move |port| Probe { address: ip, port, spec: probe_spec(backend, port) });
     own.flat_map(|own| own.sends_request().then(|| shared(&own)).into_iter().chain([own])).map(move |probe| {
         let host = hostname(backend, ip).map_or(BalancerHost::Ip(ip), BalancerHost::Name);
         let service = probe.spec.is_some().then(|| key.clone());
         (ProbedAddress { cluster: cluster.clone(), host, port: probe.port, service }, probe)
+    })
+}
+
+/// Returns the settings of a backend's own probe for one of its [probed ports](probed_ports); `None`: it has only the shared one.
+pub fn probe_spec(backend: &ClusterBackend, port: NonZeroU16) -> Option<Arc<ProbeSpec>> {
+    backend.probe.clone().or_else(|| {
+        let origin = backend.origin.as_ref().filter(|origin| origin.web_ports.contains(&port))?;
+        Some(Arc::new(origin.web_probe.as_ref()?.on_web_port(port)))
     })
 }
 

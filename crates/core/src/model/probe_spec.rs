@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Port, Protocol, is_host_name, parse_duration};
+use super::{HTTPS_PORT, Port, Protocol, is_host_name, parse_duration};
 
 /// Permitted time between the starts of two probes of an endpoint.
 pub const PROBE_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
@@ -127,6 +127,15 @@ impl ProbeSpec {
         )
     }
 
+    /// Returns these settings for a web port: with TLS on 443, and otherwise without.
+    pub fn on_web_port(&self, port: NonZeroU16) -> ProbeSpec {
+        let mut spec = ProbeSpec { port: Some(port), ..self.clone() };
+        if let ProbeMethod::Request(request) = &mut spec.method {
+            request.tls = port == HTTPS_PORT;
+        }
+        spec
+    }
+
     fn parse_with(text: &str, find_port: &PortLookup<'_>) -> Result<ProbeSpec, ProbeSpecError> {
         let mut words = text.split_ascii_whitespace();
         let http = || RequestKind::Http { path: "/".into(), status: SUCCESS_STATUS };
@@ -218,7 +227,7 @@ fn is_probe_host(text: &str) -> bool {
 }
 
 /// Reports whether `text` is a path, optionally with a query, as in a request (RFC 3986 sections 3.3 and 3.4).
-fn is_path(text: &str) -> bool {
+pub fn is_path(text: &str) -> bool {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&b);
     text.starts_with('/') && text.len() <= MAX_TEXT_LENGTH && text.bytes().all(allowed)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::probe_spec::ProbeSpec;
 use super::{AnnotationOverrides, HTTPS_PORT, HostName, Label, Reason, ServiceKey, text};
 
 pub const HTTP_PORT: NonZeroU16 = NonZeroU16::new(80).expect("the port is not 0");
@@ -76,9 +77,9 @@ pub struct RequestSplit {
     pub branches: Vec<RouteBranch>,
     /// True if the route has a backend with the weight 0, and no mirror that could explain an unresolved reference instead.
     pub has_idle_backend: bool,
-    /// gRPC service of which the route matches all methods, unless the route matches all calls.
+    /// Shortest path or gRPC service that a probe can request; `None` if there is none, or if the route matches all requests.
     #[serde(with = "text::optional")]
-    pub grpc_service: Option<Arc<str>>,
+    pub probe_target: Option<Arc<str>>,
 }
 
 /// Entry of a route's `spec.rules`.
@@ -273,9 +274,15 @@ pub struct HostOrigin {
     /// Ports 80 and 443, as far as the load balancer of a Service with a host name has them. Probes prefer them to the first
     /// port, which on a gateway is often for health checks.
     pub web_ports: Vec<NonZeroU16>,
+    /// Probe of the zone, if the Service is behind a gateway. It applies to each web port, unless the Service has its own.
+    pub web_probe: Option<Arc<ProbeSpec>>,
 }
 
 impl RouteRule {
+    pub fn probe_target(&self) -> Option<&Arc<str>> {
+        self.split.as_ref()?.probe_target.as_ref()
+    }
+
     /// Reports whether the rule leads to an application. Redirects and the routes of ACME solvers do not.
     pub fn has_backends(&self) -> bool {
         !self.backends.is_empty() || self.has_unknown_backend || self.is_switched_off

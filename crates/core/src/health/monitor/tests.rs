@@ -397,3 +397,17 @@ fn a_request_counts_once_it_has_worked_in_any_cluster() {
     assert_eq!(monitor.health_after(&other_http.replace('/', "/typo"), Rejected), [Health::Up; 2]);
     assert_eq!(monitor.health_after(OTHER, Rejected), [Health::Up, Health::Down], "the port still counts");
 }
+
+#[test]
+fn the_probe_of_a_zone_counts_on_each_web_port_on_which_it_has_worked() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let mut own = with_probe("https", backend(1, &[IP]));
+    let (web_ports, web_probe) = (own.web_ports(), own.probe.take());
+    own.origin = Some(Box::new(HostOrigin { web_ports, web_probe, ..HostOrigin::default() }));
+    monitor.set_service("web", &[own]);
+    let (http, https) = (format!("{HTTP} port=80"), format!("{HTTP} port=443").replace("http", "https"));
+    for (probe, state) in [(IP, Up), ("104.16.1.1:443", Up), (&http, Up), (&https, Rejected)] {
+        assert_eq!(monitor.health_after(probe, state), [Health::Up], "{probe}");
+    }
+    assert_eq!(monitor.health_after(&http, Rejected), [Health::Down]);
+}

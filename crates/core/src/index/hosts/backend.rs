@@ -132,7 +132,7 @@ impl<'a> BackendBuilder<'a> {
         let with_tls = all.iter().filter(|path| path.gateway.is_some() || path.rule.tls);
         let mut bindings = with_tls.flat_map(|path| &path.ports).filter_map(binding).collect();
         ServiceBinding::normalize(&mut bindings);
-        let mut probe = self.gateway_probe(&used, &ports);
+        let mut probe = self.gateway_probe(&used, &all, &ports);
         let mut numbers: Vec<NonZeroU16> = ports.iter().map(|(number, _)| *number).collect();
         // A default probe, even of another port, is shared with the other names behind the Gateway.
         if let Some(port) = probe.take_if(|probe| probe.is_default()).and_then(|probe| probe.port) {
@@ -162,15 +162,20 @@ impl<'a> BackendBuilder<'a> {
                 is_behind_gateway: true,
                 unready,
                 has_endpoints: grade > Grade::WithoutEndpoints,
-                web_ports: Vec::new(),
+                ..HostOrigin::default()
             })),
             ..ClusterBackend::empty(self.id)
         })
     }
 
     /// Returns the health probe for the host name: that of the oldest route in `used` that has one, or else that of the
-    /// Gateway or the zone. `ports` are the ports on which the gateway serves the name.
-    fn gateway_probe(&mut self, used: &[&Path<'a>], ports: &[GatewayPort]) -> Option<Arc<ProbeSpec>> {
+    /// Gateway or the zone. `all` includes the unready paths, and `ports` are those on which the gateway serves the name.
+    fn gateway_probe(
+        &mut self,
+        used: &[&Path<'a>],
+        all: &[&Path<'a>],
+        ports: &[GatewayPort],
+    ) -> Option<Arc<ProbeSpec>> {
         let parse = |text: &Option<Arc<str>>| ProbeSpec::parse_for_route(text.as_deref()?).ok();
         let of_route = used.iter().find_map(|path| {
             let probe = parse(&path.route.annotations.probe)?;
@@ -185,17 +190,12 @@ impl<'a> BackendBuilder<'a> {
         let is_inherited = of_route.is_none();
         let mut probe = of_route.or_else(|| parse(&used[0].gateway?.annotations.probe)).or(self.zone_probe.cloned())?;
         if let ProbeMethod::Request(request) = &mut probe.method {
-            let serves_http =
-                used.iter().any(|path| matches!(path.route.key.kind, RouteKind::Http | RouteKind::Ingress));
             // Requests to an application without endpoints would only delay its return by the hold time.
             if is_inherited && used[0].grade == Grade::WithoutEndpoints {
                 return None;
             }
-            if is_inherited && !serves_http && matches!(request.kind, RequestKind::Http { .. }) {
-                let rule = used.iter().find(|path| path.route.key.kind == RouteKind::Grpc)?.rule;
-                let service = rule.split.as_ref().and_then(|split| split.grpc_service.clone());
-                request.kind =
-                    RequestKind::GrpcRoute { service: service.unwrap_or_else(|| GRPC_HEALTH_SERVICE.into()) };
+            if is_inherited {
+                request.kind = fit_request(&request.kind, all)?;
             }
             let port_for = |tls: bool| ports.iter().find(|(_, protocol)| tls == (*protocol != ListenerProtocol::Http));
             // One setting for many names must fit those that have only HTTP or only HTTPS.
@@ -220,12 +220,17 @@ impl<'a> BackendBuilder<'a> {
         backend.exported = true;
         backend.overrides = AnnotationOverrides { load: None, ..backend.overrides.or(route.annotations.overrides) };
         backend.probe = backend.probe.map(|probe| self.with_host(ProbeSpec::clone(&probe)));
+        let is_behind_proxy = !route.annotations.target.hostnames.is_empty();
+        let web_probe = self
+            .zone_probe
+            .filter(|probe| is_behind_proxy && backend.ready && matches!(probe.method, ProbeMethod::Request(_)));
         backend.origin = Some(Box::new(HostOrigin {
             routes: vec![route.key.clone()],
             services: vec![service.clone()],
             unready: backend_fault(route, rule, self.objects).filter(|_| !backend.ready).map(|(_, reason)| reason),
             has_endpoints: backend.ready,
             web_ports: backend.web_ports(),
+            web_probe: web_probe.map(|probe| self.with_host(probe.clone())),
             ..HostOrigin::default()
         }));
         Some(backend)
@@ -238,6 +243,26 @@ impl<'a> BackendBuilder<'a> {
         }
         Arc::new(probe)
     }
+}
+
+/// Adapts the request of a zone or Gateway so that one of the routes matches it. Returns `None` if they only pass TLS through.
+fn fit_request(request: &RequestKind, paths: &[&Path<'_>]) -> Option<RequestKind> {
+    let RequestKind::Http { path, status } = request else { return Some(request.clone()) };
+    let mut paths = paths.to_vec();
+    prefer(&mut paths, |own| own.rule.has_backends());
+    // The inner `None` stands for a route that matches all requests, and comes first.
+    let shortest_target = |kinds: &[RouteKind]| {
+        let targets = paths.iter().filter(|own| kinds.contains(&own.route.key.kind)).map(|own| own.rule.probe_target());
+        targets.min_by_key(|target| target.map(|text| (text.len(), text)))
+    };
+    if let Some(target) = shortest_target(&[RouteKind::Http, RouteKind::Ingress]) {
+        return Some(RequestKind::Http {
+            path: target.filter(|_| **path == *"/").unwrap_or(path).clone(),
+            status: *status,
+        });
+    }
+    let service = shortest_target(&[RouteKind::Grpc])?.cloned().unwrap_or_else(|| GRPC_HEALTH_SERVICE.into());
+    Some(RequestKind::GrpcRoute { service })
 }
 
 fn binding(&(port, protocol): &GatewayPort) -> Option<ServiceBinding> {
