@@ -152,8 +152,11 @@ impl Control {
         };
         let forced_up = || by_directive("forced up", |action| *action == DirectiveAction::ForceUp);
         let probed = |is_up: bool| {
-            self.probed_addresses(name?).into_iter().find(|(address, state)| {
-                address.cluster == *self.cluster_name(cluster) && is_up == (state.health() == Health::Up)
+            let (name, health) = name.zip(self.health())?;
+            self.probed_addresses(name).into_iter().find(|(address, state)| {
+                address.cluster == *self.cluster_name(cluster)
+                    && is_up == (state.health() == Health::Up)
+                    && health.counts_for(name, address)
             })
         };
         match (fault, is_recovery) {
