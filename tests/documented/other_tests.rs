@@ -65,6 +65,17 @@ const ENTRIES: &[Entry] = &[
         file: "Makefile",
         evidence: &["\nimage: static ", "\n\t$(BUILDER) build --target ready --tag $(IMAGE) .\n"],
     },
+    // These two build Istio, so they run only by hand.
+    Entry {
+        command: "tests/controllers/run.sh gateways target/debug/signpost",
+        file: "tests/controllers/run.sh",
+        evidence: &["run.sh gateways SIGNPOST"],
+    },
+    Entry {
+        command: "tests/controllers/run.sh mesh target/debug/signpost",
+        file: "tests/controllers/run.sh",
+        evidence: &["run.sh mesh SIGNPOST"],
+    },
     // Helm needs a cluster in which `kubectl apply` has not created the same objects.
     Entry { command: "kubectl create namespace signpost", file: "tests/deployment/chart.rs", evidence: HELM },
     Entry {

@@ -75,6 +75,7 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/deployment.md", DEPLOYMENT),
     ("docs/clients.md", CLUSTER_DNS),
     ("docs/clients.md", CLIENTS),
+    ("docs/mesh.md", MESH),
     ("docs/transports.md", transports::STEPS),
     ("docs/transports.md", PROXIES),
     ("docs/hosts.md", hosts::STEPS),
@@ -111,6 +112,11 @@ const SETUP: &[Step] = &[
 const CERTIFICATES: &[Step] = &[Step::example("acme:", |w, example| {
     let example = example.replace("example.com", "my-federation.my-domain.com");
     w.write_config_with("acme.yaml", &format!("{}\ncluster: berlin\n", example.trim_end()))
+})];
+
+/// This example needs Istio. A script outside CI reads it from the page.
+const MESH: &[Step] = &[Step::example("# Mutual TLS to every cluster.", |_, _| {
+    contains(include_str!("../controllers/mesh.py"), "../../docs/mesh.md")
 })];
 
 const DNSSEC: &[Step] = &[
