@@ -179,6 +179,7 @@ fn run_kind(name: &str, batches: usize) {
     let &(_, query, view, expected) = kind.expect("the parent process passes the name of a kind");
     let TestServer { reader, .. } = start_server(name == WITH_LOCATION);
     let queries: Vec<Vec<u8>> = (0..SERVICES).map(|n| query(n).to_vec()).collect();
+    start_instrumentation();
     answer_batches(name, &reader, &queries, view, [expected; 2], batches);
 }
 
@@ -195,7 +196,20 @@ fn run_browsers(name: &str, gateways: Gateways, batches: usize) {
     let mut random = Random::new(1);
     let queries: Vec<Vec<u8>> = (0..RUNS[1] * BATCH).map(|_| browsers::query(&mut random)).collect();
     let for_aaaa = if gateways == Gateways::Ipv4 { RcodeClass::NoData } else { RcodeClass::NoError };
+    start_instrumentation();
     answer_batches(name, &reader, &queries, View::External, [RcodeClass::NoError, for_aaaa], batches);
+}
+
+/// Asks callgrind to observe this process from now on. With instrumentation, reading the host names would take a minute.
+fn start_instrumentation() {
+    let pid = format!("--pid={}", std::process::id());
+    let vgdb = Command::new("vgdb").args([&pid, "--max-invoke-ms=0", "instrumentation", "on"]).spawn();
+    let mut vgdb = vgdb.expect("vgdb is a part of valgrind");
+    // Callgrind only looks for commands while the program runs.
+    while vgdb.try_wait().expect("vgdb is a child").is_none() {
+        std::thread::yield_now();
+    }
+    assert!(vgdb.wait().is_ok_and(|status| status.success()), "vgdb has failed");
 }
 
 /// Answers `queries` in turn. Each response must have one of the `expected` codes.
@@ -257,8 +271,8 @@ fn count_instructions(name: &str, batches: usize) -> Result<u64, String> {
     let batches = batches.to_string();
     // Reading manifests needs a different number of instructions in each run, because hash tables have random seeds.
     let counted = "--toggle-collect=instructions::answer_batches";
-    let output =
-        valgrind(&["--tool=callgrind", "--callgrind-out-file=/dev/null", counted, &me, "--child", name, &batches])?;
+    let options = ["--tool=callgrind", "--callgrind-out-file=/dev/null", "--instr-atstart=no", counted];
+    let output = valgrind(&[options, [&me, "--child", name, &batches]].concat())?;
     let log = String::from_utf8_lossy(&output.stderr);
     let total = log.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
     match total {
