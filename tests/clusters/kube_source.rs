@@ -166,7 +166,7 @@ fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
     assert_holds("the last known answer", UNRESPONSIVE_TIME, || check_answer(&dig, &cart, &INGRESS));
     assert_eq!(status(&dig, &named("meanwhile")), Ok(code("NXDOMAIN", &[])), "the paused proxy forwards no changes");
     // Warnings name the cluster, and there is one for each kind and outage, not one for each attempt.
-    let log = signpost.log();
+    let log = signpost.log_without_failovers();
     let warnings = || log.lines().filter(|line| line.contains("cluster-1") && line.contains("WARN"));
     let (unresponsive, others): (Vec<&str>, Vec<&str>) =
         warnings().partition(|line| line.contains("API server unresponsive"));
@@ -277,7 +277,7 @@ fn the_documented_roles_are_sufficient_and_minimal() {
     // Installed kinds for loads, of which no object exists, cause no warning.
     cluster.apply(include_str!("../../config/crds/serviceloads.yaml"));
     cluster.apply(include_str!("../../config/crds/clusterloads.yaml"));
-    let log = signpost.log();
+    let log = signpost.log_without_failovers();
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
     signpost.stop();
 
@@ -296,8 +296,8 @@ fn the_documented_roles_are_sufficient_and_minimal() {
         let metrics = http_get(signpost.ports.admin, "/metrics").map_err(|e| e.to_string())?;
         if metrics.contains("\nsignpost_health_own_ballot_counted 1\n") { Ok(()) } else { Err(metrics) }
     });
-    // The test has only one voter, and no load balancers.
-    let log = signpost.log().replace("WARN too few clusters vote", "").replace("WARN probe has never succeeded", "");
+    // The test has only one voter.
+    let log = signpost.log_without_failovers().replace("WARN too few clusters vote", "");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
     signpost.stop();
 

@@ -169,7 +169,7 @@ fn the_accounts_have_only_the_necessary_permissions() {
     assert!(status.success() && !output.contains("FAILED  cluster") && !output.contains("WARNED  cluster"), "{output}");
     assert!(output.contains("passed  cluster cluster-1: leases may be listed in signpost"), "{output}");
     // The test has only one voter.
-    let log = signpost.log().replace("WARN too few clusters vote", "");
+    let log = signpost.log_without_failovers().replace("WARN too few clusters vote", "");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "the role has all permissions:\n{log}");
     signpost.stop();
 }

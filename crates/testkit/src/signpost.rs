@@ -305,6 +305,12 @@ impl Signpost {
         self.process.log()
     }
 
+    /// Returns the end of the log without the failures of applications. Most tests have neither pods nor load balancers.
+    pub fn log_without_failovers(&self) -> String {
+        let is_failover = |line: &str| line.contains(" stops serving ") || line.contains("probe has never succeeded");
+        self.log().split_inclusive('\n').filter(|line| !is_failover(line)).collect()
+    }
+
     /// Returns an outer error while Signpost is starting. The inner error is final: the process has ended.
     fn check_ready(&self) -> Result<Result<(), String>, String> {
         if let Err(ended) = self.process.check_running() {

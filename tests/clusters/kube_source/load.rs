@@ -65,7 +65,7 @@ fn loads_are_read_from_objects() {
     assert!(refused.contains("the only ClusterLoad is named cluster"), "{refused}");
     test_publish_load_script(cluster);
     // An idle API server sometimes ends a watch without a bookmark. This warning does not matter here.
-    let log = signpost.log();
+    let log = signpost.log_without_failovers();
     let warning = log.lines().find(|line| line.contains("WARN") && !line.contains("silent"));
     assert_eq!(warning, None, "{log}");
     signpost.stop();
