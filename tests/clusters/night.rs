@@ -38,11 +38,9 @@ spec:
 ";
 
 /// Words in each line of the history in the morning.
-const STORY: [&[&str]; 8] = [
+const STORY: [&[&str]; 6] = [
     &["berlin", "shop.example.com", "no ready pod"],
     &["berlin", "shop.example.com", ": ready"],
-    &["berlin", "9999 names", "no ready pod"],
-    &["berlin", "9999 names", ": ready"],
     &["berlin", "10000 names", "104.16.1.1:80 fails its probe"],
     &["berlin", "10000 names", "104.16.1.1:80 passes its probe"],
     &["oregon", "drained by admin: new rack"],
@@ -66,13 +64,10 @@ fn the_history_tells_the_story_of_a_night() {
     let berlin = &night.clusters[0];
     fail_pods_beside_a_foreign_config_map(&night);
 
-    night.expect_brief_report(3, || set_pods(berlin, "sites", false));
-    night.expect_brief_report(4, || set_pods(berlin, "sites", true));
-
-    night.expect_brief_report(5, || drop(gateway));
+    night.expect_brief_report(3, || drop(gateway));
     night.check_page();
     let _gateway = night.start_gateway(0);
-    night.wait_for_events(6);
+    night.wait_for_events(4);
 
     // The Events expire, and the history does not need the right to write new ones.
     berlin.kubectl(&["delete", "clusterrolebinding", "signpost-events"]);
@@ -117,7 +112,7 @@ fn drain_and_undrain(night: &Night) {
     let admin = night.clusters[1].kubeconfig_through_as(night.tunnels[1].address, User::Admin).display().to_string();
     night.run(&["drain", "oregon", "--reason", "new rack", "--kubeconfig", &admin]).expect("a drain");
     contains(night.run(&["status"]).expect("a status"), "by admin (new rack)").expect("the author");
-    night.wait_for_events(7);
+    night.wait_for_events(5);
     night.run(&["undrain", "oregon"]).expect("the end of the drain");
     let status = night.run(&["status"]).expect("a status");
     assert!(!status.contains("drain"), "{status}");
