@@ -21,6 +21,8 @@ use crate::metrics::{AnswerSample, Metrics};
 
 /// Time between two reads of the samples. It is short, so that the record table still has their addresses.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
+/// Time after a read without samples, so that an idle server rarely wakes up.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const STEP_SECONDS: i64 = 10;
 const KEPT_SECONDS: i64 = 3_600;
 
@@ -68,15 +70,16 @@ pub async fn count_answers(sources: Arc<ReportSources>, metrics: Arc<Metrics>) {
     let (scraped, reader) = (sources.clone(), sources.reader.clone());
     metrics.add_source(move |scrape| write_metrics(&scraped, scrape));
     loop {
-        tokio::time::sleep(READ_INTERVAL).await;
-        let now = Timestamp::now().as_second();
+        let (now, mut pause) = (Timestamp::now().as_second(), IDLE_INTERVAL);
         lock(&sources.traffic).expire(now);
         for sample in metrics.answer_samples.drain() {
             if let Some(cluster) = reader.with(|table| first_cluster(table, &sample)) {
                 lock(&sources.traffic).add(now, cluster, sample.weight.into());
             }
+            pause = READ_INTERVAL;
             tokio::task::coop::consume_budget().await;
         }
+        tokio::time::sleep(pause).await;
     }
 }
 
