@@ -28,7 +28,7 @@ use signpost_testkit::{bulk, check_equal, cluster, try_wait_for};
 
 const HELP: &str = "\
   --quick          1,000 names without the earlier commit
-  --only PART      hosts, http, services or memory; memory needs `make testbed` and 10 GB
+  --only PART      hosts, http, services or memory; memory needs `make testbed` and 20 GB
   --baseline FILE  build of commit 967405b; default: it is built into target/baseline";
 
 /// Option with which the benchmark starts itself in the network namespace.
@@ -40,6 +40,8 @@ const SAMPLE: u32 = 100;
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// Time after the start in which the probes reach the gateways, and freed memory is returned.
 const WARM_UP: Duration = Duration::from_secs(6);
+/// Time for which a recovered address stays out. No queries are sent meanwhile, because counting them costs CPU time.
+const HOLD_TIME: Duration = Duration::from_secs(10);
 const SERVER: &str = "127.0.0.1:5301";
 const DRAIN: &str = "{apiVersion: v1, kind: ConfigMap, data: {action: drain}, \
                      metadata: {name: directive, namespace: signpost, labels: {signpost.dev/directive: ''}}}";
@@ -123,7 +125,8 @@ fn incidents(programs: &[(&str, &str)], names: u32, part: &str) -> Outcome<()> {
         let mut _returned = None;
         if part == "hosts" {
             server.measure(build, "dead gateway", 1, || gateway.stop())?;
-            _returned = Some(server.measure(build, "return", 0, || Gateway::start(0))?);
+            let restart = || Gateway::start(0).inspect(|_| thread::sleep(HOLD_TIME));
+            _returned = Some(server.measure(build, "return", 0, restart)?);
         }
         server.measure(build, &format!("drain, {part}"), 1, || Ok(fs::write(&drain, DRAIN)?))?;
         fs::remove_file(&drain)?;
