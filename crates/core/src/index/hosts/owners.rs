@@ -5,7 +5,8 @@
 //! failure of an application or Gateway never passes a name to another namespace.
 //!
 //! Routes without backends, such as redirects and the routes of ACME solvers, count only if the name has no other route.
-//! The same holds for the annotation `hostname` of a gateway's own Service, which says nothing about the application.
+//! The annotation `hostname` on a gateway's own Service counts only if no route with backends has the name. The pods of that
+//! Service are those of the gateway, so they do not show whether the application works.
 
 use std::sync::Arc;
 

@@ -10,7 +10,8 @@ use crate::model::{HostName, Reason, RouteBackend, RouteBranch, RouteRule};
 
 /// Finds the rules that get the requests for `host` in one cluster, and records their faults in the `paths`.
 ///
-/// Of equal matches on one listener, that of the oldest route wins. A route that wins no match is no better than the winners.
+/// If several routes have the same match on one listener, the oldest route gets its requests. A route that gets no requests
+/// is ready only if one of the routes that take them is ready.
 pub(super) fn divide_requests(host: &HostName, paths: &mut [Path<'_>], objects: &ClusterObjects) {
     if matches!(paths, [only] if only.rule.split.is_none()) {
         return;
