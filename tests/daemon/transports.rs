@@ -320,6 +320,18 @@ fn a_connection_carries_many_queries() {
 }
 
 #[test]
+fn a_quic_stream_without_an_answer_ends_with_an_error() {
+    let server = Server::start(PUBLIC, "");
+    let Client::Quic(connection) = server.connect("quic", "first", None).unwrap() else { unreachable!() };
+    let result = client::run(async {
+        let (mut request, mut response) = connection.open_bi().await?;
+        request.reset(3_u32.into())?;
+        Ok(response.read_to_end(usize::MAX).await?)
+    });
+    assert!(result.as_ref().is_err_and(|error| error.to_lowercase().contains("reset")), "{result:?}");
+}
+
+#[test]
 fn diagnose_reaches_encrypted_listeners() {
     let server = Server::start(BY_CERTIFICATE, "");
     let output =

@@ -27,6 +27,7 @@ use crate::net::tcp::{CloseCounter, TcpService, report_panic};
 
 /// Error codes of RFC 9250 section 4.3.
 const NO_ERROR: VarInt = VarInt::from_u32(0);
+const INTERNAL_ERROR: VarInt = VarInt::from_u32(1);
 const PROTOCOL_ERROR: VarInt = VarInt::from_u32(2);
 /// Maximum size in octets of a connection's unread queries, and of its unacknowledged answers.
 const WINDOW: u32 = 128 * 1024;
@@ -121,7 +122,7 @@ async fn answer_streams(session: &Session, connection: &Connection, mut permit: 
                 Err(reason) => return reason,
             },
             accepted = connection.accept_bi() => match accepted {
-                Ok((reply, request)) => streams.push(respond(session, request, reply)),
+                Ok((reply, request)) => streams.push(respond(session, request, Reply(Some(reply)))),
                 Err(ConnectionError::ApplicationClosed(_) | ConnectionError::ConnectionClosed(_)) => {
                     return CloseReason::PeerClosed;
                 }
@@ -133,7 +134,7 @@ async fn answer_streams(session: &Session, connection: &Connection, mut permit: 
 }
 
 /// Answers the query of one stream. Returns false if the client has cancelled it.
-async fn respond(session: &Session, mut request: RecvStream, mut reply: SendStream) -> Result<bool, CloseReason> {
+async fn respond(session: &Session, mut request: RecvStream, reply: Reply) -> Result<bool, CloseReason> {
     let received = match request.read_to_end(2 + MAX_QUERY).await {
         Ok(received) => received,
         Err(ReadToEndError::TooLong) => return Err(CloseReason::NotAQuery),
@@ -146,8 +147,28 @@ async fn respond(session: &Session, mut request: RecvStream, mut reply: SendStre
         return Err(CloseReason::NotAQuery);
     }
     let answer = session.answer(query)?;
-    // Dropping the stream ends it.
-    Ok(reply.write_all(&[&(answer.len() as u16).to_be_bytes(), &answer[..]].concat()).await.is_ok())
+    Ok(reply.send(&answer).await)
+}
+
+/// Stream for one answer. It is reset unless the whole answer is written (RFC 9250 section 4.3.2). quinn would end a dropped
+/// stream normally, and the client would receive an empty answer instead of an error.
+struct Reply(Option<SendStream>);
+
+impl Reply {
+    /// Writes `answer` and ends the stream. Returns false if the client has cancelled the query.
+    async fn send(mut self, answer: &[u8]) -> bool {
+        let stream = self.0.as_mut().expect("only this function removes the stream");
+        let is_written = stream.write_all(&[&(answer.len() as u16).to_be_bytes(), answer].concat()).await.is_ok();
+        self.0.take_if(|_| is_written).is_some()
+    }
+}
+
+impl Drop for Reply {
+    fn drop(&mut self) {
+        if let Some(stream) = &mut self.0 {
+            let _ = stream.reset(INTERNAL_ERROR);
+        }
+    }
 }
 
 /// Runtime that can end the tasks of quinn. They would otherwise keep the socket open until all connections have drained,

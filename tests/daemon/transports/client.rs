@@ -50,7 +50,7 @@ pub fn config(transport: &str, trusted: &Path, own: Option<PathBuf>) -> Arc<Clie
     Arc::new(config)
 }
 
-fn run<T>(work: impl Future<Output = Result<T, Box<dyn Error>>>) -> Result<T, String> {
+pub fn run<T>(work: impl Future<Output = Result<T, Box<dyn Error>>>) -> Result<T, String> {
     let result = RUNTIME.block_on(async { tokio::time::timeout(DEADLINE, work).await });
     result.expect("the server answers or closes the connection").map_err(|error| error.to_string())
 }
